@@ -32,9 +32,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.checkers import Op, encode_op, fast, read_history
+from splitbrain.checkers import Op, encode_op, read_history
+from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.history import is_mismatch
-from splitbrain.checkers.own_code import module_from_file
+from splitbrain.checkers.plugins.own_code import module_from_file
 
 PEER_BYTES_MAX = 10 << 30
 SPLITBRAIN = [sys.executable, "-P", "-m", "splitbrain"]

@@ -38,7 +38,7 @@ OTHERS = [f"splitbrain.{name}" for name in NAMES if not name.startswith(tuple(MO
 
 with atheris.instrument_imports(include=["splitbrain"], exclude=OTHERS):
     from splitbrain.checkers import HistoryError
-    from splitbrain.checkers.formats import parse_history
+    from splitbrain.checkers.interpret.files import parse_history
     from splitbrain.raft import api, core
     from splitbrain.raft.framing import frame
     from splitbrain.raft.kv import KeyValue, encode_clock, encode_command

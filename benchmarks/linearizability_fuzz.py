@@ -34,13 +34,13 @@ from splitbrain import checkers
 from splitbrain.checkers import Budget, History, Inconsistent, Op, encode_op, model_by_name, parse_history
 from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.history import Operation
+from splitbrain.checkers.history.values import freeze
 from splitbrain.checkers.linear import easy_keys, oracle
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.linear.columns import from_events
 from splitbrain.checkers.linear.compiled_search import CompiledSearcher, explore
 from splitbrain.checkers.linear.problem import Meter, compile_exact, compile_problem
 from splitbrain.checkers.models import misfit, revisions
-from splitbrain.checkers.values import freeze
 
 VALUES = (0, 1, 2)
 #: Larger tables of states take longer than all the rest.

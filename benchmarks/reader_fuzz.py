@@ -24,11 +24,11 @@ from unittest import mock
 
 from splitbrain.checkers import HistoryError, compiled, parse_history
 from splitbrain.checkers.check import judge
-from splitbrain.checkers.events import Events
-from splitbrain.checkers.formats import sampling, scanning
-from splitbrain.checkers.formats.fields import mapping_of
-from splitbrain.checkers.formats.span_fields import CODES
 from splitbrain.checkers.history import ModelTerms
+from splitbrain.checkers.history.events import Events
+from splitbrain.checkers.interpret import sampling, scanning
+from splitbrain.checkers.interpret.fields import mapping_of
+from splitbrain.checkers.interpret.span_fields import CODES
 
 #: Of longer histories, the other readings are compared in place of the verdicts.
 JUDGED_EVENTS_MAX = 16

@@ -14,25 +14,26 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from splitbrain._lazily import found_at
+from splitbrain._old_names import MOVED
 
 if TYPE_CHECKING:
-    from splitbrain.checkers import drawing, fast
     from splitbrain.checkers.budget import Budget
-    from splitbrain.checkers.choice import default_model
-    from splitbrain.checkers.fast import warm_up
-    from splitbrain.checkers.formats import (
+    from splitbrain.checkers.compiled import fast
+    from splitbrain.checkers.compiled.fast import warm_up
+    from splitbrain.checkers.history import History, HistoryError, Op, Operation
+    from splitbrain.checkers.interpret.files import (
         encode_header,
         encode_op,
         parse_history,
         read_history,
         write_history,
     )
-    from splitbrain.checkers.history import History, HistoryError, Op, Operation
+    from splitbrain.checkers.judge.choice import default_model
     from splitbrain.checkers.linear import ALGORITHMS, check_linearizable
     from splitbrain.checkers.linear.linearization import linearizations
     from splitbrain.checkers.models import MODELS, Model, model_by_name
     from splitbrain.checkers.models.effects import Effect, Inconsistent
-    from splitbrain.checkers.verdict import Verdict, merge
+    from splitbrain.checkers.verdict import Verdict, drawing, merge
     from splitbrain.checkers.workloads.stats import check_stats
 
 __all__ = [
@@ -78,22 +79,24 @@ _PLACES = {
     "Verdict": "checkers.verdict",
     "check_linearizable": "checkers.linear",
     "check_stats": "checkers.workloads.stats",
-    "default_model": "checkers.choice",
-    "drawing": "checkers.drawing:",
-    "encode_header": "checkers.formats",
-    "encode_op": "checkers.formats",
-    "fast": "checkers.fast:",
+    "default_model": "checkers.judge.choice",
+    "drawing": "checkers.verdict.drawing:",
+    "encode_header": "checkers.interpret.files",
+    "encode_op": "checkers.interpret.files",
+    "fast": "checkers.compiled.fast:",
     "linearizations": "checkers.linear.linearization",
     "merge": "checkers.verdict",
     "model_by_name": "checkers.models",
-    "parse_history": "checkers.formats",
-    "read_history": "checkers.formats",
-    "warm_up": "checkers.fast",
-    "write_history": "checkers.formats",
+    "parse_history": "checkers.interpret.files",
+    "read_history": "checkers.interpret.files",
+    "warm_up": "checkers.compiled.fast",
+    "write_history": "checkers.interpret.files",
 }
 
 
 def __getattr__(name: str) -> Any:
     """Import what is asked for: a command that needs a line of a history need not load every search."""
-    found = globals()[name] = found_at(__name__, _PLACES, name)
+    moved = MOVED.get(f"checkers.{name}")
+    places = _PLACES if moved is None else {name: f"{moved}:"}
+    found = globals()[name] = found_at(__name__, places, name)
     return found

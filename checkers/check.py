@@ -20,20 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded, now_s, overtime
-from splitbrain.checkers.choice import (
-    Choice,
-    Rival,
-    choose,
-    choose_by_shape,
-    default_model,
-    option_of,
-    transaction_checker,
-)
-from splitbrain.checkers.code_gate import named_by
 from splitbrain.checkers.etcd import schema as etcd
-from splitbrain.checkers.formats import read_history
-from splitbrain.checkers.formats.fields import Fields, mapping_of
-from splitbrain.checkers.formats.records import ALONE
 from splitbrain.checkers.history import (
     READS,
     CheckerCall,
@@ -43,14 +30,8 @@ from splitbrain.checkers.history import (
     Unused,
     is_transaction,
 )
-from splitbrain.checkers.in_memory import Lines, history_of
-from splitbrain.checkers.linear import check_linearizable
-from splitbrain.checkers.models import MODELS, Model, Register, StringKv, model_by_name, uses_of
-from splitbrain.checkers.models.validation import UserModel, as_recorded, terms_of, validate_model
-from splitbrain.checkers.own_code import absolute, is_place, made
-from splitbrain.checkers.stored_verdict import compared_with_test, verdicts_of_run
-from splitbrain.checkers.synonyms import empty_as_absent, in_terms_of
-from splitbrain.checkers.usage import (
+from splitbrain.checkers.history.synonyms import empty_as_absent, in_terms_of
+from splitbrain.checkers.history.usage import (
     NOTHING_ANSWERED,
     UnusedPart,
     notes_on,
@@ -59,8 +40,27 @@ from splitbrain.checkers.usage import (
     unused_parts,
     why_unobserved,
 )
-from splitbrain.checkers.user_checker import given_checker, is_own
-from splitbrain.checkers.values import freeze, show
+from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.interpret.fields import Fields, mapping_of
+from splitbrain.checkers.interpret.files import read_history
+from splitbrain.checkers.interpret.in_memory import Lines, history_of
+from splitbrain.checkers.interpret.records import ALONE
+from splitbrain.checkers.judge.choice import (
+    Choice,
+    Rival,
+    choose,
+    choose_by_shape,
+    default_model,
+    option_of,
+    transaction_checker,
+)
+from splitbrain.checkers.judge.stored_verdict import compared_with_test, verdicts_of_run
+from splitbrain.checkers.linear import check_linearizable
+from splitbrain.checkers.models import MODELS, Model, Register, StringKv, model_by_name, uses_of
+from splitbrain.checkers.models.validation import UserModel, as_recorded, terms_of, validate_model
+from splitbrain.checkers.plugins.code_gate import named_by
+from splitbrain.checkers.plugins.own_code import absolute, is_place, made
+from splitbrain.checkers.plugins.user_checker import given_checker, is_own
 from splitbrain.checkers.verdict import Verdict, merge
 
 
@@ -187,7 +187,7 @@ def judge(
     algorithm: str = "auto",
     allow_code: bool = False,
 ) -> Judgement:
-    """Checks the history with what the user names, else with what its header names, else as `checkers.choice` decides.
+    """Check the history with what the user names, else with what its header names, else with what fits it.
 
     Raises:
         HistoryError: the history cannot be checked so, or its header names code without `allow_code`.
@@ -265,7 +265,7 @@ def _needs_processes(judged: Judgement) -> bool:
 
 def _as_checker(request: _Request, name: str, history: History) -> _Request:
     """Take a name that is no model for an isolation level or a checker, as other tools do."""
-    from splitbrain.checkers.catalogue import CHECKERS  # noqa: PLC0415 - most histories need none of these
+    from splitbrain.checkers.judge.catalogue import CHECKERS  # noqa: PLC0415 - most histories need none of these
     from splitbrain.checkers.transactions.isolation import is_known_name, models_in  # noqa: PLC0415
 
     if request.checkers:
@@ -484,7 +484,7 @@ def _with_initial_of_test(
         return judged
     if test is None or not test.reports("knossos.model") or test.recorded()[0] != "valid":
         return judged
-    from splitbrain.checkers.hints import other_initial  # noqa: PLC0415 - only for these
+    from splitbrain.checkers.judge.hints import other_initial  # noqa: PLC0415 - only for these
 
     started = history.with_lines(history.lines)
     started.initial = other_initial(judged.history or history, judged.model)
@@ -568,7 +568,7 @@ def own_model(place: str) -> Model:
 
 
 def _by_checker(call: CheckerCall, history: History, budget: Budget) -> Verdict:
-    from splitbrain.checkers.catalogue import CHECKERS, run_checker  # noqa: PLC0415 - most histories need none of these
+    from splitbrain.checkers.judge.catalogue import CHECKERS, run_checker  # noqa: PLC0415 - most histories need none of these
 
     try:
         verdict = run_checker(call, history, confirm="counterexample", budget=budget)
@@ -622,7 +622,7 @@ def lacks_real_time(verdict: Verdict, history: History) -> bool:
     """Whether the history has only completions, and the check needs to know when operations began."""
     if ALONE not in history.notes:
         return False
-    from splitbrain.checkers.catalogue import CHECKERS  # noqa: PLC0415 - most histories need none of these
+    from splitbrain.checkers.judge.catalogue import CHECKERS  # noqa: PLC0415 - most histories need none of these
 
     if verdict.parts:
         return any(lacks_real_time(part, history) for part in verdict.parts)

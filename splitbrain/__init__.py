@@ -30,8 +30,8 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from splitbrain.checkers.check import check
-    from splitbrain.checkers.formats import read_history, write_history
     from splitbrain.checkers.history import History, HistoryError, Op, Operation
+    from splitbrain.checkers.interpret.files import read_history, write_history
     from splitbrain.checkers.linear import Budget
     from splitbrain.checkers.models import Model
     from splitbrain.checkers.models.effects import AnyOf, Effect, Inconsistent
@@ -135,14 +135,14 @@ _PLACES = {
     "check": "checkers.check",
     "draw_plan": "harness.plan:draw",
     "fault": "harness.systems.custom_faults",
-    "read_history": "checkers.formats",
+    "read_history": "checkers.interpret.files",
     "read_plan": "harness.plan:read",
     "read_run": "harness.record.results",
     "run": "harness.subjects.single_run",
     "run_scenario": "harness.scenario:run",
     "simulate": "harness.testing.simulate",
     "sometimes": "harness.sim.properties",
-    "write_history": "checkers.formats",
+    "write_history": "checkers.interpret.files",
 }
 #: Packages and modules of this one, as what they are.
 _MODULES = {

@@ -17,7 +17,7 @@ from splitbrain.checkers.etcd.violations import Violation
 from splitbrain.checkers.etcd.watches import Deliveries, omitted_previous_values, stream_violation
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 
 _VIOLATIONS_SHOWN = 4
 #: The attempts of the second search, which only chooses the violation to report.

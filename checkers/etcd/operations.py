@@ -7,7 +7,6 @@ from dataclasses import dataclass
 
 import msgspec
 
-from splitbrain.checkers.calls import Call, calls_of
 from splitbrain.checkers.etcd import schema
 from splitbrain.checkers.etcd.schema import (
     DELETE,
@@ -25,8 +24,9 @@ from splitbrain.checkers.etcd.schema import (
     WatchResponse,
 )
 from splitbrain.checkers.history import History, HistoryError
-from splitbrain.checkers.values import show
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.history.calls import Call, calls_of
+from splitbrain.checkers.history.values import show
+from splitbrain.checkers.verdict.words import counted
 
 _PAIRS_SHOWN = 2
 
@@ -130,7 +130,7 @@ def operations_of(history: History) -> tuple[list[Operation], list[Watch]]:
     """Return the operations and the watches, each in the order of their invocations.
 
     Raises:
-        HistoryError: an operation is not one that `checkers.formats.etcd` produces.
+        HistoryError: an operation is not one that `checkers.interpret.etcd` produces.
     """
     operations, watches = [], []
     for call in calls_of(history):

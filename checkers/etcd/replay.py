@@ -37,7 +37,7 @@ from splitbrain.checkers.etcd.store import Change, Store
 from splitbrain.checkers.etcd.timing import returned_at
 from splitbrain.checkers.etcd.violations import Precedence, Violation
 from splitbrain.checkers.etcd.watches import Deliveries, agrees, effect_text, entry_text, pair_text
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 
 #: Operations that one replay tries in gaps before its result is unknown.
 ATTEMPTS_MAX = 2_000_000

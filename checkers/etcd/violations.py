@@ -6,15 +6,15 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from splitbrain.checkers.drawing import Arrow, Box, Figure
 from splitbrain.checkers.etcd.operations import Operation, Watch
 from splitbrain.checkers.history import History
+from splitbrain.checkers.verdict.drawing import Arrow, Box, Figure
 
 _TEXT_CHARS = 300
 
 
 class Precedence(NamedTuple):
-    """`before` must precede `after`; `kind` is that of a `checkers.drawing.Arrow`."""
+    """`before` must precede `after`; `kind` is that of a `checkers.verdict.drawing.Arrow`."""
 
     before: Operation | Watch
     after: Operation | Watch

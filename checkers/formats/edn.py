@@ -6,7 +6,8 @@ Rules of this module
     2. Keywords keep their colon (``":read"``) and symbols are plain strings, so that a keyword differs from
        a string in values; whoever reads an operation takes the colon off.
     3. nil, true, false, numbers and strings are Python's; lists and vectors are lists, maps are dicts with
-       canonical keys (`checkers.values.freeze`), sets are frozensets of canonical values. Numbers keep all digits.
+       canonical keys (`checkers.history.values.freeze`), sets are frozensets of canonical values. Numbers keep all
+       digits.
     4. Time and memory grow with the text, whatever stands in it: no pattern may go back over a string.
 
 >>> list(read_forms('{:f :cas, :value [1 nil]} ; comment'))
@@ -22,7 +23,7 @@ from functools import lru_cache
 from typing import Any
 
 from splitbrain.checkers.formats.nesting import DEPTH_MAX
-from splitbrain.checkers.values import freeze, number
+from splitbrain.checkers.history.values import freeze, number
 
 _TOKEN = re.compile(
     r"""[\s,]*+(?:;[^\n]*+[\s,]*+)*+     # blanks and comments

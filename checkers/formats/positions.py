@@ -61,7 +61,7 @@ def json_offsets(text: str, parents: Sequence[str]) -> Iterator[int]:
 def locate(lines: Sequence[Op], where: Where, index: int, type_: str) -> str | None:
     """Name the record of the operation with this index and type; None if several have both.
 
-    `lines` are in the order of the file. One index on all of them stands for none (`checkers.formats.order`).
+    `lines` are in the order of the file. One index on all of them stands for none (`checkers.interpret.order`).
     """
     if len({op.index for op in lines}) == 1 and 0 <= index < len(lines):
         return where(index)

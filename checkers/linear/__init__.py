@@ -27,8 +27,10 @@ from typing import Any
 
 from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget, OverBudget, guarded
 from splitbrain.checkers.etcd import schema as etcd
-from splitbrain.checkers.events import part_with_keys
 from splitbrain.checkers.history import History, HistoryError, Op, collector_paused, why_empty
+from splitbrain.checkers.history.events import part_with_keys
+from splitbrain.checkers.history.synonyms import with_invoked_writes
+from splitbrain.checkers.history.ties import has_ties, in_line_order
 from splitbrain.checkers.linear import transactions
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.models import Model, MultiRegister, Register, StringKv, by_key, model_by_name
@@ -40,8 +42,6 @@ from splitbrain.checkers.models.validation import (
     returning,
     validate_model,
 )
-from splitbrain.checkers.synonyms import with_invoked_writes
-from splitbrain.checkers.ties import has_ties, in_line_order
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 
 #: Configurations of transactions that are searched before their dependencies are looked at.

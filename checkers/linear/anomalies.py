@@ -19,13 +19,13 @@ from dataclasses import dataclass, replace
 from itertools import takewhile
 from typing import Any
 
-from splitbrain.checkers.excerpts import excerpt_of
 from splitbrain.checkers.history import History, Op, Operation
+from splitbrain.checkers.history.values import freeze
 from splitbrain.checkers.linear.first_violation import first_violations
 from splitbrain.checkers.models import Model, Register, effect_of, reaches_of
 from splitbrain.checkers.models.effects import Effect
-from splitbrain.checkers.values import freeze
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict.excerpts import excerpt_of
 
 NEVER_WRITTEN = "value never written"
 FAILED_WRITE = "read of a failed write"

@@ -19,8 +19,9 @@ from splitbrain.checkers.compiled import IS_COMPILED
 from splitbrain.checkers.compiled.arrays import Column, full, take
 from splitbrain.checkers.compiled.pairing import REGISTERS
 from splitbrain.checkers.compiled.zones import FITS, VIOLATION
-from splitbrain.checkers.events import part_of, prefers_columns
 from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.history.events import part_of, prefers_columns
+from splitbrain.checkers.history.values import KEY_CHARS, show
 from splitbrain.checkers.linear import easy_keys
 from splitbrain.checkers.linear.columns import ObjectColumns, columns_of, from_events
 from splitbrain.checkers.linear.intervals import Stale, refute
@@ -38,9 +39,8 @@ from splitbrain.checkers.models.validation import (
     look_back,
     remarks_of,
 )
-from splitbrain.checkers.values import show
-from splitbrain.checkers.verdict import KEY_CHARS, Validity, Verdict
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict import Validity, Verdict
+from splitbrain.checkers.verdict.words import counted
 
 if TYPE_CHECKING:
     from splitbrain.checkers.linear import containers, revisions

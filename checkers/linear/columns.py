@@ -15,8 +15,8 @@ from operator import itemgetter
 from splitbrain.checkers.compiled import pairing
 from splitbrain.checkers.compiled.arrays import Column, full, group_order, group_starts, indexes_of
 from splitbrain.checkers.compiled.pairing import CAS, DIFFERS, NEVER, READ, WRITE, OperationColumns, Pairs
-from splitbrain.checkers.events import decode_scalar, pairs_of
 from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.history.events import decode_scalar, pairs_of
 from splitbrain.checkers.models import Model, Register, StringKv, register_code
 from splitbrain.checkers.models.objects import Counter
 

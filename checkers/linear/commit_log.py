@@ -40,7 +40,7 @@ from splitbrain.checkers.history import History, HistoryError, Op
 from splitbrain.checkers.linear import Budget, check_linearizable
 from splitbrain.checkers.models import Model, Register
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 
 CHECKER = "linearizable-with-log"
 _BLIND = frozenset({"write", "put"})

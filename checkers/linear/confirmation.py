@@ -29,14 +29,14 @@ from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from splitbrain.checkers.budget import Budget, OverBudget, overtime
-from splitbrain.checkers.events import PART_FROM, part_before, part_with_keys
 from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.history.events import PART_FROM, part_before, part_with_keys
+from splitbrain.checkers.history.values import KEY_CHARS, show
 from splitbrain.checkers.linear.graph import Window, search
 from splitbrain.checkers.models import Model, by_key, effect_of, partition_of, uses_mismatch
 from splitbrain.checkers.models.effects import Effect, Inconsistent
 from splitbrain.checkers.models.validation import ImpureError, NewTraitError, UserModel
-from splitbrain.checkers.values import show
-from splitbrain.checkers.verdict import KEY_CHARS, Confirmation, ConfirmationScope, Verdict
+from splitbrain.checkers.verdict import Confirmation, ConfirmationScope, Verdict
 
 #: Steps of the model that each key may take for each of its operations.
 STEPS_PER_OPERATION = 20

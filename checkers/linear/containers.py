@@ -69,7 +69,7 @@ from splitbrain.checkers.linear import sets
 from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.objects import Machine
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 
 _PUTS, _TAKES = frozenset({"enqueue", "push"}), frozenset({"dequeue", "pop"})
 #: The states in which a container, a set and an unordered queue are empty.

@@ -6,13 +6,12 @@ import time
 from collections.abc import Collection, Hashable, Sequence
 
 from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.history.ties import with_client_order
+from splitbrain.checkers.history.values import KEY_CHARS, show
 from splitbrain.checkers.linear.problem import Levels, Meter, compile_problem, groups_of
 from splitbrain.checkers.linear.search import search
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.validation import retrying, validate_model
-from splitbrain.checkers.ties import with_client_order
-from splitbrain.checkers.values import show
-from splitbrain.checkers.verdict import KEY_CHARS
 
 BYTES_MAX = 1 << 28
 SECONDS_MAX = 3600.0

@@ -13,6 +13,7 @@ from contextlib import suppress
 from splitbrain.checkers.budget import Budget, now_s
 from splitbrain.checkers.compiled.zones import FITS
 from splitbrain.checkers.history import History, Op, Operation, collector_paused
+from splitbrain.checkers.history.ties import has_ties, in_line_order
 from splitbrain.checkers.linear import revisions
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.linear.columns import columns_of
@@ -22,7 +23,6 @@ from splitbrain.checkers.linear.registers import solve
 from splitbrain.checkers.linear.witness import WitnessError, verify
 from splitbrain.checkers.models import Model, by_key, model_by_name
 from splitbrain.checkers.models.validation import as_recorded, look_back, retrying, returning, validate_model
-from splitbrain.checkers.ties import has_ties, in_line_order
 
 
 def linearizations(
@@ -81,7 +81,7 @@ def _linearizations(history: History, model: Model, budget: Budget) -> dict[Hash
 def likely_orders(
     history: History, groups: dict[Hashable, list[Operation]], model: Model, budget: Budget
 ) -> dict[Hashable, tuple[Operation, ...]]:
-    """Return orders that may ignore ties (`checkers.ties`), as hints for `OrderSearch`."""
+    """Return orders that may ignore ties (`checkers.history.ties`), as hints for `OrderSearch`."""
     if model.name == "fifo-queue":  # too many states for a search without a hint
         return {key: queue_hint(operations) for key, operations in groups.items()}
     return _by_intervals(history, groups, model, budget)

@@ -22,9 +22,10 @@ Theory of operation
 
     Events are numbered by their times so that calls come before returns of the same time (see `checkers.history`).
 
-    *Ties.* If a client's operations on a key touch (`checkers.ties`), the block of the first precedes that of the
-    second. With such edges a cycle may have more than two blocks, so the ancestors of a block are searched. They are
-    also forgotten with it: one more read of any of them would close a cycle. Cycles through several keys are not seen.
+    *Ties.* If a client's operations on a key touch (`checkers.history.ties`), the block of the first precedes that of
+    the second. With such edges a cycle may have more than two blocks, so the ancestors of a block are searched. They
+    are also forgotten with it: one more read of any of them would close a cycle. Cycles through several keys are not
+    seen.
 
 >>> from splitbrain.checkers.history import Op
 >>> online = Online()
@@ -47,9 +48,6 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.formats import is_cut, split_header
-from splitbrain.checkers.formats.fields import NO_MAPPING
-from splitbrain.checkers.formats.stream import LineReader
 from splitbrain.checkers.history import (
     READS,
     WRITES,
@@ -63,10 +61,13 @@ from splitbrain.checkers.history import (
     unpaired,
     why_empty,
 )
+from splitbrain.checkers.history.usage import NOTHING_ANSWERED, no_read_succeeded, notes_on
+from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.interpret.fields import NO_MAPPING
+from splitbrain.checkers.interpret.files import is_cut, split_header
+from splitbrain.checkers.interpret.stream import LineReader
 from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.models import Register, model_by_name
-from splitbrain.checkers.usage import NOTHING_ANSWERED, no_read_succeeded, notes_on
-from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import Verdict
 
 _SHOWN = 48

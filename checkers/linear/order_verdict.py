@@ -9,6 +9,7 @@ import msgspec
 
 from splitbrain.checkers.budget import OVERTIME_S, Budget, OverBudget, guarded, now_s
 from splitbrain.checkers.history import Operation
+from splitbrain.checkers.history.values import KEY_CHARS, show
 from splitbrain.checkers.linear.explain import explain_told
 from splitbrain.checkers.linear.explain.weakening import give_up
 from splitbrain.checkers.linear.problem import Exhausted, Meter
@@ -17,8 +18,7 @@ from splitbrain.checkers.models import Model, effect_of
 from splitbrain.checkers.models.descriptions import described
 from splitbrain.checkers.models.effects import Effect
 from splitbrain.checkers.models.validation import look_back, remarks_of
-from splitbrain.checkers.values import show
-from splitbrain.checkers.verdict import KEY_CHARS, Verdict
+from splitbrain.checkers.verdict import Verdict
 
 ALGORITHM = "process-order"
 #: The search steps for shrinking a counterexample: in total, and for one candidate beyond its number of operations.

@@ -29,6 +29,7 @@ from typing import Any
 
 from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.history import History, HistoryError, Operation
+from splitbrain.checkers.history.values import Words
 from splitbrain.checkers.models import (
     Model,
     RegisterCode,
@@ -41,7 +42,6 @@ from splitbrain.checkers.models import (
     uses_mismatch,
 )
 from splitbrain.checkers.models.effects import Effect, Inconsistent
-from splitbrain.checkers.values import Words
 
 PURE, OVERWRITE, GENERAL = 0, 1, 2
 _EFFECTS = {

@@ -1,7 +1,8 @@
 """A search for a legal order of operations that keeps each process's order, with or without real time.
 
 `checkers.linear.search` needs an order that intervals express. Sequential consistency has none, and neither has a
-history with ties (`checkers.ties`). Locality is lost too: each key of this history has an order, but the whole has not.
+history with ties (`checkers.history.ties`). Locality is lost too: each key of this history has an order, but the whole
+has not.
 
     p0  |-- write x 1 --|-- read y -> null --|
     p1  |-- write y 1 --|-- read x -> null --|

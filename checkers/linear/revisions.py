@@ -41,11 +41,11 @@ from dataclasses import dataclass, field
 from heapq import heappop, heappush
 
 from splitbrain.checkers.history import Operation
+from splitbrain.checkers.history.values import show
 from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.models import Model, Register, RegisterCode
 from splitbrain.checkers.models.revisions import RevisionRegister
-from splitbrain.checkers.values import show
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 
 _SHOWN = 48
 

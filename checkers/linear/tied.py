@@ -1,4 +1,4 @@
-"""Linearizability of a history with ties (`checkers.ties`) that is not linearizable in the order of its lines.
+"""Linearizability of a history with ties (`checkers.history.ties`) that is not linearizable in the order of its lines.
 
 Intervals that order less than the history does can refute it with the fast algorithms, which also give the best
 counterexamples. `checkers.linear.process_order` decides what they leave open.
@@ -11,11 +11,11 @@ from dataclasses import replace
 
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.ties import Ties
 from splitbrain.checkers.linear.linearization import likely_orders
 from splitbrain.checkers.linear.order_verdict import OrderCheck
 from splitbrain.checkers.linear.problem import groups_of
 from splitbrain.checkers.models import Model
-from splitbrain.checkers.ties import Ties
 from splitbrain.checkers.verdict import Verdict
 
 #: The steps of the exact search before relaxations are tried: a base, and so many for each event.

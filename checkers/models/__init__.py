@@ -4,7 +4,7 @@ Rules of this module
     1. A model is a value with a ``name``, an ``initial()`` state and a pure ``step``. States are hashable
        and never changed in place. `Inconsistent` is the answer to an operation that a correct object in
        that state would not have completed so; its reason is a clause that completes "... but".
-    2. `step` sees an `Operation` in canonical form (`checkers.values`): ``argument`` is what was asked,
+    2. `step` sees an `Operation` in canonical form (`checkers.history.values`): ``argument`` is what was asked,
        ``result`` what was answered. For ``info`` operations the result is unknown (None): `step` tells
        what the operation does *if* it takes effect.
     3. What a model says about itself beyond that only makes checking faster, or more exact:
@@ -12,8 +12,8 @@ Rules of this module
        compare-and-set says that the value differed), ``uses_revisions``
        (`Operation.revision` counts), ``effect`` (see `Effect`), ``register_code``
        (the object is a register, see `RegisterCode`). Leave out what you are not sure of.
-    4. ``uses`` declares which arguments and results `step` looks at (`checkers.usage`), and ``uses_process`` that it
-       looks at `Operation.process`.
+    4. ``uses`` declares which arguments and results `step` looks at (`checkers.history.usage`), and ``uses_process``
+       that it looks at `Operation.process`.
 
 A user's own model is a class of ten lines:
 
@@ -39,6 +39,7 @@ from typing import TYPE_CHECKING, Any
 
 from splitbrain._lazily import found_at
 from splitbrain.checkers.history import Operation
+from splitbrain.checkers.history.values import Map, freeze
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.models.locks import LOCKS
 from splitbrain.checkers.models.objects import OBJECTS
@@ -68,7 +69,6 @@ from splitbrain.checkers.models.registers import (
 )
 from splitbrain.checkers.models.revisions import REVISION_MODELS
 from splitbrain.checkers.models.versioned import versioned_kv
-from splitbrain.checkers.values import Map, freeze
 
 __all__ = [
     "ANYTHING",
@@ -149,5 +149,5 @@ def model_by_name(name: str, initial: Any = None) -> Model:
 if not TYPE_CHECKING:  # which would accept any name
 
     def __getattr__(name: str) -> Any:
-        """Keep the name that `checkers.choice.default_model` had here."""
-        return found_at(__name__, {"default_model": "checkers.choice"}, name)
+        """Keep the name that `checkers.judge.choice.default_model` had here."""
+        return found_at(__name__, {"default_model": "checkers.judge.choice"}, name)

@@ -8,10 +8,10 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.history import Operation
+from splitbrain.checkers.history.values import show
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.effects import AnyOf, State
-from splitbrain.checkers.text import one_line
-from splitbrain.checkers.values import show
+from splitbrain.checkers.verdict.text import one_line
 
 DESCRIPTION_CHARS_MAX = 160
 

@@ -30,8 +30,8 @@ from typing import Any, NamedTuple
 import msgspec
 
 from splitbrain.checkers.history import Operation
+from splitbrain.checkers.history.values import freeze
 from splitbrain.checkers.models.effects import Inconsistent, State
-from splitbrain.checkers.values import freeze
 
 _BYTES_MAX = 1 << 22
 _SAMPLE = 256

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.history import Operation
+from splitbrain.checkers.history.usage import Use
+from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.models.effects import Inconsistent, State
-from splitbrain.checkers.usage import Use
-from splitbrain.checkers.values import freeze, show
 
 _CHARS = 40
 

@@ -15,12 +15,12 @@ from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from splitbrain.checkers.amounts import exact, is_amount, is_between, plus
 from splitbrain.checkers.history import Operation
+from splitbrain.checkers.history.amounts import exact, is_amount, is_between, plus
+from splitbrain.checkers.history.usage import Use
+from splitbrain.checkers.history.values import FALSE, TRUE, Set, freeze, show, show_apart
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
-from splitbrain.checkers.usage import Use
-from splitbrain.checkers.values import FALSE, TRUE, Set, freeze, show, show_apart
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 
 _SHOWN = 60
 

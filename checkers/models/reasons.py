@@ -25,9 +25,9 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.history import Operation
+from splitbrain.checkers.history.values import FALSE, TRUE, freeze
 from splitbrain.checkers.models.effects import Inconsistent, State
 from splitbrain.checkers.models.hidden_state import FAILED, answered, ask, suggested
-from splitbrain.checkers.values import FALSE, TRUE, freeze
 
 _NOBODY_SAYS: tuple[Hashable, ...] = ("an impossible result", 987_654_321_987)
 _FLAGS = frozenset({None, TRUE, FALSE, 0, 1, ""})

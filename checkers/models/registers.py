@@ -8,10 +8,10 @@ from functools import partial
 from typing import Any
 
 from splitbrain.checkers.history import READS, WRITES, Operation
+from splitbrain.checkers.history.usage import Use
+from splitbrain.checkers.history.values import Map, freeze, show, show_apart
 from splitbrain.checkers.models.effects import Deferred, Effect, Inconsistent, State
 from splitbrain.checkers.models.protocol import Model, RegisterCode
-from splitbrain.checkers.usage import Use
-from splitbrain.checkers.values import Map, freeze, show, show_apart
 
 
 def _unknown_f(model: str, operation: Operation, known: str) -> str:

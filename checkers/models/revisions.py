@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from typing import Any, cast
 
 from splitbrain.checkers.history import READS, WRITES, Operation
+from splitbrain.checkers.history.values import Map, freeze, show
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
-from splitbrain.checkers.values import Map, freeze, show
 
 _SHOWN = 48
 

@@ -1,4 +1,4 @@
-"""Finds the strings that a user-defined model's code contains, for `checkers.formats.recorded`."""
+"""Finds the strings that a user-defined model's code contains, for `checkers.interpret.recorded`."""
 
 from __future__ import annotations
 

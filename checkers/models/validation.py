@@ -23,11 +23,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
-from splitbrain.checkers.formats.vocabulary import REFUSABLE
 from splitbrain.checkers.history import History, ModelTerms, Operation
+from splitbrain.checkers.history.values import FALSE, show
+from splitbrain.checkers.interpret.vocabulary import REFUSABLE
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.effects import AnyOf, Effect, Inconsistent, State
-from splitbrain.checkers.values import FALSE, show
 
 if TYPE_CHECKING:
     from splitbrain.checkers.models.hidden_state import Kept

@@ -7,7 +7,8 @@ Rules of this module
        key. Dependency graphs of such histories are a check of linearizability that takes linear time. What they write
        is the argument: an answer need not repeat it.
     3. What a lost transaction has read is not known; what it has written is known from its invocation.
-    4. Keys are compared as values are (`checkers.values`): ``1`` and ``1.0`` are one key, ``true`` and ``"1"`` others.
+    4. Keys are compared as values are (`checkers.history.values`): ``1`` and ``1.0`` are one key, ``true`` and
+       ``"1"`` others.
        Where the operation has a key, as those of groups have, it is one of that.
     5. Each value is written to a key once, since a value says which write is seen. A client may write it again after a
        definite failure (`without_retried`).
@@ -21,10 +22,10 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.calls import Call, calls_of, completed_steps, hashable
-from splitbrain.checkers.drawing import Figure
 from splitbrain.checkers.history import History, HistoryError
-from splitbrain.checkers.values import show
+from splitbrain.checkers.history.calls import Call, calls_of, completed_steps, hashable
+from splitbrain.checkers.history.values import show
+from splitbrain.checkers.verdict.drawing import Figure
 
 Micro = tuple[str, Any, Any]  # f, key, value
 

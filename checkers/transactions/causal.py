@@ -20,9 +20,9 @@ from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
-from splitbrain.checkers.calls import hashable
 from splitbrain.checkers.compiled.causality import CausalCheck
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.transactions import (
     EVIDENCE_LINES,
     Transaction,

@@ -16,11 +16,11 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Protocol
 
 from splitbrain.checkers.budget import OverBudget
-from splitbrain.checkers.calls import unknown_form
 from splitbrain.checkers.compiled.arrays import indexes_of
 from splitbrain.checkers.compiled.passes import OK
-from splitbrain.checkers.events import prefers_columns
 from splitbrain.checkers.history import CheckerCallError, History, collector_paused
+from splitbrain.checkers.history.calls import unknown_form
+from splitbrain.checkers.history.events import prefers_columns
 from splitbrain.checkers.transactions import (
     EVIDENCE_LINES,
     Anomalies,
@@ -56,10 +56,10 @@ from splitbrain.checkers.transactions.violations import (
     violations,
 )
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import definitions
+from splitbrain.checkers.verdict.words import definitions
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.drawing import Figure
+    from splitbrain.checkers.verdict.drawing import Figure
 
 _KINDS = {
     "read-uncommitted": Kind.UNCOMMITTED,

@@ -14,7 +14,6 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.calls import hashable
 from splitbrain.checkers.compiled.arrays import Column
 from splitbrain.checkers.compiled.passes import (
     FAIL,
@@ -26,6 +25,7 @@ from splitbrain.checkers.compiled.passes import (
     READ,
     WRITE,
 )
+from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.transactions import NOT_UNIQUE, Transaction, show_value, shown
 
 _STATUS = {"ok": OK, "info": INFO, "fail": FAIL}

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from splitbrain.checkers.calls import Call, seconds
-from splitbrain.checkers.drawing import Arrow, Box, Figure
+from splitbrain.checkers.history.calls import Call, seconds
 from splitbrain.checkers.transactions import Anomaly, Transaction, shown
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import PROCESS, REALTIME, RW, WR, WW
 from splitbrain.checkers.transactions.parts import Step
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.drawing import Arrow, Box, Figure
+from splitbrain.checkers.verdict.words import counted
 
 #: Explains a dependency, given the names of its two transactions.
 Reason = Callable[[Edge, str, str], str]

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from splitbrain.checkers.calls import Call
 from splitbrain.checkers.compiled.events import STEP_APPEND, STEP_WRITE
 from splitbrain.checkers.compiled.pairing import Pairs, is_scalar
 from splitbrain.checkers.compiled.transactions import TransactionColumns
-from splitbrain.checkers.events import pairs_of
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.calls import Call
+from splitbrain.checkers.history.events import pairs_of
 from splitbrain.checkers.transactions import SINGLE, Transaction, ops_of
 from splitbrain.checkers.transactions.columns import Columns
 

@@ -44,7 +44,7 @@ def cyclic_components(out: dict[int, list[int]]) -> list[list[int]]:
     unsorted = _unsorted(out)
     if not unsorted:
         return []
-    from splitbrain.checkers import digraphs  # noqa: PLC0415 - imports networkx
+    from splitbrain.checkers.verdict import digraphs  # noqa: PLC0415 - imports networkx
 
     return digraphs.cyclic_components(digraphs.from_successors(unsorted))
 
@@ -58,7 +58,7 @@ def find_cycle(out: dict[int, list[int]]) -> list[int]:
     components = cyclic_components(out)
     if not components:
         return []
-    from splitbrain.checkers import digraphs  # noqa: PLC0415 - imports networkx
+    from splitbrain.checkers.verdict import digraphs  # noqa: PLC0415 - imports networkx
 
     graph = digraphs.from_successors({node: out[node] for node in components[0]})
     return digraphs.shortest_cycle(graph, components[0][:1])
@@ -69,7 +69,7 @@ def path_finder(out: dict[int, list[int]]) -> Callable[[int, int], list[int]]:
     graph: Any = None
 
     def shortest_path(source: int, target: int) -> list[int]:
-        from splitbrain.checkers import digraphs  # noqa: PLC0415 - imports networkx
+        from splitbrain.checkers.verdict import digraphs  # noqa: PLC0415 - imports networkx
 
         nonlocal graph
         if graph is None:

@@ -33,8 +33,8 @@ from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from splitbrain.checkers.calls import hashable
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.transactions import Anomalies, Transaction, show_value, shown
 from splitbrain.checkers.transactions.check import check_transactions
 from splitbrain.checkers.transactions.cycles import Edge

@@ -339,7 +339,7 @@ class _Look(msgspec.Struct):
 
     def circle(self, nodes: Sequence[int]) -> list[int]:
         """The shortest circle through one of some nodes of a component."""
-        from splitbrain.checkers import digraphs  # noqa: PLC0415 - imports networkx
+        from splitbrain.checkers.verdict import digraphs  # noqa: PLC0415 - imports networkx
 
         start, out = self.graph.start, self.graph.out
         component = digraphs.from_successors({node: out[start[node] : start[node + 1]] for node in nodes})

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from splitbrain.checkers.calls import calls_of
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.calls import calls_of
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.checkers.workloads.findings import Findings
 
 ANSWERED = "answered"

@@ -17,9 +17,9 @@ from __future__ import annotations
 from collections import Counter
 from typing import Any
 
-from splitbrain.checkers.amounts import Amount, exact, is_amount, rounding_error
-from splitbrain.checkers.calls import Call, calls_of, hashable, unknown_form
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.amounts import Amount, exact, is_amount, rounding_error
+from splitbrain.checkers.history.calls import Call, calls_of, hashable, unknown_form
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings, some
 

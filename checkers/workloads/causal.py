@@ -29,8 +29,8 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from typing import Any
 
-from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.transactions.graph import cyclic_components, sorted_by
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings, some

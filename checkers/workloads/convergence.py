@@ -36,9 +36,9 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.amounts import Amount, exact, is_between
-from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.amounts import Amount, exact, is_between
+from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.counters import amount_of, count_read
 from splitbrain.checkers.workloads.findings import Findings, elements_read, some

@@ -18,10 +18,10 @@ from collections.abc import Sequence
 from itertools import accumulate
 from typing import Any
 
-from splitbrain.checkers.amounts import Amount, exact, is_amount, is_between
-from splitbrain.checkers.calls import Call, calls_of, hashable, unknown_form
 from splitbrain.checkers.history import History, HistoryError
-from splitbrain.checkers.values import show
+from splitbrain.checkers.history.amounts import Amount, exact, is_amount, is_between
+from splitbrain.checkers.history.calls import Call, calls_of, hashable, unknown_form
+from splitbrain.checkers.history.values import show
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings, some
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from splitbrain.checkers.calls import calls_of, hashable
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.calls import calls_of, hashable
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings, some
 

@@ -6,10 +6,10 @@ from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from splitbrain.checkers.calls import Call, unknown_form
-from splitbrain.checkers.values import show
+from splitbrain.checkers.history.calls import Call, unknown_form
+from splitbrain.checkers.history.values import show
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 
 EVIDENCE_LINES = 20
 EXAMPLES_MAX = 3

@@ -27,9 +27,9 @@ from bisect import bisect_left
 from collections.abc import Sequence
 from typing import Any
 
-from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History
-from splitbrain.checkers.values import show
+from splitbrain.checkers.history.calls import Call, calls_of, hashable
+from splitbrain.checkers.history.values import show
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings, elements_read, some
 

@@ -8,9 +8,9 @@ from typing import Any
 
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import History, Op
+from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import MultiRegister, model_by_name
-from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import Confirmation, ConfirmationScope, Verdict, worst
 
 NAME = "multi-register"

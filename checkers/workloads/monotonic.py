@@ -21,11 +21,11 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
 from typing import Any, NamedTuple
 
-from splitbrain.checkers.amounts import is_amount
-from splitbrain.checkers.calls import Call, calls_of, hashable, unknown_form
 from splitbrain.checkers.history import CheckerCallError, History
+from splitbrain.checkers.history.amounts import is_amount
+from splitbrain.checkers.history.calls import Call, calls_of, hashable, unknown_form
+from splitbrain.checkers.history.values import show
 from splitbrain.checkers.transactions.graph import cyclic_components, find_cycle
-from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings
 

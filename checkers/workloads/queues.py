@@ -33,10 +33,10 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.calls import Call, calls_of, hashable
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.checkers.workloads.findings import Findings, some
 
 QUEUE = "queue"

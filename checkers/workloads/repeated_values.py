@@ -22,12 +22,12 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.budget import Budget
-from splitbrain.checkers.calls import hashable
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.calls import hashable
+from splitbrain.checkers.history.values import show
 from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.transactions import OtherKey, Transaction, transactions_of
 from splitbrain.checkers.transactions.isolation import forbids, models_in
-from splitbrain.checkers.values import show
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.sequential import check_sequential
 

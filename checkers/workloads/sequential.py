@@ -10,13 +10,13 @@ from dataclasses import replace
 
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import CheckerCallError, History, collector_paused
+from splitbrain.checkers.history.synonyms import in_terms_of, with_invoked_writes
+from splitbrain.checkers.history.values import freeze
 from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.linear.order_verdict import OrderCheck
 from splitbrain.checkers.linear.problem import groups_of
 from splitbrain.checkers.models import Model, MultiRegister, Register, model_by_name, uses_of
 from splitbrain.checkers.models.validation import ModelError, retrying, returning
-from splitbrain.checkers.synonyms import in_terms_of, with_invoked_writes
-from splitbrain.checkers.values import freeze
 from splitbrain.checkers.verdict import Verdict
 
 NAME = "sequential"

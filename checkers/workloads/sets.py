@@ -32,9 +32,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from splitbrain.checkers.calls import Call, calls_of, hashable, seconds
 from splitbrain.checkers.history import History, Op
-from splitbrain.checkers.values import same
+from splitbrain.checkers.history.calls import Call, calls_of, hashable, seconds
+from splitbrain.checkers.history.values import same
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings, elements_read, some
 

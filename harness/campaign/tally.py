@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.requirements import Requirements, fault_kinds
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, Valid

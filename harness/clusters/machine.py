@@ -11,7 +11,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers import fast
+from splitbrain.checkers.compiled import fast
 from splitbrain.harness.clusters.real import fuse_disks, scopes
 
 PATH = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"

@@ -8,7 +8,7 @@ from typing import IO, Any
 from rich import console
 from rich.segment import Segment
 
-from splitbrain.checkers.text import printable
+from splitbrain.checkers.verdict.text import printable
 
 
 class Console(console.Console):

@@ -6,8 +6,8 @@ import argparse
 import sys
 from pathlib import Path
 
-from splitbrain.checkers.text import one_line
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.text import one_line
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.errors import EXIT_VALID, SetupError
 from splitbrain.harness.nightly.publishing import Repository
 

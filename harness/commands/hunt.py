@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import systems
 from splitbrain.harness.campaign import hunt, pool
 from splitbrain.harness.campaign.hunt import Detection, HuntResult, Mutant

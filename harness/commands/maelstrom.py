@@ -16,7 +16,7 @@ from typing import Any
 
 from rich.markup import escape
 
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import clusters
 from splitbrain.harness import config as configs
 from splitbrain.harness.campaign.loop import Campaign

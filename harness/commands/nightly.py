@@ -8,8 +8,8 @@ import os
 import sys
 from pathlib import Path
 
-from splitbrain.checkers.text import one_line
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.text import one_line
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.archive import prune
 from splitbrain.harness.archive.listing import shown_size
 from splitbrain.harness.campaign import pool

@@ -15,7 +15,7 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
-from splitbrain.checkers.text import one_line
+from splitbrain.checkers.verdict.text import one_line
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.recorder import Recorder

@@ -15,7 +15,7 @@ from pathlib import Path
 from rich.markup import escape
 
 from splitbrain.checkers.formats import unpack
-from splitbrain.checkers.text import one_line
+from splitbrain.checkers.verdict.text import one_line
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress

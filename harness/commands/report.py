@@ -6,9 +6,9 @@ import argparse
 import sys
 from pathlib import Path
 
-from splitbrain.checkers.code_gate import CodeNotAllowedError, named_by
 from splitbrain.checkers.formats.unpack import stored
-from splitbrain.checkers.text import one_line
+from splitbrain.checkers.plugins.code_gate import CodeNotAllowedError, named_by
+from splitbrain.checkers.verdict.text import one_line
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands import check
 from splitbrain.harness.commands.check import one

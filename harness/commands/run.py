@@ -10,8 +10,8 @@ from pathlib import Path
 
 from rich.markup import escape
 
-from splitbrain.checkers.text import one_line
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.text import one_line
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.progress import LiveProgress, PlainProgress
 from splitbrain.harness.commands.recording import new_run

@@ -10,8 +10,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.text import one_line
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.text import one_line
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.recording import kept, new_run

@@ -13,8 +13,8 @@ from typing import Any, NamedTuple, TextIO
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.text import one_line, shell_command
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.text import one_line, shell_command
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.campaign.tally import Group
 from splitbrain.harness.config import SCENARIO_S_MAX, Config, durations, flags

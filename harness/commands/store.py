@@ -9,8 +9,8 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers.text import one_line
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.text import one_line
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.archive import listing
 from splitbrain.harness.archive.listing import STATES, Row
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_VALID, ConfigError

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers.text import one_line, shell_command
+from splitbrain.checkers.verdict.text import one_line, shell_command
 from splitbrain.harness import systems
 from splitbrain.harness.campaign import pool, results_file
 from splitbrain.harness.campaign.loop import Campaign, Workers

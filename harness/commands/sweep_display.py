@@ -12,8 +12,8 @@ from rich.progress_bar import ProgressBar
 from rich.table import Table
 from rich.text import Text
 
-from splitbrain.checkers.text import one_line
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.text import one_line
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign.tally import Group, Tally
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.errors import JSON_VALID

@@ -5,8 +5,9 @@ Rules of this module
     2. Colors and progress displays need escape sequences. They go through `harness.commands.console.Console`, which
         escapes the
        text that it renders and writes to the real stream.
-    3. A stream cannot tell a user's newline from ours. `Verdict.lines` escapes them (`checkers.text.one_line`); error
-       messages and reports, which may quote a log, mark the lines that follow (`checkers.text.one_message`).
+    3. A stream cannot tell a user's newline from ours. `Verdict.lines` escapes them (`checkers.verdict.text.one_line`);
+       error messages and reports, which may quote a log, mark the lines that follow
+       (`checkers.verdict.text.one_message`).
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ class EscapingStream:
         """Write the text, escaped."""
         if text.replace("\n", "").isprintable():
             return self.unescaped.write(text)
-        from splitbrain.checkers.text import printable  # noqa: PLC0415 - importing the checkers delays every command
+        from splitbrain.checkers.verdict.text import printable  # noqa: PLC0415 - importing the checkers delays every command
 
         self.unescaped.write(printable(text))
         return len(text)
@@ -44,7 +45,7 @@ class EscapingStream:
 def write_error(message: str) -> None:
     """Write a message to standard error; no text in it can pass for another line of output."""
     if not message.isprintable():
-        from splitbrain.checkers.text import one_message  # noqa: PLC0415 - as above
+        from splitbrain.checkers.verdict.text import one_message  # noqa: PLC0415 - as above
 
         message = one_message(message)
     sys.stderr.write(f"{message}\n")

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 import sys
 
-from splitbrain.checkers import fast
+from splitbrain.checkers.compiled import fast
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:

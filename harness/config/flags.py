@@ -10,7 +10,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.text import shell_command
+from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.harness.config import durations
 from splitbrain.harness.config.credentials.masking import register_arguments
 from splitbrain.harness.config.credentials.settings import concealed

@@ -1,4 +1,4 @@
-"""A user's own code, for commands: `checkers.own_code`, whose complaints are here the user's to act on."""
+"""A user's own code, for commands: `checkers.plugins.own_code`, whose complaints are here the user's to act on."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ import shlex
 from pathlib import Path
 from typing import Any
 
-from splitbrain.checkers import own_code
-from splitbrain.checkers.own_code import OwnCodeError, file_beside, is_place
+from splitbrain.checkers.plugins import own_code
+from splitbrain.checkers.plugins.own_code import OwnCodeError, file_beside, is_place
 from splitbrain.harness.errors import ConfigError
 
 __all__ = ["absolute", "file_beside", "is_place", "load", "made", "short"]

@@ -19,7 +19,7 @@ from typing import TypeVar
 from msgspec.structs import replace
 
 import splitbrain
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import run_tasks
 from splitbrain.harness.config import Config

@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.checkers.text import one_line
+from splitbrain.checkers.verdict.text import one_line
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.nightly.corpus import STILL_FAILS, Failure
 from splitbrain.harness.record.files import FAILURE

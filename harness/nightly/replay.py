@@ -15,7 +15,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
 from splitbrain.harness.config.seeds import Streams, below

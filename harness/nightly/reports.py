@@ -29,8 +29,8 @@ from xml.etree import ElementTree as ET
 import msgspec
 
 from splitbrain.checkers.linear.explain import TABLE_HEADINGS
-from splitbrain.checkers.text import one_line, printable, shell_command
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.text import one_line, printable, shell_command
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.errors import JSON_VALID, SetupError, Valid
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign

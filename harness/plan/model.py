@@ -19,7 +19,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.code_gate import CodeNotAllowedError, named_by
+from splitbrain.checkers.plugins.code_gate import CodeNotAllowedError, named_by
 from splitbrain.harness import systems, workloads
 from splitbrain.harness.config import Config, located, paths, validate
 from splitbrain.harness.config.credentials.settings import concealed

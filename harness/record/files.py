@@ -40,7 +40,7 @@ def command(name: str, run_dir: str | Path) -> str:
     >>> command("replay", "my store/latest")
     "splitbrain replay 'my store/latest'"
     """
-    from splitbrain.checkers.text import shell_command  # noqa: PLC0415 - listing a store needs no checker
+    from splitbrain.checkers.verdict.text import shell_command  # noqa: PLC0415 - listing a store needs no checker
 
     return shell_command("splitbrain", name, str(run_dir))
 

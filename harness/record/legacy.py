@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.formats.unpack import open_lines
 from splitbrain.checkers.history import Op
-from splitbrain.checkers.words import BEFORE
+from splitbrain.checkers.verdict.words import BEFORE
 from splitbrain.harness.record import files
 from splitbrain.harness.record.fault_events import FaultJournal
 from splitbrain.harness.record.results import Results, StoredFault

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.checkers import Op, encode_header, encode_op
-from splitbrain.checkers.catalogue import CheckerCall
+from splitbrain.checkers.judge.catalogue import CheckerCall
 from splitbrain.checkers.linear.online import Online
 from splitbrain.harness.errors import SetupError
 

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING, Any, Literal
 import msgspec
 from msgspec import UNSET, UnsetType
 
-from splitbrain.checkers.formats import read_history
 from splitbrain.checkers.formats.unpack import read_document, stored
 from splitbrain.checkers.history import History, HistoryError
+from splitbrain.checkers.interpret.files import read_history
 from splitbrain.harness.errors import VALID_OF_JSON, ConfigError, Valid
 from splitbrain.harness.record import files
 from splitbrain.harness.systems.invariants import InvariantViolation

@@ -6,7 +6,7 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from splitbrain.checkers.text import xml_text
+from splitbrain.checkers.verdict.text import xml_text
 from splitbrain.harness.record.results import StoredFault
 from splitbrain.nemesis.plan.faults import FAULT_TYPES, name_of
 from splitbrain.nemesis.plan.kinds import KINDS

@@ -14,8 +14,8 @@ import math
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
-from splitbrain.checkers.formats import read_history
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.interpret.files import read_history
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.record import store
 from splitbrain.harness.record.results import Results, StoredFault

@@ -14,8 +14,8 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers import Op, encode_op, read_history
-from splitbrain.checkers.code_gate import CodeNotAllowedError
 from splitbrain.checkers.formats.unpack import open_lines, stored
+from splitbrain.checkers.plugins.code_gate import CodeNotAllowedError
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.sim.messages import SimCluster
 from splitbrain.harness.plan import Plan

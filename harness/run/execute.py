@@ -11,10 +11,10 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers import own_code
 from splitbrain.checkers.linear.online import Online
 from splitbrain.checkers.models import Register
-from splitbrain.checkers.user_checker import is_own
+from splitbrain.checkers.plugins import own_code
+from splitbrain.checkers.plugins.user_checker import is_own
 from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import make_cluster

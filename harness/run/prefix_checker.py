@@ -18,7 +18,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers import Budget, History, Model, Op, Verdict, check_linearizable
-from splitbrain.checkers.catalogue import CheckerCall, run_checker
+from splitbrain.checkers.judge.catalogue import CheckerCall, run_checker
 from splitbrain.checkers.models import Register, model_by_name
 
 #: No later operation can undo a violation of these. The others need final reads, or are user-defined.

@@ -104,6 +104,6 @@ def _ending(run: ScenarioResult) -> str:
 
 
 def _encoded(op: Op) -> str:
-    from splitbrain.checkers.formats import encode_op  # noqa: PLC0415 - rare, and slow to import
+    from splitbrain.checkers.interpret.files import encode_op  # noqa: PLC0415 - rare, and slow to import
 
     return encode_op(op).decode().strip()[:200]

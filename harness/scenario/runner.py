@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config import Config, ScenarioConfig
 from splitbrain.harness.config.credentials.references import resolve
 from splitbrain.harness.scenario.context import Scenario

@@ -20,7 +20,7 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from splitbrain.checkers import HistoryError
 from splitbrain.checkers.formats import unpack
-from splitbrain.checkers.text import printable
+from splitbrain.checkers.verdict.text import printable
 from splitbrain.harness.archive import listing
 from splitbrain.harness.archive.listing import STATES, shown_size
 from splitbrain.harness.errors import ConfigError, SplitbrainError

@@ -17,7 +17,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.verdict.checks import Check
 
 CHECK = "exercised"

@@ -13,7 +13,7 @@ from typing import Literal
 
 import msgspec
 
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.requirements import TEST_WAS_OVER
 from splitbrain.harness.verdict.signature import normalize
 from splitbrain.nemesis.node_exits import NodeExit

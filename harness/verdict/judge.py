@@ -1,7 +1,8 @@
 """Verdicts of a run: what its workload asks for, and whether the run can bear a verdict at all.
 
     linearizable   the history fits the workload's model, where it has one
-    ...            the workload's checkers, each under its own name (`checkers.catalogue`), and `revisions` where the
+    ...            the workload's checkers, each under its own name (`checkers.judge.catalogue`), and `revisions` where
+    the
                    system numbers all changes and tells clients
     invariants     no term had two leaders; in the simulator, all invariants of the protocol held after each event
     replicas       nodes at one position of the system's history held the same, where the system tells what they hold
@@ -35,7 +36,7 @@ from splitbrain.checkers import (
     History,
     Op,
 )
-from splitbrain.checkers.catalogue import CheckerCall, run_checker
+from splitbrain.checkers.judge.catalogue import CheckerCall, run_checker
 from splitbrain.checkers.linear.commit_log import CHECKER, LoggedRequest, check_with_log
 from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.harness.config import Config

@@ -10,9 +10,9 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict, check_linearizable
-from splitbrain.checkers.drawing import abridged
 from splitbrain.checkers.linear.anomalies import CONFIGURATIONS_MAX, find_anomalies, with_names
 from splitbrain.checkers.verdict import ConfirmationScope
+from splitbrain.checkers.verdict.drawing import abridged
 from splitbrain.harness.verdict.checks import Check
 
 CLASSIFIED_KEYS_MAX = 100
@@ -53,7 +53,7 @@ def check_model(
         return crashed("linearizable", error)
     if verdict.valid != "invalid":
         return Check("linearizable", verdict.valid, tuple(verdict.lines()), details(verdict))
-    from splitbrain.checkers.hints import hints  # noqa: PLC0415 - slow to load
+    from splitbrain.checkers.judge.hints import hints  # noqa: PLC0415 - slow to load
 
     verdict = replace(verdict, notes=(*verdict.notes, *hints(History.of(ops), None)))
     keys = verdict.failing_keys[:CLASSIFIED_KEYS_MAX] if verdict.keys > 1 else None

@@ -10,8 +10,8 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers import Op
-from splitbrain.checkers.text import one_message
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.text import one_message
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config import paths
 from splitbrain.harness.config.credentials.settings import concealed_system
 from splitbrain.harness.errors import JSON_VALID, Valid

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from splitbrain.checkers.history import History, Op
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.checkers.workloads.stats import check_stats
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.record.facts import RunRecord

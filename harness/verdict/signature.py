@@ -17,7 +17,7 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from splitbrain.checkers.words import meaning
+from splitbrain.checkers.verdict.words import meaning
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.systems.invariants import INVARIANTS
 from splitbrain.harness.verdict.checks import Check

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from splitbrain.checkers import History, Model, Op
-from splitbrain.checkers.catalogue import run_checker
+from splitbrain.checkers.judge.catalogue import run_checker
 from splitbrain.checkers.linear.anomalies import find_anomalies
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.components import resolve

@@ -8,9 +8,9 @@ from collections.abc import Mapping
 from functools import cache
 from typing import Any
 
-from splitbrain.checkers.catalogue import run_checker
 from splitbrain.checkers.check import call_of
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
+from splitbrain.checkers.judge.catalogue import run_checker
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.masking import mask_value
 from splitbrain.harness.config.credentials.references import resolve

@@ -8,7 +8,7 @@ Theory of operation
     contract    what each operation means to the system under test. A system has one contract for each workload that
                 it can serve, by the workload's name (`harness.systems.base.Driver.contracts`)
     model       what histories must be linearizable to, or
-    checkers    what else must hold of them: names of `checkers.catalogue` with their options
+    checkers    what else must hold of them: names of `checkers.judge.catalogue` with their options
     options     what a user may set with `--option NAME=VALUE` or `[workload_options]`
 
     The history's header names the model or the checkers, so that `splitbrain check` decides about a stored history
@@ -21,7 +21,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from splitbrain.checkers.catalogue import CheckerCall
+from splitbrain.checkers.judge.catalogue import CheckerCall
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams
 

@@ -16,7 +16,7 @@ from collections.abc import Mapping, Sequence
 from itertools import count
 from typing import Any
 
-from splitbrain.checkers.catalogue import CheckerCall
+from splitbrain.checkers.judge.catalogue import CheckerCall
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.generators import ask

@@ -20,7 +20,7 @@ from collections.abc import Mapping, Sequence
 from itertools import count
 from typing import Any
 
-from splitbrain.checkers.catalogue import CheckerCall
+from splitbrain.checkers.judge.catalogue import CheckerCall
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams, below
 from splitbrain.harness.generators import ask, each_thread

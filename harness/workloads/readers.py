@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import count
 from typing import Any
 
-from splitbrain.checkers.catalogue import CheckerCall
+from splitbrain.checkers.judge.catalogue import CheckerCall
 from splitbrain.checkers.workloads.sessions import GUARANTEES
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams, below, pick

@@ -21,7 +21,7 @@ from __future__ import annotations
 import random
 from collections.abc import Mapping, Sequence
 
-from splitbrain.checkers.catalogue import CheckerCall
+from splitbrain.checkers.judge.catalogue import CheckerCall
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import Streams, below, between, pick
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings

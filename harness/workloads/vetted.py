@@ -16,11 +16,11 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.catalogue import run_checker
 from splitbrain.checkers.check import call_of
 from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
+from splitbrain.checkers.judge.catalogue import run_checker
 from splitbrain.checkers.models import model_by_name
-from splitbrain.checkers.user_checker import check_at, is_own, line_of
+from splitbrain.checkers.plugins.user_checker import check_at, is_own, line_of
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.seeds import Streams

@@ -207,7 +207,7 @@ def test_a_checker_of_other_histories(cli, tmp_path, monkeypatch):
     code, out, _ = cli("check", file, "--checker", "list-append")
     assert (code, "so use --checker rw-register" in out) == (2, True)
     with monkeypatch.context() as patch:
-        patch.setattr("splitbrain.checkers.catalogue.run_checker", lambda call, history: call + history)
+        patch.setattr("splitbrain.checkers.judge.catalogue.run_checker", lambda call, history: call + history)
         code, out, err = cli("check", file, "--checker", "session")
     assert (code, "Traceback" in err) == (2, False)
     assert "the checker session failed with TypeError" in out

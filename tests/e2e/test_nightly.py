@@ -8,7 +8,7 @@ from xml.etree import ElementTree as ET
 import msgspec
 import pytest
 
-from splitbrain.checkers import own_code
+from splitbrain.checkers.plugins import own_code
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
 from splitbrain.harness.nightly import corpus, evidence, recheck, reports, settings, trials

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers.formats import unpack
-from splitbrain.checkers.own_code import module_from_file
+from splitbrain.checkers.plugins.own_code import module_from_file
 from splitbrain.harness.config import Config, ScenarioConfig
 from splitbrain.harness.config.flags import command_of
 from splitbrain.harness.nightly import night as nights

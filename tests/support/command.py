@@ -13,7 +13,7 @@ from concurrent.futures import Executor, Future
 from pathlib import Path
 from typing import NamedTuple
 
-from splitbrain.checkers import own_code
+from splitbrain.checkers.plugins import own_code
 from splitbrain.harness import cli, systems, workloads
 from splitbrain.harness.sim.isolation.modules import file_of, is_user_module
 from splitbrain.harness.subjects import settings

@@ -33,8 +33,8 @@ from dataclasses import dataclass, replace
 from typing import Any, cast
 
 from splitbrain.checkers.budget import now_s
-from splitbrain.checkers.drawing import START, Arrow, Box, Figure
 from splitbrain.checkers.history import READS, Operation
+from splitbrain.checkers.history.values import TRUE, show
 from splitbrain.checkers.linear.explain.clashing_writes import clashing
 from splitbrain.checkers.linear.explain.weakening import between, first_impossible, give_up
 from splitbrain.checkers.linear.problem import (
@@ -51,8 +51,8 @@ from splitbrain.checkers.models import Model, Register, effect_of
 from splitbrain.checkers.models.descriptions import describes_states, state_text
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.models.versioned import PUT as VERSIONED_PUT
-from splitbrain.checkers.values import TRUE, show
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.drawing import START, Arrow, Box, Figure
+from splitbrain.checkers.verdict.words import counted
 
 LINES_MAX = 20
 _CHECKS_MAX = 1_500
@@ -149,7 +149,7 @@ class _Impossible:
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """A counterexample, as at most `LINES_MAX` lines and as a figure (`checkers.drawing`); see `Verdict`."""
+    """A counterexample, as at most `LINES_MAX` lines and as a figure (`checkers.verdict.drawing`); see `Verdict`."""
 
     lines: tuple[str, ...]
     figure: Figure | None = None

@@ -14,11 +14,11 @@ from itertools import pairwise
 
 import networkx as nx
 
-from splitbrain.checkers.digraphs import shortest_cycle, shortest_path
-from splitbrain.checkers.drawing import START, Arrow
 from splitbrain.checkers.history import Operation
+from splitbrain.checkers.history.values import show
 from splitbrain.checkers.models import Model, RegisterCode, register_code
-from splitbrain.checkers.values import show
+from splitbrain.checkers.verdict.digraphs import shortest_cycle, shortest_path
+from splitbrain.checkers.verdict.drawing import START, Arrow
 
 #: The node of the initial value; operations are named by `Operation.invoke_index`.
 INITIAL = START

@@ -48,7 +48,7 @@ from collections.abc import Mapping
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.checkers.workloads.findings import Findings, some
 from splitbrain.checkers.workloads.logs.cycles import find_cycle
 from splitbrain.checkers.workloads.logs.messages import Book

@@ -19,7 +19,7 @@ import itertools
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.checkers.workloads.logs.messages import Book
 from splitbrain.checkers.workloads.logs.operations import Polled, Turn
 from splitbrain.checkers.workloads.logs.positions import Between
@@ -122,7 +122,7 @@ def find_cycle(book: Book, between: Mapping[tuple[str, object], Between]) -> tup
 
 def _shortest(before: Sequence[Sequence[int]], cycle: Sequence[int]) -> list[int]:
     """A shortest cycle through one of the first nodes of this one, each node before the next."""
-    from splitbrain.checkers import digraphs  # noqa: PLC0415 - imports networkx
+    from splitbrain.checkers.verdict import digraphs  # noqa: PLC0415 - imports networkx
 
     graph = digraphs.from_successors(dict(enumerate(before))).reverse(copy=True)
     return digraphs.shortest_cycle(graph, cycle[:_STARTS])

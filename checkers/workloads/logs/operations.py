@@ -24,9 +24,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from splitbrain.checkers.calls import Call, calls_of, hashable, unknown_form
 from splitbrain.checkers.history import History, HistoryError
-from splitbrain.checkers.values import show
+from splitbrain.checkers.history.calls import Call, calls_of, hashable, unknown_form
+from splitbrain.checkers.history.values import show
 from splitbrain.checkers.workloads import LOG_OPERATIONS
 
 OPERATIONS = LOG_OPERATIONS  # its released name

@@ -9,9 +9,10 @@ import sys
 from pathlib import Path
 
 from splitbrain.checkers import ALGORITHMS, MODELS, Budget
-from splitbrain.checkers.formats import FORMATS, ORDERS, stores, unpack
-from splitbrain.checkers.formats.fields import EXTRA_ROLES, LAYOUT_ROLES
-from splitbrain.checkers.text import one_line
+from splitbrain.checkers.formats import stores, unpack
+from splitbrain.checkers.interpret.fields import EXTRA_ROLES, LAYOUT_ROLES
+from splitbrain.checkers.interpret.files import FORMATS, ORDERS
+from splitbrain.checkers.verdict.text import one_line
 from splitbrain.harness.commands.check import one
 from splitbrain.harness.commands.check.folder import check_folder, check_several
 from splitbrain.harness.errors import ConfigError

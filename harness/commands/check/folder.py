@@ -12,9 +12,9 @@ from typing import Any
 from splitbrain.checkers import HistoryError
 from splitbrain.checkers.formats import stores
 from splitbrain.checkers.history import NoHistoryError
-from splitbrain.checkers.text import one_line
 from splitbrain.checkers.verdict import worst
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.text import one_line
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.commands.check.one import Checked, Task, check
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_CODES, EXIT_INTERNAL, ConfigError
 

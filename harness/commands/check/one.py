@@ -15,15 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from splitbrain.checkers import (
-    Budget,
-    History,
-    HistoryError,
-    Model,
-    Verdict,
-    fast,
-    read_history,
-)
+from splitbrain.checkers import Budget, History, HistoryError, Model, Verdict, read_history
 from splitbrain.checkers.check import (
     SEQUENTIAL,
     Judgement,
@@ -33,16 +25,17 @@ from splitbrain.checkers.check import (
     loaded,
     read_within,
 )
-from splitbrain.checkers.code_gate import named_by
-from splitbrain.checkers.formats import read_files
-from splitbrain.checkers.formats.fields import mapping_of
+from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.history import CheckerCallError
+from splitbrain.checkers.history.values import show
+from splitbrain.checkers.interpret.fields import mapping_of
+from splitbrain.checkers.interpret.files import read_files
 from splitbrain.checkers.models.descriptions import described, states_after
 from splitbrain.checkers.models.validation import terms_of
-from splitbrain.checkers.own_code import is_place
-from splitbrain.checkers.text import one_line
-from splitbrain.checkers.values import show
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.plugins.code_gate import named_by
+from splitbrain.checkers.plugins.own_code import is_place
+from splitbrain.checkers.verdict.text import one_line
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_CODES, EXIT_INTERNAL, ConfigError
 
 if TYPE_CHECKING:
@@ -171,7 +164,7 @@ def _hinted(verdicts: Sequence[Verdict], history: History, model: Model | None) 
     wrong = next((verdict for verdict in verdicts if verdict.valid == "invalid"), None)
     if wrong is None:
         return list(verdicts)
-    from splitbrain.checkers.hints import hints  # noqa: PLC0415 - only for these
+    from splitbrain.checkers.judge.hints import hints  # noqa: PLC0415 - only for these
 
     keys = wrong.failing_keys if wrong.checker == "linearizable" and wrong.keys > 1 else ()
     found = hints(history, model, keys, wrong)
@@ -288,7 +281,7 @@ def draw(path: Path, checked: Checked) -> None:
     if checked.verdict.figure is None:
         sys.stderr.write(f"note: there is no counterexample to draw, so {path} is not written\n")
         return
-    from splitbrain.checkers import digraphs, drawing  # noqa: PLC0415 - imports networkx
+    from splitbrain.checkers.verdict import digraphs, drawing  # noqa: PLC0415 - imports networkx
 
     render = {".svg": drawing.svg, ".dot": digraphs.dot, ".graphml": digraphs.graphml}[path.suffix]
     try:

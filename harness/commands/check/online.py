@@ -10,8 +10,8 @@ from pathlib import Path
 
 from splitbrain.checkers import HistoryError, merge
 from splitbrain.checkers.formats.unpack import lines_of, stored
+from splitbrain.checkers.judge.stored_verdict import verdicts_of_run
 from splitbrain.checkers.linear.online import check_stream
-from splitbrain.checkers.stored_verdict import verdicts_of_run
 from splitbrain.harness.commands.check.one import json_value
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from string import Template
 
 from splitbrain._origin import requirement
-from splitbrain.checkers.text import shell_command
+from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.harness.errors import EXIT_VALID, ConfigError, SetupError
 
 NAME_CHARS_MAX = 60  # it also names a nightly suite

@@ -1,8 +1,8 @@
 """References to secrets: `env:NAME` stands for the value of an environment variable.
 
 A literal secret is stored and printed as `env:SPLITBRAIN_SECRET_NAME@ID`. If that variable is not set, the ID finds a
-private copy of the value (`checkers.user_state`), so the run replays on the machine that made it. The ID is random,
-because a digest would let a reader of the plan test guesses.
+private copy of the value (`checkers.plugins.user_state`), so the run replays on the machine that made it. The ID is
+random, because a digest would let a reader of the plan test guesses.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import os
 import re
 from typing import Any
 
-from splitbrain.checkers import user_state
+from splitbrain.checkers.plugins import user_state
 from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.config.credentials.detection import is_secret, is_secret_name
 from splitbrain.harness.errors import ConfigError

@@ -13,10 +13,10 @@ from importlib import resources
 
 import msgspec
 
-from splitbrain.checkers import drawing
-from splitbrain.checkers.catalogue import CHECKERS
-from splitbrain.checkers.text import printable, shell_command
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.judge.catalogue import CHECKERS
+from splitbrain.checkers.verdict import drawing
+from splitbrain.checkers.verdict.text import printable, shell_command
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.record import files
 from splitbrain.harness.record.results import StoredCheck, StoredFault
 from splitbrain.harness.report.page import charts, lamport, logs, words

@@ -14,16 +14,16 @@ import msgspec
 from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.etcd import schema as etcd
 from splitbrain.checkers.etcd.operations import Operation, Watch, operations_of
-from splitbrain.checkers.formats import encode_op
 from splitbrain.checkers.history import History, Op, order_numbers
+from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.interpret.files import encode_op
 from splitbrain.checkers.linear.explain import call_text
 from splitbrain.checkers.linear.linearization import linearizations
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.descriptions import described, describes_states, states_after
 from splitbrain.checkers.models.validation import ModelError, returning
-from splitbrain.checkers.text import printable
-from splitbrain.checkers.values import freeze, show
 from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict.text import printable
 from splitbrain.harness.report.page import operations
 from splitbrain.harness.report.page.nemesis import bands_in
 from splitbrain.harness.report.page.source import EVENT_US, Source

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from splitbrain.checkers.history import Op
-from splitbrain.checkers.values import freeze, show
+from splitbrain.checkers.history.values import freeze, show
 from splitbrain.harness.record.fault_events import FaultJournal, event_id
 from splitbrain.harness.report.axes import Band
 

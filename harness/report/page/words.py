@@ -14,8 +14,8 @@ from html import escape
 from itertools import groupby
 from typing import NamedTuple
 
-from splitbrain.checkers.drawing import Box, Figure
-from splitbrain.checkers.words import is_table_row
+from splitbrain.checkers.verdict.drawing import Box, Figure
+from splitbrain.checkers.verdict.words import is_table_row
 from splitbrain.harness.record.results import StoredCheck
 from splitbrain.harness.systems.invariants import INVARIANTS, InvariantViolation
 
@@ -24,7 +24,7 @@ _SPAN = re.compile(r"\[(\d+)\.\.\d*\]")
 _MENTION = re.compile(r"\[(\d+)(\.\.\d*)?\]")
 NAME_CHARS = 40
 _STATUSES = {"ok": "", "info": "indeterminate", "mismatch": "rejected"}
-CAUSE = ", which only ["  # of a note that says what may be behind it (`checkers.hints`)
+CAUSE = ", which only ["  # of a note that says what may be behind it (`checkers.judge.hints`)
 
 
 class Known(NamedTuple):

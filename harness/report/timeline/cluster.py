@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from splitbrain.checkers import Op
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import systems
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.own_code import short

@@ -12,7 +12,7 @@ from typing import Any
 
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.history import Operation
-from splitbrain.checkers.values import freeze
+from splitbrain.checkers.history.values import freeze
 from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.systems.invariants import INVARIANTS
 from splitbrain.harness.verdict.signature import CRASH

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.clusters.base import Cluster, Overheard
 from splitbrain.harness.clusters.maelstrom.journal import between_nodes
 from splitbrain.harness.clusters.sim.messages import SimCluster

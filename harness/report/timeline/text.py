@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from splitbrain.checkers.words import counted
+from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.record.events import NEMESIS, Event, Kind
 
 HEADER = "   seconds  source     event"

@@ -6,8 +6,9 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from splitbrain.checkers import History, Op, check_linearizable, drawing
-from splitbrain.checkers.drawing import Arrow, Box, Figure
+from splitbrain.checkers import History, Op, check_linearizable
+from splitbrain.checkers.verdict import drawing
+from splitbrain.checkers.verdict.drawing import Arrow, Box, Figure
 
 
 def stale(key="x"):

@@ -3,7 +3,7 @@
 import pytest
 
 from splitbrain.checkers import History, Op
-from splitbrain.checkers.hints import hints
+from splitbrain.checkers.judge.hints import hints
 
 
 @pytest.mark.parametrize(

@@ -12,8 +12,8 @@ import pytest
 
 from splitbrain import AnyOf, Inconsistent, check, read_history
 from splitbrain.checkers import check_linearizable, linearizations
+from splitbrain.checkers.history.values import show
 from splitbrain.checkers.linear.online import check_stream
-from splitbrain.checkers.values import show
 from tests.tiers import cases
 
 SEEDS = cases([90, 2000], default=[90])

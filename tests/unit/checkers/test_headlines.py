@@ -7,8 +7,7 @@ import msgspec
 import pytest
 
 import splitbrain
-from splitbrain.checkers import excerpts
-from splitbrain.checkers.verdict import Verdict, merge
+from splitbrain.checkers.verdict import Verdict, excerpts, merge
 
 
 def serial(*operations):

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.checkers import compiled, fast
-from splitbrain.checkers.compiled import arrays, build
+from splitbrain.checkers import compiled
+from splitbrain.checkers.compiled import arrays, build, fast
 from splitbrain.harness.clusters import machine
 from tests.mutants import interpreted
 from tests.tiers import cases
@@ -44,7 +44,7 @@ def test_a_toolchain_without_link_time_optimization_still_compiles_them(monkeypa
 
 
 def test_every_kernel_module_is_built():
-    assert {path.stem for path in FOLDER.glob("*.py")} == {*compiled.MODULES, "__init__", "build"}
+    assert {path.stem for path in FOLDER.glob("*.py")} == {*compiled.MODULES, "__init__", "build", "fast"}
 
 
 @COMPILED

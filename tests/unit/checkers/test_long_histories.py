@@ -8,26 +8,18 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace as replace_op
 
-from splitbrain.checkers import (
-    History,
-    Op,
-    check_linearizable,
-    encode_op,
-    events,
-    excerpts,
-    fast,
-    model_by_name,
-    parse_history,
-)
+from splitbrain.checkers import History, Op, check_linearizable, encode_op, model_by_name, parse_history
 from splitbrain.checkers.check import check
-from splitbrain.checkers.drawing import Box, Figure
-from splitbrain.checkers.hints import hints
+from splitbrain.checkers.compiled import fast
+from splitbrain.checkers.history import events
+from splitbrain.checkers.judge.hints import hints
 from splitbrain.checkers.linear import confirmation
-from splitbrain.checkers.own_code import module_from_file
+from splitbrain.checkers.plugins.own_code import module_from_file
 from splitbrain.checkers.transactions import causal
 from splitbrain.checkers.transactions import check as transactions
 from splitbrain.checkers.transactions.rw_register import check_rw_register
-from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict import Verdict, excerpts
+from splitbrain.checkers.verdict.drawing import Box, Figure
 from tests.tiers import cases
 
 BENCHMARKS = Path(__file__).parents[3] / "benchmarks"

@@ -15,15 +15,8 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers import HistoryError, read_history
 from splitbrain.checkers.check import judge
-from splitbrain.checkers.formats import (
-    DIGITS_MAX,
-    FORMATS,
-    archives,
-    decode_line,
-    nesting,
-    parse_history,
-    unpack,
-)
+from splitbrain.checkers.formats import archives, nesting, unpack
+from splitbrain.checkers.interpret.files import DIGITS_MAX, FORMATS, decode_line, parse_history
 
 PAIR = (
     b'{"process":0,"type":"invoke","f":"write","value":1}\n{"process":0,"type":"ok","f":"write","value":1}\n'

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.checkers import drawing
-from splitbrain.checkers.text import one_line, shell_command
+from splitbrain.checkers.verdict import drawing
+from splitbrain.checkers.verdict.text import one_line, shell_command
 
 HOSTILE = "</text><script>&\"'\\\0\x1b[2J\x9b\r\u202e\ud800\uffff"
 

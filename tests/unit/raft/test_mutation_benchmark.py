@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.checkers.own_code import module_from_file
+from splitbrain.checkers.plugins.own_code import module_from_file
 
 BENCHMARK = module_from_file(Path(__file__).parents[3] / "benchmarks" / "raft_mutants.py")
 SOURCE = '''

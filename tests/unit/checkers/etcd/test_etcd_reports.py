@@ -10,7 +10,7 @@ from splitbrain.checkers import Budget, HistoryError, read_history, write_histor
 from splitbrain.checkers.check import check
 from splitbrain.checkers.etcd import replay
 from splitbrain.checkers.etcd.check import check_etcd
-from splitbrain.checkers.formats import etcd
+from splitbrain.checkers.interpret import etcd
 from tests.support.etcd_reports import COMPACTED, FUTURE, Server, generate, is_linearizable, put, txn, write
 from tests.tiers import cases
 

@@ -16,7 +16,7 @@ from splitbrain.checkers import (
     parse_history,
     read_history,
 )
-from splitbrain.checkers.values import FALSE, TRUE, freeze, show, thaw
+from splitbrain.checkers.history.values import FALSE, TRUE, freeze, show, thaw
 
 
 def lines(*rows):

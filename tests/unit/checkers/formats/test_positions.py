@@ -6,7 +6,8 @@ import pickle
 import pytest
 
 from splitbrain import HistoryError, check
-from splitbrain.checkers.formats import parse_history, positions
+from splitbrain.checkers.formats import positions
+from splitbrain.checkers.interpret.files import parse_history
 
 WRITE = [
     {"process": 0, "type": "invoke", "f": "write", "value": 'a]}"\n'},

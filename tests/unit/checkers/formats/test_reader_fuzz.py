@@ -4,7 +4,7 @@ import json
 import random
 
 from splitbrain.checkers import HistoryError
-from splitbrain.checkers.formats import jsonl
+from splitbrain.checkers.interpret import jsonl
 
 VALUES = (
     *(0, 1, -1, 12, "a", "é", "", None, True, False, 1.0, 1.5, "3", "\u2028", 1 << 70, 1e300),

@@ -2,11 +2,13 @@
 
 import pytest
 
-from splitbrain.checkers import check_linearizable, fast, formats
-from splitbrain.checkers.events import Events
-from splitbrain.checkers.formats import parse_history, sampling, scanning
-from splitbrain.checkers.formats.fields import mapping_of
+from splitbrain.checkers import check_linearizable
+from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.history import ModelTerms
+from splitbrain.checkers.history.events import Events
+from splitbrain.checkers.interpret import files, sampling, scanning
+from splitbrain.checkers.interpret.fields import mapping_of
+from splitbrain.checkers.interpret.files import parse_history
 from tests.unit.checkers.formats.test_scanned_records import WRITERS, flat_record, porcupine_record, records
 
 pytestmark = pytest.mark.skipif(not fast.installed(), reason="the kernels are not compiled")
@@ -49,7 +51,7 @@ def scanned(text, form, fields, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(scanning, "scan", lambda *_: None)
         expected = facts(parse_history(text.encode(), form, fields=fields))
-    monkeypatch.setitem(formats._READERS, form, lambda *_: pytest.fail("the general reader was needed"))
+    monkeypatch.setitem(files._READERS, form, lambda *_: pytest.fail("the general reader was needed"))
     history = parse_history(text.encode(), form, fields=fields)
     assert facts(history) == expected
     return history

@@ -4,9 +4,11 @@ import json
 
 import pytest
 
-from splitbrain.checkers import HistoryError, check_linearizable, fast
-from splitbrain.checkers.events import Events
-from splitbrain.checkers.formats import parse_history, scanning
+from splitbrain.checkers import HistoryError, check_linearizable
+from splitbrain.checkers.compiled import fast
+from splitbrain.checkers.history.events import Events
+from splitbrain.checkers.interpret import scanning
+from splitbrain.checkers.interpret.files import parse_history
 
 
 def as_edn(value):

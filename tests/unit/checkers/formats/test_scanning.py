@@ -10,20 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.checkers import (
-    HistoryError,
-    Op,
-    check_linearizable,
-    encode_header,
-    encode_op,
-    fast,
-    read_history,
-)
+from splitbrain.checkers import HistoryError, Op, check_linearizable, encode_header, encode_op, read_history
 from splitbrain.checkers.check import check
-from splitbrain.checkers.events import Events
-from splitbrain.checkers.formats import parse_history, scanning
+from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.history import CheckerCall
-from splitbrain.checkers.own_code import module_from_file
+from splitbrain.checkers.history.events import Events
+from splitbrain.checkers.interpret import scanning
+from splitbrain.checkers.interpret.files import parse_history
+from splitbrain.checkers.plugins.own_code import module_from_file
 from tests.tiers import cases
 
 FUZZ = Path(__file__).parents[4] / "benchmarks" / "reader_fuzz.py"

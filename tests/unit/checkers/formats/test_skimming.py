@@ -4,9 +4,11 @@ import random
 
 import pytest
 
-from splitbrain.checkers import HistoryError, fast
-from splitbrain.checkers.events import Events
-from splitbrain.checkers.formats import parse_history, scanning
+from splitbrain.checkers import HistoryError
+from splitbrain.checkers.compiled import fast
+from splitbrain.checkers.history.events import Events
+from splitbrain.checkers.interpret import scanning
+from splitbrain.checkers.interpret.files import parse_history
 from tests.tiers import cases
 
 FORMS = ["edn", *["jsonl"] * fast.installed()]

@@ -6,7 +6,7 @@ import pytest
 
 from splitbrain.checkers import HistoryError, parse_history
 from splitbrain.checkers.check import check
-from splitbrain.checkers.formats.times import NoTimeError, column_of, moments
+from splitbrain.checkers.interpret.times import NoTimeError, column_of, moments
 
 #: The read of 2 returns before 2 is written; the lines are sorted by process.
 ROWS = (

@@ -12,7 +12,7 @@ from splitbrain.checkers import budget, check_linearizable
 from splitbrain.checkers.linear import confirmation, oracle
 from splitbrain.checkers.linear.check import Check
 from splitbrain.checkers.models import by_key, effect_of
-from splitbrain.checkers.own_code import module_from_file
+from splitbrain.checkers.plugins.own_code import module_from_file
 from tests.tiers import cases
 
 

@@ -15,7 +15,7 @@ from splitbrain.checkers.linear.explain.weakening import weaken
 from splitbrain.checkers.linear.problem import groups_of
 from splitbrain.checkers.models import effect_of
 from splitbrain.checkers.models.effects import Effect
-from splitbrain.checkers.own_code import module_from_file
+from splitbrain.checkers.plugins.own_code import module_from_file
 
 _ROW = re.compile(r"^  \[(\d+)(?:\.\.\d+)?\] +process")
 

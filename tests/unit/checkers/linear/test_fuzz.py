@@ -12,7 +12,7 @@ import pytest
 from splitbrain.checkers import History, Op, check_linearizable, linear, model_by_name, models
 from splitbrain.checkers.linear import oracle, problem
 from splitbrain.checkers.models.effects import Effect
-from splitbrain.checkers.own_code import module_from_file
+from splitbrain.checkers.plugins.own_code import module_from_file
 
 HISTORIES = int(os.environ.get("SPLITBRAIN_FUZZ_HISTORIES", "1200"))
 

@@ -9,20 +9,11 @@ import networkx as nx
 import pytest
 
 import splitbrain
-from splitbrain.checkers import (
-    Budget,
-    History,
-    Inconsistent,
-    Op,
-    check_linearizable,
-    digraphs,
-    drawing,
-    model_by_name,
-)
+from splitbrain.checkers import Budget, History, Inconsistent, Op, check_linearizable, model_by_name
 from splitbrain.checkers.linear import confirmation, graph, oracle
 from splitbrain.checkers.linear.check import Check
-from splitbrain.checkers.own_code import module_from_file
-from splitbrain.checkers.verdict import merge
+from splitbrain.checkers.plugins.own_code import module_from_file
+from splitbrain.checkers.verdict import digraphs, drawing, merge
 from tests.mutants import mutant
 
 UNBOUNDED = {"steps_max": 10**9, "bytes_max": 1 << 40}

@@ -14,7 +14,7 @@ from splitbrain.checkers.compiled.zones import NOT_UNIQUE
 from splitbrain.checkers.linear import intervals
 from splitbrain.checkers.linear.columns import columns_of
 from splitbrain.checkers.linear.oracle import is_linearizable
-from splitbrain.checkers.own_code import module_from_file
+from splitbrain.checkers.plugins.own_code import module_from_file
 from tests.mutants import mutant
 
 MODELS = ("cas-register", "etcd-register")

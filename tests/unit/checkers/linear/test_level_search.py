@@ -6,7 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from splitbrain.checkers import History, Op, check_linearizable, fast, model_by_name
+from splitbrain.checkers import History, Op, check_linearizable, model_by_name
+from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.linear import compiled_search
 from splitbrain.checkers.linear.compiled_search import CompiledSearcher
 from splitbrain.checkers.linear.oracle import is_linearizable

@@ -20,7 +20,7 @@ from splitbrain.checkers.linear.columns import columns_of
 from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.registers import solve
 from splitbrain.checkers.linear.witness import replay, verify
-from splitbrain.checkers.own_code import module_from_file
+from splitbrain.checkers.plugins.own_code import module_from_file
 from tests.mutants import mutant
 
 SEARCH = {

@@ -8,7 +8,7 @@ import sys
 import pytest
 
 from splitbrain.checkers import History, Op
-from splitbrain.checkers.calls import calls_of
+from splitbrain.checkers.history.calls import calls_of
 from splitbrain.checkers.workloads import leases, logs, watches
 
 TTL_NS = 100

@@ -6,7 +6,7 @@ import random
 import pytest
 
 from splitbrain.checkers import HistoryError, Op, check_linearizable, model_by_name
-from splitbrain.checkers.formats import parse_history
+from splitbrain.checkers.interpret.files import parse_history
 from splitbrain.checkers.linear.columns import from_events
 from splitbrain.checkers.linear.oracle import is_linearizable
 

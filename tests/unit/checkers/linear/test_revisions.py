@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers import History, HistoryError, Op, Operation, check_linearizable, model_by_name
+from splitbrain.checkers.history.values import freeze
 from splitbrain.checkers.linear import revisions
 from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import NEVER, compile_problem
@@ -14,8 +15,7 @@ from splitbrain.checkers.linear.search import Meter, search
 from splitbrain.checkers.linear.witness import WitnessError, verify
 from splitbrain.checkers.models.effects import Inconsistent
 from splitbrain.checkers.models.revisions import RevisionRegister
-from splitbrain.checkers.own_code import module_from_file
-from splitbrain.checkers.values import freeze
+from splitbrain.checkers.plugins.own_code import module_from_file
 from splitbrain.raft import api
 from splitbrain.raft.kv import KeyValue, encode_command
 from tests.mutants import mutant

@@ -7,12 +7,12 @@ import msgspec
 import pytest
 
 from splitbrain.checkers import Operation, check_linearizable, model_by_name, read_history
+from splitbrain.checkers.history.values import Map
 from splitbrain.checkers.linear.oracle import is_linearizable
 from splitbrain.checkers.linear.problem import compile_problem
 from splitbrain.checkers.linear.search import Levels, Meter, Outcome, Searcher, search
 from splitbrain.checkers.linear.witness import WitnessError, replay, verify
 from splitbrain.checkers.models import uses_mismatch
-from splitbrain.checkers.values import Map
 
 
 def ask_register(rng):

@@ -10,9 +10,9 @@ import pytest
 
 from splitbrain.checkers import Budget, Effect, History, Inconsistent, Op, check_linearizable
 from splitbrain.checkers.check import check
+from splitbrain.checkers.history.values import FALSE
 from splitbrain.checkers.linear.linearization import linearizations
 from splitbrain.checkers.models.validation import ModelError
-from splitbrain.checkers.values import FALSE
 
 ROWS = [("invoke", "write", 1), ("ok", "write", 1), ("invoke", "read", None), ("ok", "read", 1)]
 FINE = [Op(n, n + 1, 0, kind, f, None, value) for n, (kind, f, value) in enumerate(ROWS)]

@@ -8,7 +8,7 @@ import random
 import pytest
 
 from splitbrain.checkers import History, Op
-from splitbrain.checkers.catalogue import CheckerCall, run_checker
+from splitbrain.checkers.judge.catalogue import CheckerCall, run_checker
 from splitbrain.checkers.workloads.sessions import GUARANTEES
 
 

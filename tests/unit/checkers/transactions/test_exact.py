@@ -11,18 +11,18 @@ from pathlib import Path
 import pytest
 
 from splitbrain.checkers import History, Op
-from splitbrain.checkers.catalogue import run_checker
 from splitbrain.checkers.compiled import passes
-from splitbrain.checkers.drawing import dot, svg
-from splitbrain.checkers.formats import read_history
 from splitbrain.checkers.history import CheckerCall, HistoryError
-from splitbrain.checkers.own_code import module_from_file
+from splitbrain.checkers.interpret.files import read_history
+from splitbrain.checkers.judge.catalogue import run_checker
+from splitbrain.checkers.plugins.own_code import module_from_file
 from splitbrain.checkers.transactions import check, parts, shown, transactions_of, versions, violations
 from splitbrain.checkers.transactions.columns import columns_of
 from splitbrain.checkers.transactions.events import from_events
 from splitbrain.checkers.transactions.isolation import MODELS
 from splitbrain.checkers.transactions.list_append import check_list_append
 from splitbrain.checkers.transactions.rw_register import check_rw_register
+from splitbrain.checkers.verdict.drawing import dot, svg
 from tests.mutants import mutant
 from tests.support.transaction_oracle import allowed, by_definition
 

@@ -9,8 +9,8 @@ import pytest
 
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.budget import OverBudget
-from splitbrain.checkers.catalogue import run_checker
 from splitbrain.checkers.history import CheckerCall
+from splitbrain.checkers.judge.catalogue import run_checker
 from splitbrain.checkers.transactions import check, parts, violations
 from splitbrain.checkers.transactions.rw_register import check_rw_register
 

@@ -12,7 +12,7 @@ import re
 import pytest
 
 from splitbrain.checkers import History, HistoryError, Op
-from splitbrain.checkers.catalogue import CheckerCall, run_checker
+from splitbrain.checkers.judge.catalogue import CheckerCall, run_checker
 from splitbrain.checkers.transactions import transactions_of
 from splitbrain.checkers.transactions.isolation import MODELS, forbids, violated
 from splitbrain.checkers.transactions.list_append import check_list_append

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from splitbrain.checkers import History, Op
-from splitbrain.checkers.catalogue import CheckerCall, run_checker
+from splitbrain.checkers.judge.catalogue import CheckerCall, run_checker
 from splitbrain.harness.config import Config
 from splitbrain.harness.record.legacy import same_values
 from splitbrain.harness.subjects import run_task

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.checkers.own_code import module_from_file
+from splitbrain.checkers.plugins.own_code import module_from_file
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config, validate
 from splitbrain.harness.config.flags import command_of

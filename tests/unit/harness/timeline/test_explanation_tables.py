@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 import splitbrain.harness.systems.raft as adapters
-from splitbrain.checkers.catalogue import CHECKERS
+from splitbrain.checkers.judge.catalogue import CHECKERS
 from splitbrain.harness.report.timeline.explanation import GUARANTEES
 from splitbrain.harness.systems.invariants import INVARIANTS
 from splitbrain.raft import invariants

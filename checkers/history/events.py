@@ -1,0 +1,171 @@
+"""The events of a history in columns (`checkers.compiled.events`), and as a sequence of `Op` on top of them."""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left
+from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence
+from functools import cached_property
+from itertools import repeat
+from typing import Any, overload
+
+from splitbrain.checkers.compiled import IS_COMPILED
+from splitbrain.checkers.compiled.arrays import is_rising
+from splitbrain.checkers.compiled.events import EventTable
+from splitbrain.checkers.compiled.pairing import Pairs
+from splitbrain.checkers.history import History, Op, collector_paused
+from splitbrain.checkers.history.values import KEY_CHARS, freeze, show
+
+#: Cutting out a part is not worth it below so many events.
+PART_FROM = 2_000
+
+
+class Events(Sequence[Op]):
+    """The events that a reader has scanned. Each is decoded on demand, and all are once they are iterated.
+
+    Attributes:
+        table: the columns.
+        encoded: by place, the events that the general reader added to them.
+        pairs: kept by `pairs_of`, for equal times that are concurrent and that are not.
+    """
+
+    def __init__(self, table: EventTable, encoded: dict[int, Op]) -> None:
+        self.table = table
+        self.encoded = encoded
+        self._decoded: list[Op] | None = None
+        self.pairs: dict[bool, Pairs | None] = {}
+
+    @cached_property
+    def samples(self) -> list[Op]:
+        """See `History.samples`."""
+        return [self[place] for place in self.table.sample_places()]
+
+    def __len__(self) -> int:
+        return self.table.label.size
+
+    @overload
+    def __getitem__(self, place: int) -> Op: ...
+    @overload
+    def __getitem__(self, place: slice) -> list[Op]: ...
+    def __getitem__(self, place: int | slice) -> Op | list[Op]:
+        if self._decoded is not None:
+            return self._decoded[place]
+        chosen = range(len(self))[place]
+        return list(map(self._decode, chosen)) if isinstance(chosen, range) else self._decode(chosen)
+
+    def _decode(self, place: int) -> Op:
+        return self.encoded.get(place) or self.table.decode(place, Op)
+
+    def __iter__(self) -> Iterator[Op]:
+        if self._decoded is None:
+            with collector_paused():
+                self._decoded = (
+                    self[:] if self.encoded else list(map(self.table.decode, range(len(self)), repeat(Op)))
+                )
+        return iter(self._decoded)
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Events | list) and list(self) == list(other)
+
+    __hash__ = None  # type: ignore[assignment]
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return list, (list(self),)
+
+    def __repr__(self) -> str:
+        return repr(list(self))
+
+
+def table_of(history: History) -> EventTable | None:
+    """Return the columns of a history; None if an event does not fit them."""
+    if isinstance(history.lines, Events):
+        return history.lines.table
+    table = EventTable()
+    return table if all(map(table.encode, history.lines)) else None
+
+
+def prefers_columns(history: History) -> bool:
+    """Whether pairing on columns is faster than on objects; it is not if interpreted kernels must first encode them."""
+    return IS_COMPILED or isinstance(history.lines, Events)
+
+
+def pairs_of(history: History, *, needs_indexes: bool = True) -> Pairs | None:
+    """Pair a history on columns; None if it is unusual in any way, so that it must be paired as objects.
+
+    A caller that names events only by their places can unset `needs_indexes`. That admits records of whole operations,
+    whose two events share an index.
+    """
+    if history.ordered_clients:
+        return None
+    kept = history.lines.pairs if isinstance(history.lines, Events) else {}
+    by_time = history.timed and not history.is_line_order
+    if by_time not in kept:
+        table = table_of(history)
+        pairs = None if table is None else Pairs(table)
+        kept[by_time] = pairs if pairs is not None and pairs.pair(by_time) else None
+    pairs = kept[by_time]
+    if pairs is None or is_rising(pairs.table.index.column(), 1):
+        return pairs
+    return None if needs_indexes or _repeats_an_index(history.lines) else pairs
+
+
+def _repeats_an_index(lines: Sequence[Op]) -> bool:
+    """Whether two invocations share an index, which pairing on objects reports. Scanners never leave such events."""
+    invoked = [] if isinstance(lines, Events) else [op.index for op in lines if op.type == "invoke"]
+    return len(set(invoked)) < len(invoked)
+
+
+def decode_scalar(table: EventTable, code: int) -> Hashable:
+    """Return the canonical form of the value that has this code."""
+    return freeze(table.decode_value(code))
+
+
+def part_of(history: History, places: Iterable[int]) -> History:
+    """Return the history that consists of the events at these places."""
+    lines = history.lines
+    with collector_paused():
+        return history.with_lines([lines[place] for place in sorted(places)])
+
+
+def part_with_keys(history: History, names: Collection[str]) -> History:
+    """Return a history that has all operations on the keys with these names, as verdicts write them.
+
+    It has others too if the history is short or unusual, or no key is named.
+    """
+    places = places_with_keys(history, names)
+    return history if places is None else part_of(history, places)
+
+
+def places_with_keys(history: History, names: Collection[str]) -> Sequence[int] | None:
+    """Return the places of the events in `part_with_keys`, unsorted; None if that is the whole history."""
+    pairs = pairs_of(history, needs_indexes=False) if names and len(history) >= PART_FROM else None
+    if pairs is None:
+        return None
+    every, wanted = pairs.key_codes(), set(names)
+    codes = array(
+        "q", (code for code in every if show(decode_scalar(pairs.table, code), KEY_CHARS) in wanted)
+    )
+    return pairs.places(pairs.with_keys(codes)) if 0 < len(codes) < len(every) else None
+
+
+def part_before(history: History, indexes: Collection[int], operations: int) -> tuple[History, int] | None:
+    """Cut out the span that ends when the operations invoked at these indexes have returned.
+
+    Returns:
+        All operations that may take effect in the span, and the index of the invocation with which it starts, which is
+        so many operations before the last of those. None if the history is unusual, or none of them returns.
+    """
+    pairs = pairs_of(history)
+    if pairs is None:
+        return None
+    invocations, completions, column = (
+        pairs.invocation.column(),
+        pairs.completion.column(),
+        pairs.table.index.column(),
+    )
+    numbers = [bisect_left(invocations, bisect_left(column, index)) for index in indexes]
+    ends = [pairs.rank(completions[n]) for n in numbers if n < len(completions) and completions[n] >= 0]
+    if not ends:
+        return None
+    start = invocations[max(0, min(max(numbers), len(invocations) - 1) - operations)]
+    return part_of(history, pairs.places(pairs.overlapping(pairs.rank(start), max(ends)))), column[start]

@@ -1,0 +1,80 @@
+"""Other spellings of operations and answers, translated into the terms of a model or checker."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import READS, History
+from splitbrain.checkers.history.calls import calls_of, completed_steps
+
+#: Names that mean the same to every model.
+SPELLINGS: Mapping[str, str] = {
+    "lock": "acquire",
+    "unlock": "release",
+    "read-init": "read",
+    **dict.fromkeys(("increment", "incr", "inc", "incrby"), "add"),
+    **dict.fromkeys(("decrement", "decr", "dec", "decrby"), "subtract"),
+    "contains?": "contains",
+}
+_SYNONYMS = {**SPELLINGS, "get": "read", "put": "write", "read": "get", "set": "write"}
+FINAL_READ = "final-read"
+
+
+def in_terms_of(history: History, known: Collection[str], fs: Collection[str]) -> History:
+    """Rename the operations `fs` of a history to the names in `known`, and mark final reads if those are known."""
+    names = {f: _SYNONYMS[f] for f in fs if f not in known and _SYNONYMS.get(f) in known}
+    if FINAL_READ in known and any(op.final for op in history.samples):
+        return _with_final_reads(in_terms_of(history, set(known) - {FINAL_READ}, fs))
+    if not names:
+        return history
+    return history.with_lines([replace(op, f=names[op.f]) if op.f in names else op for op in history.lines])
+
+
+def _with_final_reads(history: History) -> History:
+    """The invocation decides: a completion need not repeat the mark."""
+    is_final: dict[int | str, bool] = {}
+    lines = []
+    for op in history.lines:
+        if op.type == "invoke":
+            is_final[op.process] = op.final and op.f == "read"
+        lines.append(replace(op, f=FINAL_READ) if op.f == "read" and is_final.get(op.process) else op)
+    return history.with_lines(lines)
+
+
+def with_invoked_writes(history: History) -> History:
+    """Add to each ``ok`` transaction the invoked writes that its completion leaves out."""
+    completed = {
+        call.complete.index: steps
+        for call in calls_of(history)
+        if call.status == "ok" and (steps := completed_steps(call)) is not call.result
+    }
+    if not completed:
+        return history
+    return history.with_lines(
+        [
+            replace(op, value=completed[op.index]) if op.type == "ok" and op.index in completed else op
+            for op in history.lines
+        ]
+    )
+
+
+def empty_as_absent(history: History) -> History:
+    """Read ``""`` as an absent key, as Go returns it, if it is never written and no read returns null."""
+    reads = [op.value for op in history.samples if op.type == "ok" and op.f in READS]
+    if "" not in reads or None in reads or history.initial is not None:
+        return history
+    writes = (op.value for op in history.lines if op.type == "invoke" and op.f in {"put", "write", "cas"})
+    if any(value == "" or (isinstance(value, list) and "" in value) for value in writes):
+        return history
+    lines = [replace(op, value=None) if op.f in READS and op.value == "" else op for op in history.lines]
+    other = history.with_lines(lines)
+    other.notes = (
+        *history.notes,
+        (
+            "a read of the empty string was taken to mean that the key is absent, because no operation "
+            "writes an empty string"
+        ),
+    )
+    return other

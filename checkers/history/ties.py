@@ -1,0 +1,104 @@
+"""Ties: a client's operation completes and its next one is invoked at the same timestamp.
+
+Theory of operation
+    Events with equal times are concurrent, except that each process keeps its own order. If two clients have a tie at
+    one time, no intervals express that. Here a precedes b and c precedes d, but intervals would also put a before d,
+    or c before b:
+
+        p0  |--- a ---|--- b ---|
+        p1  |--- c ---|--- d ---|
+
+    Most algorithms work on intervals, so they get bounds on the true order:
+
+    - `in_line_order` orders more. A history that is valid in that order is valid.
+    - Each of `Ties.relaxations` keeps the order of one client at each time. If one is invalid, so is the history.
+
+    `checkers.linear.tied` decides the histories that lie between the bounds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from itertools import groupby, islice
+from operator import attrgetter, eq, gt
+from typing import TypeVar
+
+from splitbrain.checkers.compiled.arrays import is_rising
+from splitbrain.checkers.history import History, Op
+from splitbrain.checkers.history.events import Events
+
+_Result = TypeVar("_Result")
+_time_of = attrgetter("time_ns")
+
+
+def has_ties(history: History) -> bool:
+    """Whether the intervals of the history lose some of a client's own order; False if its times decrease."""
+    lines = history.lines
+    if not history.timed or history.is_line_order or history.ordered_clients:
+        return False
+    if isinstance(lines, Events):
+        return lines.table.has_touching_operations() and is_rising(lines.table.time.column(), 0)
+    times = list(map(_time_of, lines))
+    if not any(map(eq, times, islice(times, 1, None))) or any(map(gt, times, islice(times, 1, None))):
+        return False
+    return any(_tied_clients(events) for _, events in groupby(lines, _time_of))
+
+
+def in_line_order(history: History) -> History:
+    """Return the history with events of equal times ordered as they are listed."""
+    ordered = history.with_lines(history.lines)
+    ordered.is_line_order = True
+    return ordered
+
+
+class Ties:
+    """The ties of a history that has some.
+
+    Attributes:
+        width: the largest number of clients with a tie at one time. If it is 1, the only relaxation is exact.
+    """
+
+    def __init__(self, history: History) -> None:
+        self._history = history
+        ticks = ((time_ns, _tied_clients(events)) for time_ns, events in groupby(history.lines, _time_of))
+        self._clients = {time_ns: clients for time_ns, clients in ticks if clients}
+        self.width = max(map(len, self._clients.values()))
+
+    def relaxation(self, turn: int = 0, preferred: int | None = None) -> History:
+        """Keep the order of the `preferred` client, and at other times that of the client whose turn it is."""
+        relaxed = self._history.with_lines(self._history.lines)
+        relaxed.ordered_clients = {
+            time_ns: clients[clients.index(preferred) if preferred in clients else turn % len(clients)]
+            for time_ns, clients in self._clients.items()
+        }
+        return relaxed
+
+    def relaxations(self, preferred: int | None = None) -> Iterator[History]:
+        """Yield relaxations that together keep every tie, starting with all those of the `preferred` client."""
+        if preferred is not None:
+            yield self.relaxation(0, preferred)
+        yield from map(self.relaxation, range(self.width))
+
+
+def with_client_order(
+    history: History, check: Callable[[History], _Result], is_violation: Callable[[_Result], bool]
+) -> _Result:
+    """Run a check that compares intervals, so that it also finds the violations of a client's own order."""
+    result = check(history)
+    if is_violation(result) or not has_ties(history) or not is_violation(check(in_line_order(history))):
+        return result
+    return next(filter(is_violation, map(check, Ties(history).relaxations())), result)
+
+
+def _tied_clients(events: Iterable[Op]) -> list[int]:
+    """Return the clients that have a completion and then an invocation among the events of one time."""
+    completed: set[int] = set()
+    tied: set[int] = set()
+    for op in events:
+        if type(op.process) is not int:
+            continue
+        if op.type != "invoke":
+            completed.add(op.process)
+        elif op.process in completed:
+            tied.add(op.process)
+    return sorted(tied)

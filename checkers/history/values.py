@@ -1,0 +1,287 @@
+"""Values of operations in a canonical, hashable form, so that a checker can compare and intern them.
+
+Rules of this module
+    1. Equal JSON values have equal canonical forms, different ones have different forms. Python alone
+       would say ``1 == True``; a register that was given ``true`` and answers ``1`` is broken, so booleans
+       become `TRUE` and `FALSE`, which equal nothing but themselves. Numbers compare by value: ``1`` and
+       ``1.0`` are the same JSON number. What no float holds exactly is a `Decimal` (`number`).
+    2. Lists become tuples, objects become `Map`, sets become `Set`; strings, numbers and None stay.
+    3. `show` gives the text of a value for people: the same for the same value, whatever the order in
+       which a set or an object happens to be held.
+
+>>> freeze([1, True, {"a": None}])
+(1, TRUE, Map((('a', None),)))
+>>> freeze(1) == freeze(True)
+False
+>>> show(freeze([1, True, {"a": None}]))
+'[1,true,{"a":null}]'
+"""
+
+from __future__ import annotations
+
+import enum
+import json
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass
+from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
+from functools import lru_cache
+from typing import Any
+
+import msgspec
+
+#: Longer keys are shortened in `Verdict.failing_keys` and `Verdict.unknown_keys`.
+KEY_CHARS = 40
+
+
+class Bool(enum.Enum):
+    """JSON's two booleans; true in an ``if`` when true, but never equal to a number."""
+
+    FALSE = 0
+    TRUE = 1
+
+    def __bool__(self) -> bool:
+        return self is Bool.TRUE
+
+    def __repr__(self) -> str:
+        return self.name
+
+
+TRUE = Bool.TRUE
+FALSE = Bool.FALSE
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class Words:
+    """What stands for several values, and is told in words: it equals none of them, nor anything else."""
+
+    text: str
+
+
+class _Tagged(tuple[Any, ...]):
+    """A tuple that equals only tuples of its own class (so ``{}`` is not ``[]``)."""
+
+    __slots__ = ()
+
+    def __eq__(self, other: object) -> bool:
+        return type(other) is type(self) and tuple.__eq__(self, other)
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __hash__(self) -> int:
+        return hash((type(self).__name__, tuple(self)))
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({tuple.__repr__(self)})"
+
+
+class Map(_Tagged):
+    """A JSON object: a tuple of (key, value) pairs in the order of `show` of the keys.
+
+    A string as a subscript is a key, and also matches an EDN keyword; an integer is a position.
+
+    >>> point = freeze({"x": 1, ":y": 2})
+    >>> point["x"], point["y"], point.get("z"), "x" in point, point[0]
+    (1, 2, None, True, (':y', 2))
+    """
+
+    __slots__ = ()
+
+    def get(self, key: Hashable, default: Any = None) -> Any:
+        """Return the value of a key, or `default`."""
+        values = dict(self)
+        return values[key] if key in values else values.get(f":{key}", default)
+
+    def items(self) -> tuple[tuple[Any, Any], ...]:
+        """Return the (key, value) pairs."""
+        return tuple(self)
+
+    def __getitem__(self, key: Any) -> Any:
+        value = self.get(key, self) if isinstance(key, str) else tuple.__getitem__(self, key)
+        if value is self:
+            raise KeyError(key)
+        return value
+
+    def __contains__(self, key: object) -> bool:
+        return self.get(key, self) is not self if isinstance(key, str) else tuple.__contains__(self, key)
+
+
+class Set(_Tagged):
+    """A set (EDN has them): its members in the order of `show`."""
+
+    __slots__ = ()
+
+
+#: From so many digits on Python reads and writes no integers.
+_INTEGER_DIGITS = 4300
+_FLOAT_DIGITS = 17
+
+
+def number(text: str) -> int | float | Decimal:
+    """The number that a text says, with all of its digits: a float only for a fraction that it holds exactly.
+
+    >>> number("12.0"), number("1.50"), number("0.12345678901234567890")
+    (12, 1.5, Decimal('0.1234567890123456789'))
+    """
+    if text.lstrip("+-").isdigit() and len(text) < _INTEGER_DIGITS:
+        return int(text)
+    near = float(text)
+    if _SMALL < abs(near) < _LARGE and (len(text) < _FLOAT_DIGITS or repr(near) == text):
+        return int(near) if near.is_integer() else near
+    try:
+        exact = Decimal(text)
+    except ArithmeticError:
+        raise ValueError(f"the exponent of {text[:40]} is too large") from None
+    if _EXACT.to_integral_value(exact) == exact and exact.adjusted() < _INTEGER_DIGITS - 1:
+        return int(exact)
+    return near if Decimal(repr(near)) == exact else _EXACT.normalize(exact)
+
+
+#: Between them floats of so many digits are exact.
+_SMALL, _LARGE = 1e-300, 1e15
+_EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
+
+
+def freeze(value: Any) -> Hashable:
+    """The canonical form of a JSON value; see the rules of the module.
+
+    Args:
+        value: anything that JSON or EDN can say; canonical forms are their own canonical form.
+
+    Raises:
+        TypeError: for a Python object that is no such value.
+    """
+    kind = type(value)
+    if value is None or kind is int or kind is str:
+        return value  # type: ignore[no-any-return]
+    if kind is bool:
+        return TRUE if value else FALSE
+    if kind is list or kind is tuple:
+        return tuple(map(freeze, value))
+    handler = _FREEZERS.get(kind)
+    if handler is not None:
+        return handler(value)
+    raise TypeError(
+        f"a value of type {kind.__name__} is not a JSON value: use numbers, strings, lists, objects"
+    )
+
+
+def same(one: Any, other: Any) -> bool:
+    """Whether two JSON values are equal by rule 1.
+
+    >>> same([1], [1.0]), same([1], [True])
+    (True, False)
+    """
+    return bool(one == other) and (one is other or freeze(one) == freeze(other))
+
+
+_CACHED_KEYS_MAX = 16
+
+
+@lru_cache(1 << 8, typed=True)
+def _text_key_order(*keys: Hashable) -> list[Hashable] | None:
+    """Return the keys of a map in their canonical order; None unless all are strings."""
+    return sorted(keys, key=show) if all(type(key) is str for key in keys) else None
+
+
+def _freeze_map(value: dict[Any, Any]) -> Map:
+    order = _text_key_order(*value) if len(value) <= _CACHED_KEYS_MAX else None
+    if order is not None:
+        return Map([(key, freeze(value[key])) for key in order])
+    pairs = ((freeze(key), freeze(member)) for key, member in value.items())
+    return Map(sorted(pairs, key=lambda pair: show(pair[0])))
+
+
+def _freeze_set(value: frozenset[Any] | set[Any]) -> Set:
+    return Set(sorted({freeze(member) for member in value}, key=show))
+
+
+_FREEZERS: dict[type, Callable[[Any], Hashable]] = {
+    float: lambda value: int(value) if value.is_integer() else value,
+    Decimal: lambda value: value,
+    dict: _freeze_map,
+    set: _freeze_set,
+    frozenset: _freeze_set,
+    Bool: lambda value: value,
+    Map: lambda value: value,
+    Set: lambda value: value,
+}
+
+
+def thaw(value: Any) -> Any:
+    """The JSON value that a canonical form stands for (sets become lists)."""
+    if isinstance(value, Bool):
+        return value is TRUE
+    if isinstance(value, Map):
+        return {key if isinstance(key, str) else show(key): thaw(member) for key, member in value}
+    if isinstance(value, tuple):
+        return [thaw(member) for member in value]
+    return value
+
+
+_encoder = msgspec.json.Encoder(decimal_format="number")
+
+
+def show(value: Any, limit: int = 0) -> str:
+    """The value as compact JSON, cut to ``limit`` characters where that is not 0.
+
+    >>> show("x" * 30, limit=12)
+    '"xxxxxxxx...'
+    """
+    if type(value) is Words:
+        return value.text
+    plain = value is None or type(value) in {int, str}
+    thawed = value if plain else thaw(value)
+    try:
+        text = _encoder.encode(thawed).decode()
+    except UnicodeEncodeError:  # half of a surrogate pair, which JSON and EDN can write as an escape
+        text = json.dumps(thawed, separators=(",", ":"), default=str)
+    if limit and len(text) > limit:
+        return text[: limit - 3] + "..."
+    return text
+
+
+def show_apart(one: Any, other: Any, limit: int = 60) -> tuple[str, str]:
+    """Two values that differ, as `show`; of long strings and lists the stretch where they part.
+
+    >>> show_apart([1, 2], [2])
+    ('[1,2]', '[2]')
+    >>> show_apart("x" * 100 + "ab", "x" * 100 + "b", limit=20)
+    ('"...xxxxxxxxxxab"', '"...xxxxxxxxxxb"')
+    >>> show_apart(tuple(range(50)), (*range(30), 99), limit=20)[1]
+    '[... 25 more, 25,26,27,28,29,99]'
+    """
+    text = isinstance(one, str) and isinstance(other, str)
+    listed = isinstance(one, tuple) and isinstance(other, tuple)
+    if not (text or listed) or max(len(one), len(other)) <= (limit if text else _ELEMENTS_SHOWN):
+        return show(one, limit), show(other, limit)
+    same = _same_start(one, other)
+    if text:
+        start = max(0, same - limit // 2)
+        return _stretch(one, start, limit), _stretch(other, start, limit)
+    start = max(0, same - _ELEMENTS_SHOWN // 2 - 1)
+    return _elements(one, start), _elements(other, start)
+
+
+_ELEMENTS_SHOWN = 8
+
+
+def _same_start(one: Any, other: Any) -> int:
+    """The length of the start that two strings, or two tuples, have in common; by halves, since they may be long."""
+    low, high = 0, min(len(one), len(other))
+    while low < high:
+        middle = (low + high + 1) // 2
+        low, high = (middle, high) if one[low:middle] == other[low:middle] else (low, middle - 1)
+    return low
+
+
+def _stretch(text: str, start: int, limit: int) -> str:
+    end = start + limit
+    return show(("..." if start else "") + text[start:end] + ("..." if len(text) > end else ""))
+
+
+def _elements(values: tuple[Any, ...], start: int) -> str:
+    end = start + _ELEMENTS_SHOWN
+    before = f"... {start} more, " if start else ""
+    after = f", ... {len(values) - end} more" if len(values) > end else ""
+    return f"[{before}{show(values[start:end])[1:-1]}{after}]"

@@ -1,0 +1,619 @@
+"""Fields beside those of `Op`: apply the ones whose meaning is certain, and report the others as unused.
+
+Rules of this module
+    1. The user's mapping decides first (`checkers.interpret.fields`).
+    2. A field is applied without a mapping only if its name or all of its values say what it is: ``ok: false``,
+       ``rc: "timeout"``, ``found: false``, ``:final? true``, the version in the input of a put. A note says so.
+    3. Every other field is unused (`checkers.interpret.unused_fields`).
+    4. An outcome field only changes completions that are ``ok`` so far.
+    5. For a user-defined model, the arguments and results are already in place (`checkers.interpret.recorded`).
+    6. The lines may be a sample. Code that looks at more than `checkers.interpret.sampling` preserves must first call
+       `FieldTable.need_all_values` or `FieldTable.need_all_lines`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from functools import cached_property
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.formats.positions import Where
+from splitbrain.checkers.history import READS, WRITES, HistoryError, ModelTerms, Op, Unused
+from splitbrain.checkers.history.calls import hashable
+from splitbrain.checkers.history.usage import EITHER, VALID, field_options
+from splitbrain.checkers.history.values import freeze, same, show
+from splitbrain.checkers.interpret import vocabulary
+from splitbrain.checkers.interpret.field_table import (
+    CONDITIONAL,
+    EMPTY,
+    RESULT_NAMES,
+    TAKERS,
+    Columns,
+    FieldTable,
+    Sample,
+    is_keyed_result,
+    outcome_of_code,
+    outcome_of_flag,
+)
+from splitbrain.checkers.interpret.fields import EXTRA_ROLES, MEANINGS, RESERVED, FieldMapping, Source, word
+from splitbrain.checkers.interpret.unused_fields import UnusedFields
+from splitbrain.checkers.interpret.vocabulary import (
+    ACKNOWLEDGED,
+    OPERATIONS,
+    REFUSABLE,
+    leaf,
+    outcome_of,
+)
+
+EXTRA_FIELDS_MAX = 256
+_ROLE_NAMES = {
+    "old": "the value that a cas expects",
+    "found": "a flag that says whether the key existed",
+    "version": "the version that a put expects",
+    "result": "each operation's return value",
+}
+VERSIONED_PUT = "versioned-put"
+#: The answer of a versioned put that may have been applied.
+MAYBE = "maybe"
+
+
+class Interpretation(NamedTuple):
+    """The lines with the extra fields applied, notes on what was applied, and the fields that were not."""
+
+    lines: Sequence[Op]
+    notes: tuple[str, ...] = ()
+    unused: tuple[Unused, ...] = ()
+
+
+def column_for(columns: dict[str, list[Any]], name: str, count: int) -> list[Any]:
+    """Return the column of a field, which is created with `count` empty places if it is new.
+
+    Raises:
+        HistoryError: there are too many fields.
+    """
+    if name not in columns:
+        if len(columns) == EXTRA_FIELDS_MAX:
+            raise HistoryError(
+                f"the operations have more than {EXTRA_FIELDS_MAX} different fields, such as {name}: remove those "
+                "that do not describe an operation"
+            )
+        columns[name] = [None] * count
+    return columns[name]
+
+
+def interpret(
+    lines: Sequence[Op],
+    columns: Columns,
+    mapping: FieldMapping,
+    *,
+    source: str,
+    where: Where,
+    is_whole: bool,
+    sample: Sample | None = None,
+) -> Interpretation:
+    """Apply the rules of the module.
+
+    Args:
+        lines: in the order of the file.
+        columns: the extra fields of those lines.
+        mapping: the user's.
+        source: the name of the file.
+        where: names the record of a line.
+        is_whole: whether an invocation and its completion come from one record.
+        sample: None if these are all lines.
+
+    Raises:
+        HistoryError: a mapped field has a value that does not fit its role.
+        SampleError: the sample is not enough.
+    """
+    if not columns and not needs_interpretation(lines):
+        return Interpretation(lines)
+    fields = _Fields(lines, columns, source, where, mapping.terms, is_whole=is_whole, sample=sample)
+    fields.apply_mapping(mapping)
+    fields.apply_certain()
+    rest = UnusedFields(fields.lines, fields.columns, where, is_whole=is_whole, sample=sample)
+    return Interpretation(fields.lines, tuple(fields.notes), (*fields.doubts, *rest.unused()))
+
+
+def needs_interpretation(lines: Sequence[Op]) -> bool:
+    """Whether an ``ok`` has an error or the value false, or a write is invoked without a value."""
+    return any(
+        (op.error is not None or op.value is False)
+        if op.type == "ok"
+        else op.type == "invoke" and op.value is None and op.f in WRITES
+        for op in lines
+    )
+
+
+def may_hold_answers(name: str) -> bool:
+    """Whether a field of this name holds answers, among which may be words for outcomes."""
+    return leaf(name) in (*RESULT_NAMES, "answer", "value", "val") and not name.startswith("input.")
+
+
+class _Fields(FieldTable):
+    def __init__(
+        self,
+        lines: Sequence[Op],
+        columns: Columns,
+        source: str,
+        where: Where,
+        terms: ModelTerms | None,
+        *,
+        is_whole: bool,
+        sample: Sample | None,
+    ) -> None:
+        self.terms = terms
+        flagged = {
+            name.removeprefix(RESERVED): _with_booleans(name, column) for name, column in columns.items()
+        }
+        super().__init__(lines, flagged, where, is_whole=is_whole, sample=sample)
+        for name in flagged:
+            if (
+                vocabulary.flag_outcome(name)
+                or vocabulary.is_error_name(name)
+                or vocabulary.is_found_flag(name)
+            ):
+                self.need_all_values(name)
+        self.source = source
+        self.notes: list[str] = []
+        self.doubts: list[Unused] = []
+        self.version: Sequence[Any] | None = None
+        #: Columns that are false where a read found no key. They are applied after the answers.
+        self.absences: list[Sequence[Any]] = []
+        #: The outcomes by the user's mapping. They are applied with the others, since an unknown one goes first.
+        self.mapped: dict[str, dict[int, str]] = {}
+        errors = [op.error if op.type == "ok" and outcome_of(op.error) != "ok" else None for op in lines]
+        if any(errors):
+            self.columns.setdefault("error", errors)
+
+    @cached_property
+    def _written(self) -> set[Hashable]:
+        """The values that invocations carry, alone or as the end of a pair."""
+        values = (self.lines[place].value for place in self.clients if self.lines[place].type == "invoke")
+        return {hashable(value[-1] if isinstance(value, list) and value else value) for value in values}
+
+    def apply_mapping(self, mapping: FieldMapping) -> None:
+        """Rule 1."""
+        sources = [one for one in mapping.sources if one.role in EXTRA_ROLES]
+        setters = {
+            "key": self._set_key,
+            "argument": self._set_argument,
+            "old": self._set_old,
+            "result": self._set_result,
+            "error": self._set_error,
+            "found": self.absences.append,
+            "version": self._set_version,
+            "final": self._set_final,
+        }
+        for one in sorted(sources, key=lambda one: ("error", *EXTRA_ROLES).index(one.role)):
+            column = self.columns.get(one.path, [None] * len(self.lines))
+            if one.words or one.role in {"outcome", "error", "found"}:
+                self.need_all_values(one.path)
+            if one.role == "outcome":
+                self.mapped[one.path] = self._mapped_outcomes(one, column)
+            else:
+                setters[one.role](list(map(one.translate, column)))
+        claimed = mapping.ignored | {one.path for one in sources}
+        self.columns = {
+            name: column
+            for name, column in self.columns.items()
+            if claimed.isdisjoint((name, name.partition(".")[0]))
+            and any(column[place] is not None for place in self.clients)
+        }
+
+    def _mapped_outcomes(self, source: Source, column: Sequence[Any]) -> dict[int, str]:
+        outcomes = {}
+        for place in self.answered():
+            value = source.translate(column[place])
+            if isinstance(value, bool):
+                outcome: str | None = outcome_of_flag(source.path, value)
+            elif value == "fail" and column[place] is False:
+                outcome = "refused"
+            elif value == "mismatch" and column[place] is False and self.is_about_conditions(column):
+                outcome = value if self.lines[place].f in CONDITIONAL else "ok"
+            else:
+                outcome = value if value in MEANINGS else outcome_of_code(source.path, value)
+            if outcome is None:
+                raise HistoryError(
+                    f"{self.source}: {self.where(place)} has {source.path} = "
+                    f"{show(freeze(value), 40)}, which is not a known outcome; map it with --field "
+                    f"outcome={source.path}:{word(value)}=MEANING, where MEANING is ok, fail or info"
+                )
+            outcomes[place] = outcome
+        return outcomes
+
+    def _set_outcomes(self, name: str, outcomes: Mapping[int, str]) -> None:
+        """Rule 4. A ``refused`` cas compared its value, unless plain writes are refused in the same way."""
+        lines = self.lines
+        is_general = any(
+            outcome == "refused" and lines[place].type == "ok" and lines[place].f != "cas"
+            for place, outcome in outcomes.items()
+        )
+        for place, outcome in outcomes.items():
+            op = lines[place]
+            if self.terms and (op.f, op.type, outcome) == ("cas", "ok", "ok") and op.value in (None, ""):
+                lines[place] = replace(op, value=True)
+            if outcome == "ok" or op.type != "ok":
+                continue
+            if outcome == "absent" and op.f in READS:
+                lines[place] = _with_result(op, None)
+            elif op.f == "cas" and (outcome == "mismatch" or (outcome == "refused" and not is_general)):
+                lines[place] = (
+                    replace(op, value=False) if self.terms else replace(op, type="fail", error="mismatch")
+                )
+            elif outcome == "info":
+                lines[place] = replace(op, type="info", error=op.error or name)
+            else:
+                lines[place] = replace(
+                    op, type="fail", error=op.error or (name if outcome != "mismatch" else outcome)
+                )
+
+    def _set_key(self, column: Sequence[Any]) -> None:
+        """Set the key, or qualify the one that an operation has."""
+        if all(self.lines[place].type != "invoke" for place in self.clients):
+            for place in self.clients:
+                self.lines[place] = replace(self.lines[place], key=column[place])
+            return
+        for place in self.clients:
+            op, key = self.lines[place], column[place]
+            if op.type == "invoke" and key is not None:
+                self.lines[place] = replace(op, key=key if op.key is None else [key, op.key])
+            elif op.type != "invoke":  # a completion may leave its key out
+                self.lines[place] = replace(op, key=None)
+
+    def _pairs(self) -> Iterator[tuple[int, int | None]]:
+        """Yield the places of each invocation and its completion, as far as the order of the file tells."""
+        running: dict[int | str, int] = {}
+        for place in self.clients:
+            op = self.lines[place]
+            invoked = running.pop(op.process, None)
+            if invoked is not None:
+                yield invoked, None if op.type == "invoke" else place
+            if op.type == "invoke":
+                running[op.process] = place
+        yield from ((invoked, None) for invoked in running.values())
+
+    def _set_argument(self, column: Sequence[Any]) -> None:
+        for place in self.clients:
+            op = self.lines[place]
+            if op.type == "invoke" and (self.terms or op.f not in READS) and column[place] is not None:
+                self.lines[place] = replace(op, value=column[place])
+
+    def _set_old(self, column: Sequence[Any]) -> None:
+        """Complete the pair of a cas, and make a cas of a write that expects a value."""
+        news = next((self.columns.pop(name) for name in ("new", "to") if name in self.columns), None)
+        for invoked, completed in self._pairs():
+            op, old = self.lines[invoked], column[invoked]
+            if op.f == "cas" or (op.f in WRITES and old not in (None, "")):
+                is_pair = op.f == "cas" and isinstance(op.value, list) and len(op.value) == 2
+                new = news[invoked] if news is not None else op.value[1] if is_pair else op.value
+                self.lines[invoked] = replace(op, f="cas", value=[old, new])
+                if completed is not None:
+                    answer = self.lines[completed]
+                    self.lines[completed] = replace(
+                        answer, f="cas", value=answer.value is not False and [old, new]
+                    )
+
+    def _set_result(self, column: Sequence[Any]) -> None:
+        for place in self.answered():
+            if self.terms is not None:
+                self.lines[place] = replace(self.lines[place], value=column[place])
+            elif column[place] is not None or self.lines[place].f in READS:
+                self.lines[place] = _with_result(self.lines[place], column[place])
+
+    def _set_error(self, column: Sequence[Any]) -> None:
+        found: list[bool | None] = [None] * len(column)
+        for place in self.answered():
+            error, op = column[place], self.lines[place]
+            if error in EMPTY or outcome_of(error) == "ok":
+                continue
+            if op.f in READS and outcome_of(error) == "absent":
+                found[place] = False
+            else:
+                self.lines[place] = replace(op, type="info", error=str(error))
+        self.absences.append(found)
+
+    def _set_found(self, column: Sequence[Any]) -> None:
+        for place in self.answered():
+            op = self.lines[place]
+            if op.f == "contains" and isinstance(column[place], bool):
+                self.lines[place] = replace(op, value=column[place])
+            elif (op.f in TAKERS or (self.terms and op.value in EMPTY)) and word(column[place]) in {
+                "false",
+                "0",
+            }:
+                self.lines[place] = _with_result(op, None)
+
+    def _set_final(self, column: Sequence[Any]) -> None:
+        for place in self.clients:
+            if column[place] is True:
+                self.lines[place] = replace(self.lines[place], final=True)
+
+    def _set_version(self, column: Sequence[Any]) -> None:
+        """Remember the expected versions; they are applied last, when the outcomes are known."""
+        self.version = column
+
+    def apply_certain(self) -> None:
+        """Rule 2."""
+        self._take("final", lambda name: name == "final?", self._set_final, is_noted=False)
+        if any(
+            self.lines[p].f == "cas" and not isinstance(self.lines[p].value, list | bool)
+            for p in self.clients
+        ):
+            self._take("old", lambda name: name in {"old", "from", "expected"}, self._set_old)
+        self._take_errors()
+        if self.terms is None:
+            self._doubt_late_values()
+            self._take_results()
+        found = {
+            name: self.columns.pop(name) for name in list(self.columns) if vocabulary.is_found_flag(name)
+        }
+        self._take_outcomes()
+        self._take_answers()
+        self.columns |= found
+        self._take("found", found.__contains__, self._set_found)
+        for column in self.absences:
+            self._set_found(column)
+        refused = {
+            p: "refused"
+            for p in self.answered()
+            if self.lines[p].f in CONDITIONAL and self.lines[p].value is False
+        }
+        if self.terms is None:
+            self._set_outcomes("value", refused)
+        if self.version is None and (self.terms is None or self.terms.mentions(VERSIONED_PUT)):
+            self._take("version", self._is_expected_version, self._set_version)
+        if self.version is not None:
+            self._apply_versions(self.version)
+
+    def _take(
+        self,
+        role: str,
+        fits: Callable[[str], bool],
+        apply: Callable[[Sequence[Any]], None],
+        *,
+        is_noted: bool = True,
+    ) -> None:
+        for name in [name for name in self.columns if fits(name)]:
+            apply(self.columns.pop(name))
+            if is_noted:
+                self.notes.append(
+                    f'the field "{name}" was taken as {_ROLE_NAMES.get(role, role)}, as with '
+                    f"{field_options([f'{role}={name}'])}"
+                )
+
+    def _doubt_late_values(self) -> None:
+        """A write whose value stands only in its completion would be taken for a write of null."""
+        for invoked, completed in self._pairs():
+            op = self.lines[invoked]
+            if op.f in WRITES and op.value is None and completed is not None:
+                value = self.lines[completed].value
+                if value is not None:
+                    self.need_all_lines()
+                if value is not None and self.lines[completed].type == "ok" and outcome_of(value) is None:
+                    subject = f"the value {show(freeze(value), 30)} of the write on {self.where(completed)}"
+                    self.doubts.append(
+                        Unused(subject, ("invalid",), remedy="record the value in the write's invocation too")
+                    )
+                    return
+
+    def _take_errors(self) -> None:
+        """Apply the errors that say that a key is absent, and those on lines that a flag also marks as not ok."""
+        flags = [
+            (name, column)
+            for name, column in self.columns.items()
+            if vocabulary.flag_outcome(name) is not None
+        ]
+        for name in [name for name in self.columns if vocabulary.is_error_name(name)]:
+            errors = list(self.columns[name])
+            certain: list[Any] = [None] * len(errors)
+            for place in self.answered():
+                error = errors[place]
+                if not isinstance(error, str):
+                    continue
+                is_absent = self.lines[place].f in READS and outcome_of(error) == "absent"
+                is_flagged = any(mapped.get(place, "ok") != "ok" for mapped in self.mapped.values()) or any(
+                    isinstance(flag[place], bool) and outcome_of_flag(path, flag[place]) != "ok"
+                    for path, flag in flags
+                )
+                if is_absent or (is_flagged and outcome_of(error) in {None, "info"}):
+                    certain[place], errors[place] = error, None
+            self._set_error(certain)
+            self.columns[name] = errors
+            if all(errors[place] is None for place in self.clients):
+                del self.columns[name]
+
+    def _take_results(self) -> None:
+        """Use a field such as ``result`` where it holds an answer; keep it where it may hold an outcome."""
+        for name in list(filter(may_hold_answers, self.columns)):
+            rest: list[Any] = [None] * len(self.lines)
+            echoes = self._echoed_writes(self.columns[name])
+            for place in self.answered():
+                rest[place] = None if place in echoes else self._take_result(place, self.columns[name][place])
+            self.columns[name] = rest
+            if all(value is None for value in rest):
+                del self.columns[name]
+
+    def _echoed_writes(self, column: Sequence[Any]) -> set[int]:
+        """Return the completions of writes if each repeats its argument, so that a boolean there is no outcome."""
+        places = set()
+        for invoked, completed in self._pairs():
+            if (
+                completed is not None
+                and self.lines[completed].type == "ok"
+                and self.lines[invoked].f in WRITES
+            ):
+                if column[completed] is not None and not same(column[completed], self.lines[invoked].value):
+                    return set()
+                places.add(completed)
+        return places
+
+    def _take_result(self, place: int, value: Any) -> Any:
+        """Make the value the answer of a line, or return it if it may be something else."""
+        op = self.lines[place]
+        if op.f in OPERATIONS and outcome_of(value) is not None and value not in self._written:
+            if op.value == value:  # the reader took the word for the answer
+                self.lines[place] = replace(op, value=None)
+            return value
+        if isinstance(value, bool) and op.f in REFUSABLE:
+            return value
+        if value is None or same(value, op.value) or is_keyed_result(op, value):
+            return None
+        if op.f in ACKNOWLEDGED or (op.f in READS and op.value is not None and not is_keyed_result(op, None)):
+            return None if value == "" else value
+        if value != "" or op.f in READS:
+            self.lines[place] = _with_result(op, value)
+        return None
+
+    def _take_outcomes(self) -> None:
+        """Apply the fields of which every value is an outcome, those with unknown outcomes first."""
+        answered = self.answered()
+        certain = dict(self.mapped)
+        for name, column in self.columns.items():
+            if name == "error" or vocabulary.is_annotation(name) or self.is_known_early(column):
+                continue
+            outcomes = self._certain_outcomes(name, answered)
+            if outcomes is not None:
+                certain[name] = outcomes
+        for name, outcomes in sorted(certain.items(), key=lambda item: "info" not in item[1].values()):
+            if name in self.mapped:
+                self._set_outcomes(name, outcomes)
+                continue
+            self._doubt_refusals(name, outcomes)
+            self._set_outcomes(name, outcomes)
+            del self.columns[name]
+            if any(outcome != "ok" for outcome in outcomes.values()):
+                self.notes.append(
+                    f'the field "{name}" was taken as each operation\'s outcome (ok, fail or info), as with '
+                    f"{field_options([f'outcome={name}'])}"
+                )
+
+    def _certain_outcomes(self, name: str, answered: Sequence[int]) -> dict[int, str] | None:
+        column, outcomes = self.columns[name], {}
+        is_flag = vocabulary.flag_outcome(name) is not None or leaf(name) in RESULT_NAMES
+        is_conditional = (
+            is_flag
+            and vocabulary.flag_outcome(name) == "ok"
+            and ("swap" in name or self.is_about_conditions(column))
+        )
+        for place in answered:
+            value, op = column[place], self.lines[place]
+            if value is None or value == "":
+                continue
+            if isinstance(value, bool) and is_flag:
+                is_filler = is_conditional and op.f not in CONDITIONAL
+                outcomes[place] = "ok" if is_filler else outcome_of_flag(name, value)
+            elif (outcome := outcome_of(value)) is not None and value not in self._written:
+                outcomes[place] = outcome
+            else:
+                return None
+        if outcomes and not may_hold_answers(name):
+            self.need_all_values(name)
+        return outcomes or None
+
+    def _doubt_refusals(self, name: str, outcomes: dict[int, str]) -> None:
+        """A flag that is false may also mean a timeout or, on a read, an absent key."""
+        lines = self.lines
+        refused = [
+            place for place, outcome in outcomes.items() if outcome == "refused" and lines[place].type == "ok"
+        ]
+        reads = [place for place in refused if lines[place].f in READS]
+        writes = [place for place in refused if lines[place].f not in {*READS, "cas"}]
+        failed, unknown = f"outcome={name}:false=fail", f"outcome={name}:false=info"
+        absent, ignored = f"found={name}", f"ignore={name}"
+        succeeded = {lines[place].f for place, outcome in outcomes.items() if outcome == "ok"}
+        found = [place for place, outcome in outcomes.items() if outcome == "ok" and lines[place].f in READS]
+        succeeded |= {lines[place].f for place in self.answered() if place not in outcomes}
+        if any(lines[place].f not in succeeded for place in writes):
+            # Go writes every field of a struct, so the flag may be false only because these operations never set it.
+            mappings = (absent, failed, unknown) if succeeded & READS else (failed, unknown, absent)
+            self._doubt(name, writes[0], EITHER, mappings, ignored)
+        elif writes:
+            if all(
+                lines[place].type != "info" for place in self.clients
+            ):  # else timeouts are reported otherwise
+                self._doubt(name, writes[0], ("invalid",), (failed, unknown), ignored)
+        elif reads and all(lines[place].f in READS for place in outcomes):
+            outcomes.update(dict.fromkeys(reads, "absent"))
+            self._doubt(name, reads[0], ("invalid",), (absent, failed), ignored)
+        elif reads and leaf(name) == "ok" and not any(lines[place].value in EMPTY for place in found):
+            self._doubt(name, reads[0], VALID, (failed, absent), ignored)
+
+    def _doubt(
+        self, name: str, place: int, overturns: tuple[str, ...], mappings: tuple[str, ...], other: str
+    ) -> None:
+        self.doubts.append(
+            Unused(
+                self.subject(name, place), overturns, mappings, field_options([other]), is_partly_used=True
+            )
+        )
+
+    def _take_answers(self) -> None:
+        """Where no read has a value, use the only field that reads alone have, if it holds values that were written."""
+        reads = self.reads_without_answers()
+        others = [place for place in self.answered() if self.lines[place].f not in READS] if reads else []
+        names = [
+            name
+            for name, column in self.columns.items()
+            if not vocabulary.is_annotation(name)
+            and any(column[place] is not None for place in reads)
+            and all(column[place] in EMPTY for place in others)
+        ]
+        if len(names) == 1 and any(
+            hashable(value) in self._written
+            for value in (self.columns[names[0]][p] for p in reads)
+            if value not in EMPTY
+        ):
+            self._take("result", names[0].__eq__, self._set_result)
+        elif len(names) == 1:
+            self.need_all_lines()
+
+    def _is_expected_version(self, name: str) -> bool:
+        if leaf(name) not in {"version", "expected_version", "if_version"}:
+            return False
+        puts = [p for p in self.clients if self.lines[p].type == "invoke" and self.lines[p].f in WRITES]
+        versions = [self.columns[name][place] for place in puts]
+        is_input = name != "version" or (not self.is_whole and 0 in versions)
+        return bool(puts) and is_input and all(type(version) is int for version in versions)
+
+    def _apply_versions(self, expected: Sequence[Any]) -> None:
+        """Rewrite puts and gets as the model ``versioned-kv`` takes them."""
+        name = next((name for name in self.columns if leaf(name) == "version"), None)
+        seen = expected if name is None else self.columns.pop(name)
+        for place in self.clients:
+            op = self.lines[place]
+            if op.f in READS and op.type == "ok":
+                value = None if op.value is None else [op.value, seen[place]]
+                self.lines[place] = replace(op, value=value)
+            elif op.f in WRITES and op.type == "invoke":
+                self.lines[place] = replace(op, f=VERSIONED_PUT, value=[op.value, expected[place]])
+            elif op.f in WRITES:
+                self.lines[place] = _versioned_answer(op)
+        self._ok = self.clients  # a refused put is an answer now
+
+
+def _with_booleans(name: str, column: Sequence[Any]) -> Sequence[Any]:
+    """Read 0, 1, ``"true"`` and ``"false"`` as booleans, in a field that is named like a flag and not mapped."""
+    if name.startswith(RESERVED) or vocabulary.flag_outcome(name) is None or vocabulary.is_error_name(name):
+        return column
+    flags = {"1": True, "true": True, "0": False, "false": False, "null": None}
+    words = [word(value) for value in column]
+    return [flags[one] for one in words] if flags.keys() >= set(words) else column
+
+
+def _with_result(op: Op, value: Any) -> Op:
+    """Set the answer; a read that holds ``[key, null]`` keeps its key."""
+    return replace(op, value=[op.value[0], value] if op.f in READS and is_keyed_result(op, None) else value)
+
+
+def _versioned_answer(op: Op) -> Op:
+    """The completion of a put with a version: true if it was applied, false if it was refused, or ``maybe``."""
+    if op.type == "ok":
+        return replace(op, f=VERSIONED_PUT, value=True)
+    if outcome_of(op.error) in {"mismatch", "absent"}:
+        return replace(op, f=VERSIONED_PUT, type="ok", value=False, error=None)
+    if word(op.error) == "errmaybe":
+        return replace(op, f=VERSIONED_PUT, type="ok", value=MAYBE, error=None)
+    return replace(op, f=VERSIONED_PUT)

@@ -1,0 +1,145 @@
+"""Lines together with their extra fields, and the questions about them that tell what a field means."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from splitbrain.checkers.formats.positions import Where
+from splitbrain.checkers.history import READS, Op
+from splitbrain.checkers.history.values import freeze, same, show
+from splitbrain.checkers.interpret import vocabulary
+from splitbrain.checkers.interpret.records import is_client
+from splitbrain.checkers.interpret.vocabulary import (
+    outcome_of,
+)
+
+#: For each field, its value on each line; None where the line has none.
+Columns = Mapping[str, Sequence[Any]]
+
+#: Names of the answer that may hold an outcome instead.
+RESULT_NAMES = ("result", "output", "response")
+#: What recorders write where there is no answer.
+EMPTY = (None, "", 0)
+#: Operations that a correct system may refuse.
+CONDITIONAL = frozenset({"cas", "acquire", "lock"})
+#: Operations that return a value.
+TAKERS = READS | {"dequeue", "pop", "generate", "contains", "drain"}
+
+_UNSET: Any = object()
+
+
+class SampleError(Exception):
+    """A sample cannot answer a question about a field, so all lines are needed."""
+
+
+class Sample(NamedTuple):
+    """How some lines stand for all lines of a history; see `checkers.interpret.sampling`.
+
+    Attributes:
+        weights: for each line, the number of lines that it stands for.
+        partial: the fields that have further values on other lines.
+        has_repeats: takes the name of a field, and returns whether two invocations have the same value in it.
+    """
+
+    weights: Sequence[int]
+    partial: Collection[str]
+    has_repeats: Callable[[str], bool]
+
+
+class FieldTable:
+    """Lines in the order of their file, with a column for each extra field.
+
+    Attributes:
+        clients: the places of the lines of clients.
+        where: names the record of a line.
+        is_whole: whether an invocation and its completion come from one record.
+        sample: None if these are all lines.
+    """
+
+    def __init__(
+        self, lines: Sequence[Op], columns: Columns, where: Where, *, is_whole: bool, sample: Sample | None
+    ) -> None:
+        self.sample = sample
+        self.lines = list(lines)
+        self.columns = dict(columns)
+        self.where, self.is_whole = where, is_whole
+        self.clients = [place for place, op in enumerate(lines) if is_client(op)]
+        self._ok = self.clients
+
+    def answered(self) -> list[int]:
+        """Return the places of the completions that are ``ok`` so far."""
+        lines = self.lines
+        self._ok = [place for place in self._ok if lines[place].type == "ok"]
+        return self._ok
+
+    def weight(self, place: int) -> int:
+        """Return the number of lines that a line stands for."""
+        return 1 if self.sample is None else self.sample.weights[place]
+
+    def need_all_values(self, name: str) -> None:
+        """Raise `SampleError` if the field has values that these lines lack."""
+        if self.sample is not None and name in self.sample.partial:
+            raise SampleError
+
+    def need_all_lines(self) -> None:
+        """Raise `SampleError` if these lines are a sample."""
+        if self.sample is not None:
+            raise SampleError
+
+    def subject(self, name: str, place: int) -> str:
+        """Name a field with its value on one line, for a message."""
+        return f'the field "{name}" ({show(freeze(self.columns[name][place]), 30)} on {self.where(place)})'
+
+    def is_known_early(self, column: Sequence[Any]) -> bool:
+        """Whether the field already varies on invocations, so that it cannot describe how they ended."""
+        if self.is_whole:
+            return False
+        first = _UNSET
+        for place in self.clients:
+            if self.lines[place].type == "invoke":
+                first = column[place] if first is _UNSET else first
+                if column[place] != first:
+                    return True
+        return False
+
+    def is_about_conditions(self, column: Sequence[Any]) -> bool:
+        """Whether a flag is true only on conditional operations. Go writes it as false on all others."""
+        places = [place for place in self.answered() if isinstance(column[place], bool)]
+        others = [place for place in places if self.lines[place].f not in CONDITIONAL]
+        is_filler = len(others) == sum(self.lines[place].f not in CONDITIONAL for place in self.answered())
+        return (
+            len(others) < len(places)
+            and (is_filler or not others)
+            and not any(column[place] for place in others)
+        )
+
+    def reads_without_answers(self) -> list[int]:
+        """Return the places of the answered reads if none of them has a value, else none."""
+        reads = [place for place in self.answered() if self.lines[place].f in TAKERS]
+        is_silent = all(self.lines[p].value in EMPTY or is_keyed_result(self.lines[p], None) for p in reads)
+        return reads if is_silent else []
+
+
+def outcome_of_flag(name: str, value: bool) -> str:  # noqa: FBT001 - a value from the file
+    """The outcome that a flag names; false in a flag of success is ``refused``, a failure or a mismatch."""
+    meaning = vocabulary.flag_outcome(name) or "ok"
+    if meaning == "ok":
+        return "ok" if value else "refused"
+    return meaning if value else "ok"
+
+
+def outcome_of_code(name: str, value: Any) -> str | None:
+    """The outcome that a word or an HTTP status names; a field that is empty reports no failure."""
+    if value is None or value == "":
+        return "ok"
+    if type(value) is int:
+        if vocabulary.flag_outcome(name) is not None and value in (0, 1):
+            return outcome_of_flag(name, bool(value)).replace("refused", "fail")
+        return "ok" if 200 <= value < 300 else "info" if 500 <= value < 600 else outcome_of(str(value))
+    return outcome_of(value)
+
+
+def is_keyed_result(op: Op, value: Any) -> bool:
+    """Whether the line holds ``[key, value]``."""
+    return isinstance(op.value, list) and len(op.value) == 2 and same(op.value[1], value)

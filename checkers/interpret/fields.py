@@ -1,0 +1,212 @@
+"""The explicit field mapping, ``--field ROLE=FIELD[:WORD=MEANING,...]``, for files with names of their own.
+
+Rules of this module
+    1. A field is named as `checkers.interpret.records.field_of` spells it; a nested one by its path, ``output.value``.
+    2. Roles that make a record an operation (`LAYOUT_ROLES`) are renamed before the record is read. The others are
+       applied to the operations afterwards, by `checkers.interpret.extras`.
+    3. A mapped or ignored field has no other meaning, whatever its name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers.history import HistoryError, ModelTerms
+from splitbrain.checkers.interpret.records import FIELDS, Record, field_of
+
+LAYOUT_ROLES = (
+    "process",
+    "type",
+    "f",
+    "value",
+    "new",
+    "call",
+    "return",
+    "time",
+    "index",
+    "node",
+    "revision",
+)
+EXTRA_ROLES = ("key", "argument", "old", "result", "outcome", "error", "found", "version", "final")
+MEANINGS = ("ok", "fail", "info", "mismatch", "absent")
+#: Prefix of the name under which a field of `EXTRA_ROLES` passes through a reader.
+RESERVED = "@@"
+
+_ANY_WORD = "*"
+#: A deeper or larger map is a value, not a group of fields.
+_DEPTH, _NESTED_FIELDS = 2, 16
+
+
+def word(value: Any) -> str:
+    """Spell a value as a mapping names it.
+
+    >>> word(None), word(False), word(":Timed-Out"), word(200)
+    ('null', 'false', 'timed_out', '200')
+    """
+    return "null" if value is None else field_of(str(value))
+
+
+class Source(msgspec.Struct, frozen=True):
+    """The field that has a role.
+
+    Attributes:
+        role: one of `LAYOUT_ROLES` or `EXTRA_ROLES`.
+        path: the name of the field.
+        words: the meaning of its values, by `word`; ``*`` stands for all others except null.
+    """
+
+    role: str
+    path: str
+    words: Mapping[str, str]
+
+    def translate(self, value: Any) -> Any:
+        """Return the meaning of a value, or the value itself if it was given none."""
+        if not self.words:
+            return value
+        meaning = self.words.get(word(value), None if value is None else self.words.get(_ANY_WORD))
+        return value if meaning is None else None if meaning == "null" else meaning
+
+
+class FieldMapping(msgspec.Struct, frozen=True):
+    """The user's mapping of the fields of a file; with `terms`, the file is read for a user-defined model."""
+
+    sources: tuple[Source, ...] = ()
+    ignored: frozenset[str] = frozenset()
+    terms: ModelTerms | None = None
+
+    def extended(self, texts: Iterable[str]) -> FieldMapping:
+        """Return the mapping with these options added.
+
+        Raises:
+            HistoryError: an option is malformed.
+
+        >>> FieldMapping().extended(["f=Input.Op:0=get"]).sources
+        (Source(role='f', path='input.op', words={'0': 'get'}),)
+        """
+        sources, ignored = list(self.sources), set(self.ignored)
+        for text in texts:
+            role, _, rest = text.partition("=")
+            if role == "ignore" and rest:
+                ignored.update(map(_path, rest.split(",")))
+            else:
+                sources.append(_source(text, role, rest))
+        return FieldMapping(tuple(sources), frozenset(ignored), self.terms)
+
+    @property
+    def needs_records(self) -> bool:
+        """Whether it changes how records are read, so that a reader cannot take its fast path."""
+        return bool(self.sources) or not self.ignored.isdisjoint((*FIELDS, "result"))
+
+    def apply(self, records: Sequence[Record], source: str) -> Sequence[Record]:
+        """Rename and remove fields by rules 2 and 3.
+
+        Raises:
+            HistoryError: no record has a field that is mapped.
+        """
+        if not self.sources and not self.ignored:
+            return records
+        seen: set[str] = set()
+        mapped = [self._applied(record, seen) for record in records]
+        missing = next((one for one in self.sources if one.path not in seen), None)
+        if missing is not None:
+            names = dict.fromkeys(name for record in records[:100] for name, _ in leaves(record))
+            raise HistoryError(
+                f"{source}: --field {missing.role} names the field {missing.path!r}, but no record has "
+                f"that field; the fields in the file are {', '.join(list(names)[:20])}"
+            )
+        return mapped
+
+    def renamed(self, record: Record) -> Record:
+        """Apply the mapping to a single record, where a key is renamed like the roles of the layout."""
+        applied = dict(self._applied(record, set()))
+        for one in self.sources:
+            if one.role == "key":
+                applied["key"] = one.translate(applied.pop(RESERVED + one.path))
+        return applied
+
+    def _applied(self, record: Record, seen: set[str]) -> Record:
+        rest = dict(record)
+        paths = dict.fromkeys((*(one.path for one in self.sources), *sorted(self.ignored)))
+        values = {path: _pop(rest, path, seen) for path in paths}
+        for one in self.sources:
+            value = values[one.path]
+            if one.role in EXTRA_ROLES:
+                rest[RESERVED + one.path] = value
+                if one.path == "value":
+                    rest["value"] = value
+            elif value is not None or one.role in {"call", "return"}:
+                _pop(rest, one.role, set())
+                rest[one.role] = one.translate(value)
+        return rest
+
+
+NO_MAPPING = FieldMapping()
+#: Values of ``--field``, or the mapping that was made of them.
+Fields = Sequence[str] | FieldMapping
+
+
+def mapping_of(fields: Fields, terms: ModelTerms | None = None) -> FieldMapping:
+    """Return the mapping, for the user-defined model with these terms if they are given."""
+    if not isinstance(fields, FieldMapping):
+        fields = NO_MAPPING.extended([fields] if isinstance(fields, str) else fields)
+    return fields if terms is None else msgspec.structs.replace(fields, terms=terms)
+
+
+def _path(text: str) -> str:
+    return ".".join(map(field_of, text.split(".")))
+
+
+def _source(text: str, role: str, rest: str) -> Source:
+    path, _, listed = rest.removeprefix(":").partition(":")
+    pairs = [pair.partition("=") for pair in listed.split(",") if listed]
+    if role not in (*LAYOUT_ROLES, *EXTRA_ROLES) or not path or not all(meaning for _, _, meaning in pairs):
+        raise HistoryError(
+            f"--field {text!r} is not ROLE=FIELD or ROLE=FIELD:WORD=MEANING,...: the roles are "
+            f"{', '.join((*LAYOUT_ROLES, *EXTRA_ROLES))} and ignore"
+        )
+    words = {word(name): meaning for name, _, meaning in pairs}
+    wrong = next((one for one in words.values() if one not in MEANINGS), None) if role == "outcome" else None
+    if wrong is not None:
+        raise HistoryError(f"--field {text!r}: {wrong} is not an outcome: use {', '.join(MEANINGS)}")
+    return Source(role, _path(path), words)
+
+
+def _pop(record: dict[Any, Any], path: str, seen: set[str], prefix: str = "") -> Any:
+    """Remove a field and return its value. Nested maps are copied before they change."""
+    for name in list(record):
+        here = prefix + field_of(name)
+        if here == path:
+            seen.add(path)
+            return record.pop(name)
+        if path.startswith(here + ".") and isinstance(record[name], Mapping):
+            record[name] = dict(record[name])
+            return _pop(record[name], path, seen, here + ".")
+    return None
+
+
+def has_only(record: Record, names: Collection[str], paths: Collection[str]) -> bool:
+    """Whether each field has one of the `names`, or else has leaves, all of which are among the `paths`."""
+    others = (dict(leaves({name: value})) for name, value in record.items() if name not in names)
+    return all(found and all(path in paths for path in found) for found in others)
+
+
+def leaves(record: Record, prefix: str = "", depth: int = _DEPTH) -> Iterator[tuple[str, Any]]:
+    """Yield the path and value of each field, including those of nested maps.
+
+    >>> list(leaves({"Out": {"Err": "x"}, ":f": 1}))
+    [('out.err', 'x'), ('f', 1)]
+    """
+    for name, value in record.items():
+        path = prefix + field_of(name)
+        if (
+            isinstance(value, dict)
+            and len(value) <= _NESTED_FIELDS
+            and depth
+            and not path.startswith(RESERVED)
+        ):
+            yield from leaves(value, path + ".", depth - 1)
+        else:
+            yield path, value

@@ -1,0 +1,434 @@
+"""Reading and writing histories: our JSON lines, and what others write.
+
+Rules of this module
+    1. A file is unpacked and decoded (`checkers.formats.unpack`), its format is found by looking at it, and one reader
+       takes it. What all formats have in common is done once, in `checkers.interpret.reading`: the order of events,
+       operations whose process or invocation was left out, keys that stand in values.
+    2. Where a file can be read in two ways, none is guessed: the `HistoryError` names the cause and the option.
+"""
+
+from __future__ import annotations
+
+import errno
+import io
+import re
+import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache, partial
+from pathlib import Path
+from typing import IO, Any
+
+import msgspec
+
+from splitbrain.checkers.formats import stores, unpack
+from splitbrain.checkers.history import (
+    CheckerCall,
+    History,
+    HistoryError,
+    ModelTerms,
+    NoHistoryError,
+    Op,
+    Unused,
+    collector_paused,
+)
+from splitbrain.checkers.history.usage import VALID, explained_field_options, field_options
+from splitbrain.checkers.interpret import etcd, plume, scanning, table
+from splitbrain.checkers.interpret.fields import FieldMapping, Fields, mapping_of
+from splitbrain.checkers.interpret.jepsen import is_log, is_old_edn, line_in_edn, read_edn, read_jepsen_log
+from splitbrain.checkers.interpret.jsonl import (
+    Header,
+    decode_line,
+    is_cut,
+    line_in_json,
+    line_in_jsonl,
+    read_json,
+    read_jsonl,
+    split_header,
+)
+from splitbrain.checkers.interpret.order import ORDERS
+from splitbrain.checkers.interpret.reading import Reading
+from splitbrain.checkers.interpret.records import TAKE_VALUES, field_of
+from splitbrain.checkers.interpret.suggestions import suggest_missing
+
+__all__ = [
+    "FORMATS",
+    "ORDERS",
+    "Header",
+    "decode_line",
+    "encode_header",
+    "encode_op",
+    "is_cut",
+    "parse_history",
+    "read_history",
+    "split_header",
+    "write_history",
+]
+
+FORMATS = ("jsonl", "json", "edn", "jepsen-log", "csv", "plume")
+
+DIGITS_MAX = 4300  # of an integer that Python reads
+_TOO_MANY_DIGITS = re.compile(rb"(?<![0-9])[0-9]{%d}" % (DIGITS_MAX + 1))
+_SNIFF_BYTES = 65_536
+_STANDARD_INPUT = "-"
+
+_encoder = msgspec.json.Encoder(decimal_format="number")
+
+
+def encode_op(op: Op) -> bytes:
+    r"""One line of a ``jsonl`` history, with its newline: what a run appends as it goes on.
+
+    >>> encode_op(Op(0, 5, 1, "invoke", "read", key="x"))
+    b'{"index":0,"time_ns":5,"process":1,"type":"invoke","f":"read","key":"x"}\n'
+    """
+    return _encoder.encode(op) + b"\n"
+
+
+def encode_header(
+    model: str | None = None, initial: Any = None, checkers: Sequence[CheckerCall] = ()
+) -> bytes:
+    r"""The first line of a ``jsonl`` history, with its newline.
+
+    >>> encode_header("etcd-register")
+    b'{"splitbrain":"history","version":1,"model":"etcd-register"}\n'
+    """
+    fields: dict[str, Any] = {"splitbrain": "history", "version": 1, "model": model, "initial": initial}
+    if checkers:
+        fields["checkers"] = checkers
+    return _encoder.encode({name: value for name, value in fields.items() if value is not None}) + b"\n"
+
+
+def write_history(path: str | Path, history: History | Iterable[Op]) -> None:
+    """Write a history as JSON lines, with its model and checkers in the header."""
+    lines = history.lines if isinstance(history, History) else tuple(history)
+    header = encode_header()
+    if isinstance(history, History):
+        header = encode_header(history.model, history.initial, history.checkers)
+    with Path(path).open("wb") as file:
+        file.write(header)
+        file.writelines(map(encode_op, lines))
+
+
+def read_history(
+    path: str | Path,
+    format: str = "auto",  # noqa: A002  (the word of the documentation)
+    *,
+    order: str = "auto",
+    fields: Fields = (),
+) -> History:
+    """Read a history from a file.
+
+    Args:
+        path: a file, which may be compressed; the directory or zip file of a run; or ``-`` for standard input.
+        format: ``jsonl``, ``json``, ``edn``, ``jepsen-log``, ``csv``, ``plume``, or ``auto`` to detect the format.
+        order: the source of the event order: ``index``, ``time``, ``lines``, or ``auto`` to detect it.
+        fields: the roles of the file's custom fields, each as ``ROLE=FIELD`` (docs/history-format.md).
+
+    Raises:
+        HistoryError: the file is missing, is not a history, or is malformed. The message gives the file, the location
+            and the fix.
+    """
+    source = str(path)
+    if source == _STANDARD_INPUT:
+        return _parse(
+            unpack.unpack(sys.stdin.buffer, "standard input"), format, "standard input", order, fields
+        )
+    try:
+        folder = Path(path).is_dir() or stores.is_archive(Path(path))
+        files = stores.only_history(Path(path), source) if folder else (Path(path),)
+    except OSError as error:
+        raise _unreadable(source, error) from None
+    return read_files(files, format, order=order, fields=fields)
+
+
+def read_files(
+    files: Sequence[unpack.Place],
+    format: str = "auto",  # noqa: A002
+    *,
+    order: str = "auto",
+    fields: Fields = (),
+) -> History:
+    """The history that is stored in one file, or in several together (`checkers.formats.stores`)."""
+    source, unread = str(stores.run_of(files)), stores.unread_files(files)
+    mapping = mapping_of(fields)
+    history, is_scanned = (
+        _stream(files[0], format, source, order, mapping) if len(files) == 1 else (None, False)
+    )
+    texts = _texts(files, source) if history is None else []
+    if format in {"auto", "json", "jsonl"} and any(etcd.has_operations(text.data) for text in texts):
+        is_wanted = field_of(etcd.WATCH_FILE) not in mapping.ignored
+        watches = [file for file in unread if file.name == etcd.WATCH_FILE and is_wanted]
+        history = _read_report(files, texts, watches, mapping)
+        unread = [file for file in unread if file not in watches]
+    elif history is None:
+        whole = texts[0]
+        if len(texts) > 1:
+            whole = unpack.Text(b"\n".join(text.data for text in texts), any(text.cut for text in texts))
+        history = _parse(whole, format, source, order, fields, scans=not is_scanned)
+    for file in unread:
+        if field_of(file.name) not in history.ignored:
+            remedy = f"give --field ignore={file.name} to check the rest"
+            history.unused += (Unused(f"the file {_short_name(file)}", VALID, remedy=remedy),)
+    return history
+
+
+def _stream(
+    path: unpack.Place, form: str, source: str, order: str, mapping: FieldMapping
+) -> tuple[History | None, bool]:
+    """Scan a plain file without holding its text; return the history, if that gave one, and whether it was tried."""
+    try:
+        with unpack.open_plain(path) as opened:
+            if opened is None or etcd.has_operations(opened[1]):
+                return None, False
+            file, head = opened
+            if form == "auto":
+                form = _form_of(head[:_SNIFF_BYTES].decode("utf-8", "replace")) or form
+            return _scan(
+                file, form, source, order, mapping, lambda: unpack.read_text(path, source).data
+            ), True
+    except OSError as error:
+        raise _unreadable(str(path), error) from None
+
+
+def _scan(
+    file: IO[bytes], form: str, source: str, order: str, mapping: FieldMapping, text: Callable[[], bytes]
+) -> History | None:
+    """Read a stream with `checkers.interpret.scanning`; `text` fetches all of it if a message must name a line."""
+
+    @cache
+    def where(place: int) -> str:
+        try:
+            if form in _LINE_FINDERS:
+                return _LINE_FINDERS[form](text(), place)
+            return _READERS[form](text(), source, mapping).where(place)
+        except (OSError, ValueError, LookupError, StopIteration):  # the file has changed since
+            return f"operation {place}"
+
+    with collector_paused():
+        reading = scanning.scan(file, form, where, mapping, order)
+        if reading is None:
+            return None
+        try:
+            history = _history_of(reading, source, order, mapping)
+        except HistoryError:  # the general reader has the values of all fields for its suggestions
+            return None
+    if mapping.terms is None and not (reading.regular and reading.is_as_recorded(uses_keys=True)):
+        history.reread = partial(_reread, lambda: unpack.Text(text(), False), form, source, order, mapping)
+    return history
+
+
+def _reread(
+    text: Callable[[], unpack.Text],
+    form: str,
+    source: str,
+    order: str,
+    mapping: FieldMapping,
+    terms: ModelTerms,
+) -> History:
+    try:
+        return _parse(text(), form, source, order, mapping_of(mapping, terms))
+    except OSError as error:
+        raise _unreadable(source, error) from None
+
+
+def _short_name(file: unpack.Place) -> str:
+    return "/".join(Path(str(file)).parts[-2:])
+
+
+def _texts(files: Sequence[unpack.Place], source: str) -> list[unpack.Text]:
+    texts = []
+    for file in files:
+        try:
+            texts.append(unpack.read_text(file, str(file)))
+        except OSError as error:
+            raise _unreadable(str(file), error) from None
+        if sum(len(text.data) for text in texts) > unpack.TEXT_BYTES_MAX:
+            raise unpack.long_text(source)
+    return texts
+
+
+def _read_report(
+    files: Sequence[unpack.Place],
+    texts: Sequence[unpack.Text],
+    watches: Sequence[unpack.Place],
+    mapping: FieldMapping,
+) -> History:
+    """Read a report of etcd's robustness tests, of which `texts` are the contents of `files`."""
+    source = str(stores.run_of(files))
+    if stores.lacks_clients(files):
+        raise HistoryError(
+            f"{source}: this is the data of only one client of an etcd report; give the directory of "
+            "the whole report"
+        )
+
+    def records(names: Sequence[unpack.Place], contents: Sequence[unpack.Text]) -> Iterator[etcd.Located]:
+        for file, text in zip(names, contents, strict=True):
+            if text.cut:
+                raise HistoryError(
+                    f"{file}: the file is truncated, and a partial etcd report cannot be checked"
+                )
+            yield from etcd.records_of(text.data, _short_name(file), source)
+
+    with collector_paused():
+        watched = records(watches, _texts(watches, source))
+        reading = etcd.read_report(records(files, texts), watched, source, mapping.ignored)
+        return reading.history(source, "auto", mapping)
+
+
+def _unreadable(source: str, error: OSError) -> Exception:
+    if error.errno == errno.ENOMEM:  # of mmap: nothing is wrong with the file
+        return MemoryError()
+    return HistoryError(f"{source}: cannot be read ({error.strerror}): give the path of a history")
+
+
+def parse_history(
+    data: bytes,
+    format: str = "auto",  # noqa: A002
+    source: str = "history",
+    *,
+    order: str = "auto",
+    fields: Fields = (),
+) -> History:
+    """The history in the bytes of a file; see `read_history`. ``source`` is its name in messages."""
+    return _parse(unpack.decode(data), format, source, order, fields)
+
+
+def _parse(
+    text: unpack.Text, form: str, source: str, order: str, fields: Fields, *, scans: bool = True
+) -> History:
+    mapping = mapping_of(fields)
+    data = text.data
+    if not data or data.isspace():
+        raise NoHistoryError(f"{source}: the input is empty; check that the run recorded any operations")
+    if form == "auto":
+        form = _sniff(data, source, mapping)
+    reader = _READERS.get(form)
+    if reader is None:
+        raise HistoryError(f"{source}: unknown format {form!r}: use auto, {', '.join(FORMATS)}")
+    try:
+        with collector_paused():
+            history = _scan(io.BytesIO(data), form, source, order, mapping, lambda: data) if scans else None
+            if history is None:
+                history = _history_of(reader(data, source, mapping), source, order, mapping)
+                if mapping.terms is None:
+                    history.reread = partial(_reread, lambda: text, form, source, order, mapping)
+    except ValueError as error:
+        # Processes, indexes and times become integers in many places, and Python rejects the longest ones.
+        digits = None if isinstance(error, HistoryError) else _TOO_MANY_DIGITS.search(data)
+        if digits is None:
+            raise
+        line = data.count(b"\n", 0, digits.start()) + 1
+        raise HistoryError(
+            f"{source}: line {line} has a number of more than {DIGITS_MAX} digits, which only a value may have"
+        ) from None
+    if text.cut and not history.truncated:
+        history.truncated = True
+        history.notes = (
+            *history.notes,
+            f"{source}: the file is truncated; only the operations before the truncation were checked",
+        )
+    return history
+
+
+def _history_of(reading: Reading, source: str, order: str, mapping: FieldMapping) -> History:
+    """Build the history. If it lacks its processes or values, the error suggests the fields that may hold them."""
+    try:
+        history = reading.history(source, order, mapping)
+        if mapping.terms is None or (history.unused and all(op.value is None for op in history.samples)):
+            _expect_values(history, source)
+    except HistoryError as error:
+        suggested = [] if reading.regular else suggest_missing(reading.lines, reading.extras)
+        if not suggested:
+            raise
+        raise HistoryError(f"{error}, or map the file's fields with {field_options(suggested)}") from None
+    return history
+
+
+def _expect_values(history: History, source: str) -> None:
+    """A history whose values stand under another name would agree with any model.
+
+    Raises:
+        HistoryError: somebody writes, and no line has a value.
+    """
+    writes = False
+    for op in history.samples:
+        is_write = op.f in TAKE_VALUES and type(op.process) is int
+        if op.value is not None and (is_write or not history.unused):
+            return
+        writes = writes or is_write
+    if writes:
+        raise HistoryError(
+            f"{source}: the history has writes, but no line has a field named value; store the values "
+            "written and read in a field with that name"
+        )
+
+
+def _sniff(data: bytes, source: str, mapping: FieldMapping) -> str:
+    head = data[:_SNIFF_BYTES]
+    if b"\0" in head:
+        hint = (
+            "; in a Jepsen run, use the history.edn in the same directory"
+            if head.startswith(b"JEPSEN")
+            else ""
+        )
+        hint = "; unpack this tar archive, or pack a zip file" if head[257:262] == b"ustar" else hint
+        raise NoHistoryError(
+            f"{source}: this is a binary file, not a history; the supported formats are "
+            f"{', '.join(FORMATS)}{hint}"
+        )
+    text = head.decode("utf-8", "replace")
+    form = _form_of(text)
+    if form is not None:
+        return form
+    if table.header_of(text, mapping):
+        return "csv"
+    if is_log(data.decode("utf-8", "replace")):  # after much else
+        return "jepsen-log"
+    first = text.strip().partition("\n")[0]
+    if table.is_row(first):
+        raise NoHistoryError(
+            f"{source}: the table has no header row (it begins with {first[:40]!r}); add a first row "
+            "of column names, such as process,type,f,value"
+        )
+    suggested = table.suggest_columns(text)
+    if suggested:
+        raise HistoryError(
+            f"{source}: the table's column names are not recognized; map them with {explained_field_options(suggested)}"
+        )
+    raise NoHistoryError(
+        f"{source}: unrecognized history format: the text begins with {first[:40]!r}. Expected JSON, "
+        "EDN, a Jepsen log or CSV; see docs/history-format.md. Remove any text before the history, or "
+        "use --format"
+    )
+
+
+def _form_of(text: str) -> str | None:
+    """The format that the begin of a text tells."""
+    body = re.sub(r"\A(?:\s|;[^\n]*+)*+", "", text)
+    forms: tuple[tuple[str, Callable[[], object]], ...] = (
+        ("jepsen-log", lambda: "jepsen.util" in text and is_log(text)),
+        ("json", lambda: re.match(r'\[\s*\{\s*"', body) or (re.match(r'\{\s*"', body) and _over_lines(body))),
+        ("jsonl", lambda: re.match(r'\{\s*"', body)),
+        ("edn", lambda: re.match(r"(?:#_\s*\S+\s*)*[\[(]?\s*(?:#[\w.:]+\s*)?\{\s*:|[\[(]\s*[\])]", body)),
+        ("edn", lambda: is_old_edn(body)),
+        ("plume", lambda: plume.is_plume(body)),
+        ("jepsen-log", lambda: is_log(text)),
+        ("csv", lambda: table.header_of(text)),
+    )
+    return next((form for form, fits in forms if fits()), None)
+
+
+def _over_lines(body: str) -> bool:
+    """Whether the first object goes on after its line, as programs write it for people."""
+    first, _, rest = body.partition("\n")
+    return first.rstrip().endswith(("{", "[", ",")) and rest[:1] in {" ", "\t", '"', "}"}
+
+
+_LINE_FINDERS = {"jsonl": line_in_jsonl, "json": line_in_json, "edn": line_in_edn}
+_READERS: dict[str, Callable[[bytes, str, FieldMapping], Reading]] = {
+    "jsonl": read_jsonl,
+    "json": read_json,
+    "edn": read_edn,
+    "jepsen-log": read_jepsen_log,
+    "csv": table.read_table,
+    "plume": plume.read_plume,
+}

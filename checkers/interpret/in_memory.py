@@ -1,0 +1,106 @@
+"""Histories as programs have them: lines of `Op`, dicts as they stand in a JSON file, files that are open.
+
+Rules of this module
+    1. Dicts mean what the same lines of a JSON file mean: a time, a process or a value under another name is found or
+       refused there.
+    2. What is no history ends in a `HistoryError` that says what to give.
+"""
+
+from __future__ import annotations
+
+import datetime as dt
+import io
+import json
+from collections.abc import Iterable, Mapping
+from decimal import Decimal
+from typing import IO, Any, TypeAlias
+
+from splitbrain.checkers.formats.unpack import unpack
+from splitbrain.checkers.history import History, HistoryError, Op
+from splitbrain.checkers.history.values import freeze, number, show
+from splitbrain.checkers.interpret.clients import number_clients
+from splitbrain.checkers.interpret.fields import Fields
+from splitbrain.checkers.interpret.files import parse_history
+
+Lines: TypeAlias = Iterable[Op] | Iterable[Mapping[str, Any]] | IO[Any]
+"""What `history_of` takes."""
+
+_GIVE = "give a sequence of splitbrain.Op objects or dicts, an open file, or a path"
+_SHOWN = 60
+
+
+def history_of(given: Lines, fields: Fields = ()) -> History:
+    """The history that these lines are.
+
+    Raises:
+        HistoryError: they are none.
+
+    >>> asked = {"process": 0, "type": "invoke", "f": "read"}
+    >>> history_of([asked, asked | {"type": "ok", "value": 3}]).operations[0].result
+    3
+    """
+    if hasattr(given, "read"):
+        return _of_file(given, fields)
+    if isinstance(given, Mapping):
+        given = [given]
+    if not isinstance(given, Iterable):
+        raise HistoryError(f"{_text(given)} is not a history: {_GIVE}")
+    lines: tuple[Any, ...] = tuple(given)
+    kind: type = Mapping if lines and isinstance(lines[0], Mapping) else Op
+    for place, line in enumerate(lines):
+        if not isinstance(line, kind):
+            raise HistoryError(f"line {place} of the history is {_text(line)}: {_GIVE}")
+    if kind is Mapping:
+        return _of_dicts(lines, fields)
+    clients = number_clients(lines, frozenset())
+    history = History.of(clients.lines)
+    history.notes, history.unused = clients.notes, clients.unused
+    return history
+
+
+def _of_file(file: Any, fields: Fields) -> History:
+    name = getattr(file, "name", None)
+    source = name if isinstance(name, str) else "history"
+    try:
+        data = file.read()
+    except (OSError, ValueError, EOFError) as error:  # ValueError: it is closed, or no text
+        raise HistoryError(f"{source}: cannot be read ({error}): give its path") from None
+    if isinstance(data, str):
+        return parse_history(data.encode("utf-8", "surrogateescape"), source=source, fields=fields)
+    text = unpack(io.BytesIO(data), source)
+    if text.cut:
+        raise HistoryError(
+            f"{source}: the file is truncated; give its path instead to check the complete part"
+        )
+    return parse_history(text.data, source=source, fields=fields)
+
+
+def _of_dicts(lines: Iterable[Mapping[str, Any]], fields: Fields) -> History:
+    """By way of JSON; see rule 1."""
+    texts = []
+    for place, line in enumerate(lines):
+        try:
+            texts.append(json.dumps(dict(line), default=_plain))
+        except (TypeError, ValueError, RecursionError) as error:
+            raise HistoryError(
+                f"line {place} of the history cannot be read ({error}): use numbers, strings, lists and dicts"
+            ) from None
+    return parse_history(f"[{','.join(texts)}]".encode(), "json", fields=fields)
+
+
+def _plain(value: Any) -> Any:
+    """What clients of databases answer with, as JSON has it."""
+    if isinstance(value, set | frozenset):
+        return sorted(value, key=lambda member: show(freeze(member)))
+    if isinstance(value, dt.datetime):
+        return value.isoformat()
+    if isinstance(value, Decimal) and value.is_finite():
+        plain = number(str(value))
+        if not isinstance(plain, Decimal):
+            return plain
+    raise TypeError(f"{_text(value)} is a value of type {type(value).__name__}")
+
+
+def _text(value: Any) -> str:
+    text = repr(value)
+    return text if len(text) <= _SHOWN else f"{text[:_SHOWN]}..."

@@ -1,0 +1,241 @@
+"""Histories of other harnesses: EDN as Jepsen, Knossos and Maelstrom store it, and what Jepsen logs.
+
+Rules of this module
+    1. ``edn`` is a vector or list of maps with ``:process :type :f :value`` (and ``:key``, ``:index``, ``:time``,
+       ``:error``), or one map a line. ``jepsen-log`` is ``history.txt``, ``jepsen.log`` or what the console
+       showed: lines with ``PROCESS<tab>:type<tab>:f<tab>value``, perhaps another tab and an error, after
+       nothing or after the words of `jepsen.util`'s logger; other lines are not ours.
+    2. A failed ``:cas`` without an error was refused because the value differed.
+    3. What ends in the middle of an operation was cut off: what stands before it is read. A log that ends without a
+       newline may have lost the end of its last value, so that one counts only where nothing else can be meant.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import replace
+from functools import partial
+from operator import itemgetter
+from typing import Any
+
+from splitbrain.checkers.formats import nesting
+from splitbrain.checkers.formats.edn import (
+    EdnDepthError,
+    EdnEndsError,
+    EdnError,
+    form_offsets,
+    read_first,
+    read_forms,
+    read_members,
+)
+from splitbrain.checkers.formats.positions import line_of_record
+from splitbrain.checkers.formats.unpack import text_of
+from splitbrain.checkers.history import HistoryError, Op, Unused
+from splitbrain.checkers.history.usage import EITHER
+from splitbrain.checkers.interpret.fields import NO_MAPPING, FieldMapping
+from splitbrain.checkers.interpret.maps import read_maps
+from splitbrain.checkers.interpret.reading import Reading
+from splitbrain.checkers.interpret.records import TYPES, column, process_of, word_of
+from splitbrain.checkers.verdict.words import counted
+
+_LOG_LINE = re.compile(
+    r"(?:^|(\bjepsen\.util(?: -|:)?[ \t]+))(\d+|:[\w-]+)[ \t]+(:\w+)[ \t]+(:\S+)(?:[ \t]+([^\n]*))?",
+    re.MULTILINE,
+)
+_LIKE_AN_OPERATION = re.compile(r"\t:(?:invoke|ok)\t:")
+#: Knossos once wrote an operation as ``[process :type :f value]``.
+_OLD = re.compile(r"\s*+[\[(]?\s*+\[\s*+(?:\d+|:[\w-]+)[\s,]++:(?:invoke|ok|fail|info)[\s,]++:")
+_COLUMNS = ("process", "type", "f", "value", "error")
+#: Words of a value, as far as a cut may have shortened them.
+_WORDS = re.compile(r"[^\s,;\"\[\](){}]+")
+
+
+def is_old_edn(text: str) -> bool:
+    """Whether operations are vectors in it."""
+    return _OLD.match(text) is not None
+
+
+def is_log(text: str) -> bool:
+    """Whether any line is of an operation in a Jepsen test."""
+    return next(_log_lines(text), None) is not None
+
+
+def read_edn(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
+    """The history in a file of EDN.
+
+    Raises:
+        HistoryError: it is none; with the place.
+    """
+    text = text_of(data, source)
+    records: list[dict[Any, Any]] = []
+    notes: tuple[str, ...] = ()
+    try:
+        is_old = is_old_edn(text)
+        for form in read_forms(text) if is_old else read_members(text):
+            if isinstance(form, list) and is_old:
+                rows = form if all(isinstance(row, list) for row in form) else [form]
+                records.extend(dict(zip(_COLUMNS, row, strict=False)) for row in rows)
+                continue
+            if not isinstance(form, dict):
+                raise HistoryError(
+                    f"{source}: {_where(text, len(records))} is {str(form)[:40]!r}, but each event of "
+                    "an EDN history must be a map"
+                )
+            records.append(form)
+    except EdnError as error:
+        if not isinstance(error, EdnEndsError) or not records:
+            raise HistoryError(f"{source}: {error}: fix the EDN syntax at that position") from None
+        notes = (_cut(source, len(records)),)
+    reading = read_maps(
+        records,
+        "edn",
+        source,
+        partial(_where, text),
+        mapping=mapping,
+        where_inside=partial(_where_inside, text),
+    )
+    return replace(reading, bare_mismatch=True, notes=(*reading.notes, *notes), truncated=bool(notes))
+
+
+def line_in_edn(data: bytes, place: int) -> str:
+    """Name the line of a record in EDN."""
+    return _where(text_of(data, ""), place)
+
+
+def _where(text: str, place: int) -> str:
+    return line_of_record(text, _record_offsets(text), place)
+
+
+def _where_inside(text: str, place: int) -> str:
+    """Name an operation in the vector of a file that is one map."""
+    fields = form_offsets(text, next(_record_offsets(text)) + 1)
+    offsets = (at for field in fields if text[field] in "[(" for at in form_offsets(text, field + 1))
+    return line_of_record(text, offsets, place)
+
+
+def _record_offsets(text: str) -> Iterator[int]:
+    is_old = is_old_edn(text)
+    for at in form_offsets(text):
+        if text[at] in "[(" and (not is_old or all(text[row] in "[(" for row in form_offsets(text, at + 1))):
+            yield from form_offsets(text, at + 1)
+        else:
+            yield at
+
+
+def read_jepsen_log(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
+    """The history in a log.
+
+    Raises:
+        HistoryError: no line is of an operation, or one has a type that there is not.
+    """
+    text = text_of(data, source)
+    whole = text if text.endswith("\n") else _without_cut_line(text)
+    found = list(_log_lines(whole))
+    where = partial(_where_in_log, text)
+    unknown = next((place for place, one in enumerate(found) if one[1][1:] not in TYPES), None)
+    if unknown is not None:
+        raise HistoryError(
+            f"{source}: {where(unknown)} has the type {found[unknown][1]!r}: use one of {', '.join(TYPES)}"
+        )
+    processes, kinds, fs, rests = (list(map(itemgetter(part), found)) for part in range(4))
+    try:
+        values = column(rests, _value_and_error)
+    except EdnDepthError:
+        deep = next(rest for rest in rests if _is_too_deep(rest))
+        raise nesting.too_deep(source, text.count("\n", 0, text.index(deep)) + 1) from None
+    told = zip(
+        column(processes, process_of), column(kinds, word_of), column(fs, word_of), values, strict=True
+    )
+    lines = [Op(place, 0, who, kind, f, None, *said) for place, (who, kind, f, said) in enumerate(told)]
+    if not lines:
+        raise HistoryError(
+            f"{source}: no line has the form of a Jepsen log operation (PROCESS :type :f value); give "
+            "a Jepsen log, or choose another --format"
+        )
+    notes = () if whole is text else (_cut(source, len(lines)),)
+    reading = Reading(lines, "jepsen-log", where=where)
+    if mapping.needs_records:
+        records = [{name: getattr(op, name) for name in _COLUMNS} for op in lines]
+        reading = read_maps(records, "jepsen-log", source, where, mapping=mapping)
+    unused = () if "lines" in mapping.ignored else _skipped_lines(whole, len(lines))
+    return replace(reading, bare_mismatch=True, notes=notes, truncated=bool(notes), unused=unused)
+
+
+def _skipped_lines(text: str, read: int) -> tuple[Unused, ...]:
+    """Report the lines that were not read: those that look like an operation could change the verdict."""
+    skipped = text.count("\n") - text.count("\n\n") - read
+    if skipped <= 0:
+        return ()
+    for match in _LIKE_AN_OPERATION.finditer(text):
+        start = text.rfind("\n", 0, match.start()) + 1
+        if _LOG_LINE.search(text[start : match.end() + 1]) is None:
+            number = text.count("\n", 0, start) + 1
+            remedy = "write it as PROCESS :type :f value with a number for the process, or give --field ignore=lines"
+            return (Unused(f"line {number}, which looks like an operation,", EITHER, remedy=remedy),)
+    return (Unused(f"{counted(skipped, 'log line')} with no operation"),)
+
+
+def _cut(source: str, count: int) -> str:
+    return (
+        f"{source}: the last line has no newline and may be truncated, so only the "
+        f"{counted(count, 'complete line')} before it could be checked"
+    )
+
+
+def _without_cut_line(text: str) -> str:
+    """Without the last line, by rule 3; the same text where that is whole."""
+    start = text.rfind("\n") + 1
+    line, before = text[start:], text[:start]
+    match = _LOG_LINE.search(line)
+    if not line.strip() or (match is None and not re.match(r"\s*(?:\d+\s*(?::|$)|.*\bjepsen\.util\b)", line)):
+        return text  # somebody else's
+    rest = (match.group(5) or "") if match is not None else ""
+    return text if match is not None and _ends_whole(rest, before) else before
+
+
+def _ends_whole(rest: str, before: str) -> bool:
+    """Whether the value at the end of a log is all that it was: it is closed, or known, and no longer one is."""
+    try:
+        _, after = read_first(rest)
+    except EdnError:
+        return False
+    if after or rest[-1:] in {"]", ")", "}", '"'}:  # an error, which is for people, may well be cut
+        return True
+    words = _WORDS.findall(rest)
+    if not words:
+        return False
+    last = words[-1]
+    known = set(_WORDS.findall(before))
+    return last in known and not any(word != last and word.startswith(last) for word in known)
+
+
+def _log_lines(text: str) -> Iterator[tuple[str, str, str, str, int]]:
+    """Process, type, f, the rest and the offset of each line that is of an operation."""
+    for match in _LOG_LINE.finditer(text):
+        logger, process, kind, f, rest = match.groups()
+        if logger is not None or kind[1:] in TYPES:
+            yield process, kind, f, (rest or "").rstrip(), match.start()
+
+
+def _where_in_log(text: str, place: int) -> str:
+    return line_of_record(text, (text.rfind("\n", 0, at) + 1 for *_, at in _log_lines(text)), place)
+
+
+def _is_too_deep(rest: str) -> bool:
+    try:
+        _value_and_error(rest)
+    except EdnDepthError:
+        return True
+    return False
+
+
+def _value_and_error(rest: str) -> tuple[Any, str | None]:
+    """The value as EDN, or as it stands where it is none; the error is for people, and may be anything."""
+    try:
+        value, error = read_first(rest)
+    except EdnDepthError:
+        raise
+    except EdnError:
+        return rest, None
+    return value, error.strip().removeprefix(":") or None

@@ -1,0 +1,346 @@
+"""Turns the records that `checkers.compiled.layout_scanner` has collected into events, one layout at a time.
+
+Each layout becomes one record with a placeholder for each piece of data. The general reader takes that record as it
+takes any other, so the rules for fields exist once. Where the placeholders end up is the template for all records of
+the layout. A value that the reader computes from a placeholder contains `_MARK`, and sends the file to that reader.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from functools import cached_property
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers.compiled import events, layout_scanner, layouts
+from splitbrain.checkers.compiled.arrays import (
+    Column,
+    counting,
+    full,
+    group_order,
+    group_starts,
+    is_rising,
+    take,
+)
+from splitbrain.checkers.compiled.layout_scanner import (
+    HAS_NAMES,
+    HAS_WORDS,
+    IS_DATA,
+    IS_GROUP,
+    IS_SKIMMED,
+    SPAN_ROWS,
+    LayoutScanner,
+)
+from splitbrain.checkers.compiled.lexer import Lexer
+from splitbrain.checkers.compiled.span_order import NO_RETURN, Schedule
+from splitbrain.checkers.formats.positions import Where
+from splitbrain.checkers.history import Op
+from splitbrain.checkers.history.events import Events
+from splitbrain.checkers.interpret import etcd, spans
+from splitbrain.checkers.interpret.clients import may_be_client, number_clients
+from splitbrain.checkers.interpret.field_table import Columns
+from splitbrain.checkers.interpret.fields import EXTRA_ROLES, RESERVED, FieldMapping
+from splitbrain.checkers.interpret.maps import read_maps
+from splitbrain.checkers.interpret.operands import (
+    LAYOUTS_MAX,
+    CodedColumn,
+    UnusualError,
+    label_of,
+    operand_of,
+)
+from splitbrain.checkers.interpret.reading import Reading
+from splitbrain.checkers.interpret.records import Record, field_of, is_client, plain, says_nothing
+from splitbrain.checkers.interpret.span_fields import REQUESTS, RESPONSES
+from splitbrain.checkers.interpret.times import moments
+from splitbrain.checkers.interpret.vocabulary import is_annotation, leaf, outcome_of
+
+_MARK = "730198645271"
+_OUTPUTS = (*RESPONSES, "answer")
+
+
+def _traits(path: str, mapping: FieldMapping) -> int:
+    """Return the traits of a field. It is data unless a reader looks at its values."""
+    sources = [source for source in mapping.sources if source.path == path]
+    named = (*mapping.ignored, *(source.path for source in mapping.sources))
+    traits = IS_GROUP * any(one.startswith(f"{path}.") for one in named)
+    if sources:
+        renamed = [source for source in sources if source.role not in EXTRA_ROLES]
+        is_data = not any(source.words or source.role in {"type", "f", "node"} for source in renamed)
+        return traits | IS_DATA * is_data | HAS_NAMES * any(source.role == "process" for source in renamed)
+    if path in mapping.ignored:
+        return traits | IS_DATA | IS_SKIMMED
+    top, depth = path.partition(".")[0], path.count(".")
+    if depth == 0 if top in (*REQUESTS, *_OUTPUTS) else depth < 2 and not spans.is_known(top):
+        traits |= IS_GROUP
+    if leaf(path) in spans.INTERPRETED_NAMES or path in {"node", "final"}:
+        return traits
+    is_in_value = mapping.terms is not None or top in {"result", "answer"}
+    if is_annotation(path) and not spans.is_known(path) and not is_in_value:
+        traits |= IS_SKIMMED
+    return traits | IS_DATA | HAS_NAMES * (path == "process") | HAS_WORDS * (leaf(path) in _OUTPUTS)
+
+
+def _placeholder(token: int) -> Any:
+    """Return a new object of the token's type; None if the token is no type."""
+    number = int(_MARK * 2)
+    return {
+        layouts.ANY_INTEGER: number,
+        layouts.ANY_FRACTION: float(f"{_MARK}.5"),
+        layouts.ANY_TEXT: str(number),
+        layouts.ANY_LIST: [number],
+        layouts.ANY_PAIR: [number],
+        layouts.ANY_MAP: {_MARK: number},
+    }.get(token)
+
+
+class ScannedRecords:
+    """The records of one file. Its methods raise `UnusualError` or `ValueError` if it needs the general reader."""
+
+    def __init__(self, lexer: Lexer, form: str, mapping: FieldMapping) -> None:
+        self.scanner = LayoutScanner(lexer, form == "json", self._add_path, outcome_of)
+        self._form, self._mapping = form, mapping
+        self._table, self._layouts = lexer.table, self.scanner.layouts
+        #: For each path, the one around it or -1, its name as written, and the path as `FieldMapping` spells it.
+        self._paths: list[tuple[int, str, str]] = []
+        #: By the identity of each placeholder, the position of its field, and the placeholder to keep it alive.
+        self._placeholders: dict[int, tuple[int, Any]] = {}
+
+    def __len__(self) -> int:
+        return self._layouts.layout.size
+
+    def _add_path(self, parent: int, name: str) -> int:
+        """Remember a field, and return its traits."""
+        path = field_of(name) if parent < 0 else f"{self._paths[parent][2]}.{field_of(name)}"
+        if path.startswith(RESERVED) or path == "splitbrain" or "." in name or "\0" in name:
+            raise UnusualError
+        self._paths.append((parent, name, path))
+        return _traits(path, self._mapping)
+
+    def scan(self, data: bytes, start: int) -> int:
+        """Read records from `start` on, and return the offset of the first one that was not read."""
+        end = self.scanner.scan(data, start)
+        if self._layouts.first_record.size > LAYOUTS_MAX or self.scanner.has_word_as_data:
+            raise UnusualError
+        return end
+
+    def _record_of(self, layout: int) -> Record:
+        """Return the record that stands for all records of a layout."""
+        links, tokens = self._layouts.prefixes.first.column(), self._layouts.prefixes.second.column()
+        fields, prefix = [], self._layouts.whole.second.column()[layout]
+        while prefix >= 0:
+            shorter, path = divmod(links[prefix], layouts.PATHS_MAX)
+            fields.append((path, tokens[prefix]))
+            prefix = shorter
+        groups: dict[int, dict[str, Any]] = {-1: {}}
+        example = self._layouts.example(layout)
+        for position, (path, token) in enumerate(reversed(fields)):
+            parent, name, _ = self._paths[path]
+            if name in groups[parent]:
+                raise UnusualError
+            if (value := _placeholder(token)) is not None:
+                self._placeholders[id(value)] = position, value
+            elif token == layouts.GROUP:
+                value = groups[path] = {}
+            else:
+                value = _MARK if token == layouts.SKIMMED else self._table.decode_value(example[position])
+            groups[parent][name] = value
+        return groups[-1]
+
+    def reading(self, where: Where) -> Reading:
+        """Return the events of all records, with their extra fields."""
+        if len(self) < 2:  # one record may be an envelope around the operations
+            raise UnusualError
+        # Errors are not shown from here: the general reader finds them again.
+        records = self._mapping.apply(list(map(self._record_of, range(self._layouts.first_record.size))), "")
+        read = self._read_spans if spans.is_span(records[0]) else self._read_events
+        return replace(read(records, where), bare_mismatch=self._form == "edn")
+
+    def _read_spans(self, records: Sequence[Record], where: Where) -> Reading:
+        rows = [{field_of(name): value for name, value in record.items()} for record in records]
+        if etcd.is_request(rows[0].get("input")):
+            raise UnusualError
+        calls, returns = self._span_times(spans.recorded_times(rows))
+        indexes, clients = self._clients(rows)
+        found, rests, notes = spans.take_spans(
+            rows, self._form, "", str, self._mapping.terms, values_of=self._values_of
+        )
+        if any(span.kind == "invoke" for span in found):
+            raise UnusualError
+        table, layout = self._table, self._layouts.layout.column()
+        schedule = Schedule(calls, returns, take(array("q", (span.kind == "info" for span in found)), layout))
+        processes = take(array("q", spans.assign_processes(schedule, indexes, clients)), schedule.process)
+        places = schedule.events
+        template_of = layout_scanner.span_rows(places, layout, returns)
+        templates = []
+        for row in layout_scanner.number_in_place(template_of):
+            number, event = divmod(row, SPAN_ROWS)
+            span = found[number]
+            templates.append(
+                (span.invocation, span.completion, span._replace(kind="info").completion)[event](number, 0, 0)
+            )
+        table.index.adopt(places)
+        table.time.adopt(schedule.times)
+        table.process.adopt(take(processes, places))
+        extras = self._fill(places, template_of, templates, spans.extra_columns(rests, templates))
+        return Reading(
+            Events(table, {}),
+            self._form,
+            where=lambda place: where(places[place]),
+            timed=True,
+            notes=notes,
+            extras=extras,
+            is_whole=True,
+            names_processes=clients != [None],
+            is_sorted=True,
+        )
+
+    def _read_events(self, records: Sequence[Record], where: Where) -> Reading:
+        reading = read_maps(records, self._form, "", str, mapping=FieldMapping(terms=self._mapping.terms))
+        for row in map(plain, records):
+            is_merged = row.get("result") is not None and isinstance(row.get("value"), list)
+            is_read_or_txn = field_of(row.get("f")) != "cas" and self._mapping.terms is None
+            if (
+                (is_merged and is_read_or_txn)
+                or reading.numbered != (row.get("index") is not None)
+                or "type" not in row
+            ):
+                raise UnusualError
+        if not any(type(op.process) is int for op in reading.lines):
+            clients = number_clients(reading.lines, self._mapping.ignored)
+            reading = (
+                reading if clients.unused else replace(reading, lines=clients.lines, notes=clients.notes)
+            )
+        table, templates, places = self._table, reading.lines, self._every_record
+        table.index.adopt(
+            _integers(self._codes(op.index for op in templates)) if reading.numbered else places
+        )
+        table.time.adopt(_integers(self._codes(op.time_ns for op in templates)))
+        table.process.adopt(
+            _integers(self._codes(op.process if type(op.process) is int else 0 for op in templates))
+        )
+        extras = self._fill(places, self._layouts.layout.column(), templates, reading.extras)
+        times = None
+        if reading.times and any(time is not None for time in reading.times):
+            times = CodedColumn(table, self._codes(reading.times))
+            if all(map(says_nothing, times)):  # then another field may have the times
+                raise UnusualError
+        is_complete = any(op.type == "invoke" and is_client(op) for op in templates) and not any(
+            type(op.process) is not int and (is_client(op) or may_be_client(op)) for op in templates
+        )
+        return replace(
+            reading,
+            lines=Events(table, self._take_notes(templates)),
+            times=times,
+            where=where,
+            extras=extras,
+            is_sorted=is_complete and self._is_in_order(reading, times),
+        )
+
+    def _is_in_order(self, reading: Reading, times: CodedColumn | None) -> bool:
+        """Whether `checkers.interpret.order` would leave the events as they are, without a note."""
+        if reading.numbered or (times is None and not reading.timed):
+            return is_rising(self._table.index.column(), 1)
+        if reading.timed or times is None:
+            return is_rising(self._table.time.column(), 0)
+        integers = times.codes[:]
+        if None not in (reading.times or ()) and layouts.decode_integers(integers):
+            return is_rising(integers, 0)
+        known = [time for time in moments(list(times), reading.unit) if time is not None]
+        return len(known) == len(times) and known == sorted(known)
+
+    def _take_notes(self, templates: Sequence[Op]) -> dict[int, Op]:
+        """Move the events whose process is no number out of the columns."""
+        table, notes = self._table, {}
+        labels, keys, values = table.label.column(), table.key.column(), table.value.column()
+        for layout, op in enumerate(templates):
+            for place in () if type(op.process) is int else self._places[layout]:
+                notes[place] = msgspec.structs.replace(table.decode(place, Op), process=op.process)
+                labels[place] = labels[place] & events.TYPE_MASK | events.NOTE | events.ENCODED
+                keys[place] = values[place] = events.NIL
+        return notes
+
+    def _fill(self, places: Column, template_of: Column, templates: Sequence[Op], extras: Columns) -> Columns:
+        """Fill the remaining columns from each event's record and template, and return the extra fields."""
+
+        def codes(values: Iterable[Any]) -> Column:
+            return self._layouts.codes(places, template_of, array("q", map(self._operand, values)))
+
+        words = (word for op in templates for word in (op.process, op.f, op.error, op.node))
+        if any(isinstance(word, str) and _MARK in word for word in (*words, *extras)):
+            raise UnusualError
+        table = self._table
+        table.label.adopt(take(array("q", (label_of(op, table) for op in templates)), template_of))
+        table.key.adopt(codes(op.key for op in templates))
+        table.value.adopt(codes(op.value for op in templates))
+        if any(op.revision is not None for op in templates):
+            table.revision.adopt(_integers(codes(op.revision for op in templates)))
+        return {name: CodedColumn(table, codes(_essence(name, column))) for name, column in extras.items()}
+
+    def _position(self, value: Any) -> int | None:
+        if id(value) in self._placeholders:
+            return self._placeholders[id(value)][0]
+        if not isinstance(value, list | dict) and _MARK in str(value):
+            raise UnusualError
+        return None
+
+    def _operand(self, value: Any) -> int:
+        return operand_of(value, self._layouts, self._position)
+
+    @cached_property
+    def _every_record(self) -> Column:
+        return counting(0, len(self))
+
+    def _codes(self, values: Iterable[Any]) -> Column:
+        """Return a code for each record, given a value of each layout's record."""
+        operands = array("q", map(self._operand, values))
+        return self._layouts.codes(self._every_record, self._layouts.layout.column(), operands)
+
+    @cached_property
+    def _places(self) -> list[Column]:
+        """The records of each layout."""
+        starts = group_starts(self._layouts.layout.column(), self._layouts.first_record.size)
+        order = group_order(self._layouts.layout.column(), starts)
+        return [order[starts[n] : starts[n + 1]] for n in range(len(starts) - 1)]
+
+    def _values_of(self, layout: int, value: Any) -> list[Any]:
+        """Return the values that a value of a layout's record stands for."""
+        places = self._places[layout]
+        codes = self._layouts.codes(places, full(len(places), 0), full(1, self._operand(value)))
+        return self._decode(layout_scanner.number_in_place(codes))
+
+    def _decode(self, codes: Column) -> list[Any]:
+        return list(map(self._table.decode_value, codes))
+
+    def _span_times(self, times: spans.RecordedTimes) -> tuple[Column, Column]:
+        calls, returns = self._codes(times.calls), self._codes(times.returns)
+        if times.call_unit == times.return_unit and layout_scanner.decode_plain_times(
+            calls, returns, times.call_unit or 1
+        ):
+            return calls, returns
+        written = times._replace(calls=self._decode(calls), returns=self._decode(returns))
+        called, returned = spans.decode_times(written, "", str)
+        if max(called) >= NO_RETURN:
+            raise UnusualError
+        return array("q", called), array("q", (NO_RETURN if time is None else time for time in returned))
+
+    def _clients(self, rows: Sequence[Record]) -> tuple[Column, list[Any]]:
+        codes = self._codes(map(spans.recorded_client, rows))
+        names = self._decode(layout_scanner.number_in_place(codes))
+        indexes, clients = spans.index_clients(map(spans.client_of, names))
+        return take(indexes, codes), clients
+
+
+def _essence(name: str, column: Sequence[Any]) -> Sequence[Any]:
+    """Reduce the values of an annotation to whether it is there."""
+    if is_annotation(name) and not name.startswith(RESERVED):
+        return [None if value is None else True for value in column]
+    return column
+
+
+def _integers(codes: Column) -> Column:
+    if not layouts.decode_integers(codes):
+        raise UnusualError
+    return codes

@@ -1,0 +1,168 @@
+"""Histories made of maps from names to values: JSON objects, EDN maps and rows of a table alike."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from types import NoneType
+from typing import Any
+
+from splitbrain.checkers.formats.positions import Position, Where
+from splitbrain.checkers.history import HistoryError, Op, Unused
+from splitbrain.checkers.history.usage import EITHER, explained_field_options
+from splitbrain.checkers.interpret.extras import column_for
+from splitbrain.checkers.interpret.fields import NO_MAPPING, FieldMapping, leaves
+from splitbrain.checkers.interpret.reading import Reading
+from splitbrain.checkers.interpret.recorded import move_to_values
+from splitbrain.checkers.interpret.records import FIELDS, Record, field_of, operation, plain, says_nothing
+from splitbrain.checkers.interpret.spans import is_span, read_spans
+from splitbrain.checkers.interpret.suggestions import suggest_layout
+from splitbrain.checkers.interpret.times import column_of, columns_in
+
+
+def read_maps(
+    records: Sequence[Record],
+    form: str,
+    source: str,
+    where: Where,
+    *,
+    mapping: FieldMapping = NO_MAPPING,
+    where_inside: Where = "operation {}".format,
+    fault: Callable[[int, HistoryError], HistoryError] = lambda _, error: error,
+) -> Reading:
+    """The history that the maps tell.
+
+    Args:
+        records: one for each line, or for each operation with both of its times (`checkers.interpret.spans`).
+        form: name of the format.
+        source: name of the file, for messages.
+        where: what to call the record of a place in messages.
+        mapping: the user's names of fields.
+        where_inside: the same for the operations of a file that is one map around them.
+        fault: a better error for the record of that place, where the reader knows one.
+
+    Raises:
+        HistoryError: a record is no operation.
+    """
+    inside = _inside(records)
+    if inside is not None:
+        reading = read_maps(inside, form, source, where_inside, mapping=mapping)
+        return _with_envelope(reading, records[0], mapping)
+    records = mapping.apply(records, source)
+    try:
+        if records and is_span(records[0]):
+            return read_spans(records, form, source, where, mapping.terms)
+        fields = [plain(record) for record in records]
+        if mapping.terms is not None:
+            move_to_values(fields, mapping.terms, form)
+        return _read_events(fields, form, source, where, fault)
+    except HistoryError as error:
+        suggested = suggest_layout(records)
+        if not suggested:
+            raise
+        options = explained_field_options(suggested)
+        raise HistoryError(f"{error}; or map the file's fields and values with {options}") from None
+
+
+def _read_events(
+    fields: Sequence[dict[str, Any]],
+    form: str,
+    source: str,
+    where: Where,
+    fault: Callable[[int, HistoryError], HistoryError],
+) -> Reading:
+    times, unit = _times(fields)
+    if not all(
+        type(one.get("time")) in {int, NoneType} for one in fields
+    ):  # then its integers are no nanoseconds
+        for one in fields:
+            one.pop("time", None)
+    lines: list[Op] = []
+    for place, one in enumerate(fields):
+        try:
+            lines.append(operation(one, place, Position(source, where, place)))
+        except HistoryError as error:
+            raise fault(place, error) from None
+    numbered = not any(says_nothing(one.get("index")) for one in fields)
+    times_ns = [None if says_nothing(time) else time for time in (one.get("time_ns") for one in fields)]
+    reading = Reading(
+        lines, form, times=times, unit=unit, where=where, numbered=numbered, extras=_extras_of(fields)
+    )
+    return _with_own_times(reading, times_ns, source)
+
+
+def _extras_of(records: Sequence[Record]) -> dict[str, list[Any]]:
+    columns: dict[str, list[Any]] = {}
+    for place, record in enumerate(records):
+        if not record.keys() <= FIELDS:
+            add_extras(columns, record, place, len(records))
+    return columns
+
+
+def add_extras(columns: dict[str, list[Any]], record: Record, place: int, count: int) -> None:
+    """Put the extra fields of one record into columns of `count` lines."""
+    for raw_name, value in record.items():
+        name = field_of(raw_name)
+        if value is None or name in FIELDS:
+            continue
+        is_nested = isinstance(value, dict) and name not in {"result", "exception"}
+        for path, inner in leaves({name: value}) if is_nested else ((name, value),):
+            if path in columns or column_of(path) is None:
+                column_for(columns, path, count)[place] = inner
+
+
+def _with_envelope(reading: Reading, envelope: Record, mapping: FieldMapping) -> Reading:
+    """Use the initial value of a file that is one map around its operations, and report its other fields."""
+    fields = {
+        field_of(name): value for name, value in envelope.items() if not isinstance(value, list) or not value
+    }
+    initial = fields.pop("initial", None)
+    unused = [
+        Unused(
+            f"the top-level field {name}",
+            EITHER if name.startswith("init") else (),
+            remedy=f"give its value with --initial, and add --field ignore={name}",
+        )
+        for name in fields
+        if name not in mapping.ignored
+    ]
+    told = reading.told if initial is None else replace(reading.told, initial=initial)
+    return replace(reading, told=told, unused=(*reading.unused, *unused))
+
+
+def _times(fields: Sequence[dict[str, Any]]) -> tuple[list[Any], int]:
+    """The times of the records, and their unit: of the first column of times that says anything."""
+    names: set[str] = set()
+    for one in fields:
+        names.update(one)
+    for column in columns_in(names):
+        times = [one.get(column.name) for one in fields]
+        if any(not says_nothing(time) for time in times):
+            return times, column.unit
+    return [None] * len(fields), 0
+
+
+def _inside(records: Sequence[Record]) -> Sequence[Record] | None:
+    """The operations of a file that is one map around them, as ``{"history": [...]}``; None of any other."""
+    if len(records) != 1 or any(field_of(name) == "type" for name in records[0]):
+        return None
+    lists = [value for value in records[0].values() if isinstance(value, list) and value]
+    if len(lists) != 1 or not all(isinstance(one, dict) for one in lists[0]):
+        return None
+    return lists[0]
+
+
+def _with_own_times(reading: Reading, times_ns: Sequence[Any], source: str) -> Reading:
+    """The reading with the times that are ours, which stand on all lines or on none.
+
+    Raises:
+        HistoryError: some have one.
+    """
+    missing = sum(time is None for time in times_ns)
+    if 0 < missing < len(times_ns):
+        first = reading.where(next(place for place, time in enumerate(times_ns) if time is None))
+        raise HistoryError(
+            f"{source}: time_ns is missing on {missing} of {len(times_ns)} lines (first on {first}); "
+            "give it on all lines or on none"
+        )
+    return reading if missing else replace(reading, timed=any(op.time_ns for op in reading.lines))

@@ -1,0 +1,387 @@
+"""Streams JSON lines, EDN and Plume's format into columns (`checkers.history.events`), in bounded buffers.
+
+The result is the one that the general reader of the format would give. Where that is not certain, there is none: the
+general reader then takes the whole file, and handles it or says what is wrong. A single record that the scanner does
+not read, such as an event of the nemesis, goes through the general reader and joins the columns.
+
+Extra fields are first *skimmed*: only their names are kept. That is enough for annotations, such as a server or a
+latency, which cannot change a verdict, and for fields that the user ignores.
+
+All other files go to the scanner for any layout (`checkers.interpret.layouts`): those with other fields or a mapping,
+records of whole operations, and JSON arrays. It needs a code for every value. EDN that has other values, such as sets,
+is scanned once more, with the values of its extra fields.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import replace
+from typing import IO, Any
+
+import msgspec
+
+from splitbrain.checkers.compiled import IS_COMPILED
+from splitbrain.checkers.compiled.arrays import count_of, is_rising
+from splitbrain.checkers.compiled.events import EventTable
+from splitbrain.checkers.compiled.lexer import Lexer
+from splitbrain.checkers.compiled.plume import PlumeScanner
+from splitbrain.checkers.compiled.scanner import Scanner
+from splitbrain.checkers.formats.edn import read_forms
+from splitbrain.checkers.formats.positions import Where
+from splitbrain.checkers.formats.unpack import LINE_BYTES_MAX, has_line_limit
+from splitbrain.checkers.history import Op, Unused
+from splitbrain.checkers.history.events import Events
+from splitbrain.checkers.history.values import number
+from splitbrain.checkers.interpret import jsonl, plume
+from splitbrain.checkers.interpret.clients import may_be_client
+from splitbrain.checkers.interpret.extras import needs_interpretation
+from splitbrain.checkers.interpret.fields import FieldMapping, has_only
+from splitbrain.checkers.interpret.maps import add_extras
+from splitbrain.checkers.interpret.operands import UnusualError
+from splitbrain.checkers.interpret.reading import Metadata, Reading
+from splitbrain.checkers.interpret.records import FIELDS, field_of, is_client, operation, plain
+from splitbrain.checkers.interpret.spans import is_known, is_span
+from splitbrain.checkers.interpret.times import column_of
+from splitbrain.checkers.interpret.vocabulary import is_annotation
+
+#: Larger blocks cause page faults on every read: 256 KiB caused half as many again on a million operations.
+BUFFER_BYTES = 1 << 16
+#: The next reader is tried once so many records, and more than a quarter of all, were not scanned.
+_UNSCANNED_MAX = 1000
+_EDN_MAP = re.compile(rb"(?:#[A-Za-z][\w./]*+\s*+)?\{")
+#: The next reader takes the file after these. The general one has the message.
+_GIVING_UP = (UnusualError, ValueError, OverflowError, RecursionError, msgspec.DecodeError)
+_CLOSERS = {b"[": b"]", b"(": b")"}
+
+
+def scan(file: IO[bytes], form: str, where: Where, mapping: FieldMapping, order: str) -> Reading | None:
+    """Read a UTF-8 stream without a byte-order mark; None if it needs the general reader."""
+    start = file.tell()
+    for reader in _readers(form, where, mapping, order):
+        file.seek(start)
+        with suppress(*_GIVING_UP):
+            reading = reader.read(file)
+            if (
+                mapping.terms is None
+                or not reading.regular
+                or reading.is_as_recorded(uses_keys=mapping.terms.uses_keys)
+            ):
+                return reading
+    return None
+
+
+def _readers(form: str, where: Where, mapping: FieldMapping, order: str) -> Iterator[_Reader]:
+    """Yield the readers to try, the fastest first. Interpreted, they are slower than the general reader of JSON."""
+    skims, is_usual = mapping.terms is None, order in {"auto", "lines"} and not mapping.needs_records
+    if is_usual and form == plume.FORMAT:
+        yield _PlumeReader(where)
+    if is_usual and form == "jsonl" and IS_COMPILED:
+        yield _JsonReader(where, mapping.ignored, skims=skims)
+    if is_usual and form == "edn":
+        yield _EdnReader(where, mapping.ignored, skims=skims)
+    if form in {"edn", "jsonl", "json"} and IS_COMPILED:
+        yield _LayoutReader(where, form, mapping)
+    if is_usual and form == "edn" and mapping.terms is None:
+        yield _EdnReader(where, mapping.ignored, skims=False, is_last_resort=True)
+
+
+def _read_header(file: IO[bytes]) -> jsonl.Header:
+    """Pass the header of JSON lines, if there is one."""
+    start = file.tell()
+    first = file.readline(BUFFER_BYTES)
+    header, _, first_line = jsonl.split_header(first, "")
+    if first_line == 1:
+        file.seek(start)
+    elif not first.endswith(b"\n"):
+        raise UnusualError
+    return header
+
+
+def _lexer(table: EventTable, form: str) -> Lexer:
+    parse_string = _parse_edn_string if form == "edn" else msgspec.json.decode
+    return Lexer(table, form == "edn", form != "jsonl", parse_string, number)
+
+
+def _parse_edn_string(literal: bytes) -> Any:
+    (text,) = read_forms(literal.decode())
+    return text
+
+
+class _Reader:
+    """The loop over buffers."""
+
+    scan: Callable[[bytes, int], int]
+
+    def __init__(self, where: Where) -> None:
+        self.where = where
+        self.table = EventTable()
+        self.encoded: dict[int, Op] = {}
+
+    def read(self, file: IO[bytes]) -> Reading:
+        head, rest, is_last = b"", b"", False
+        line_bytes = (
+            0  # the scanner consumes blanks and whole records, so `rest` may be shorter than the line
+        )
+        while not is_last:
+            if len(rest) > LINE_BYTES_MAX:
+                raise UnusualError
+            chunk = file.read(max(BUFFER_BYTES, len(rest)))
+            head, is_last, newline = head or chunk, not chunk, chunk.find(b"\n")
+            line_bytes += len(chunk) if newline < 0 else newline
+            if line_bytes > LINE_BYTES_MAX and has_line_limit(head):
+                raise UnusualError
+            if newline >= 0:
+                line_bytes = len(chunk) - 1 - chunk.rfind(b"\n")
+            data = b"".join((rest, chunk or b"\n", b"\0"))
+            at = self.scan(data, 0)
+            while (end := self.read_record(data, at)) >= 0:
+                at = self.scan(data, end)
+            rest = data[at:-1]
+        if rest:
+            raise UnusualError
+        return self.reading()
+
+    def read_record(self, data: bytes, at: int) -> int:
+        """Read what the scanner stopped at, and return the offset after it; -1 if the buffer cuts it off."""
+        raise NotImplementedError
+
+    def reading(self) -> Reading:
+        raise NotImplementedError
+
+
+class _PlumeReader(_Reader):
+    def __init__(self, where: Where) -> None:
+        super().__init__(where)
+        self.scanner = PlumeScanner(self.table)
+        self.scan = self.scanner.scan
+
+    def read_record(self, data: bytes, at: int) -> int:
+        if data.find(b"\n", at) >= 0:
+            raise UnusualError
+        return -1
+
+    def reading(self) -> Reading:
+        self.scanner.finish()
+        if not self.table.label.size:
+            raise UnusualError
+        return Reading(
+            Events(self.table, {}), plume.FORMAT, where=self.where, regular=True, told=Metadata(initial=0)
+        )
+
+
+class _LayoutReader(_Reader):
+    def __init__(self, where: Where, form: str, mapping: FieldMapping) -> None:
+        from splitbrain.checkers.interpret.layouts import ScannedRecords  # noqa: PLC0415 - most files do not need it
+
+        super().__init__(where)
+        self.form = form
+        self.lexer = _lexer(self.table, form)
+        self.records = ScannedRecords(self.lexer, form, mapping)
+        self.scan = self.records.scan
+        self.brackets = b""  # around the records, as far as they were read
+        self.count_at_bracket = 0
+
+    def read(self, file: IO[bytes]) -> Reading:
+        header = _read_header(file) if self.form == "jsonl" else jsonl.Header("history")
+        return jsonl.with_header(super().read(file), header)
+
+    def read_record(self, data: bytes, at: int) -> int:
+        first, count = data[at : at + 1], len(self.records)
+        if first == b";" and self.form == "edn":
+            return data.find(b"\n", at)
+        if first in b"[]()" and len(self.brackets) == (count > 0):
+            self.brackets, self.count_at_bracket = self.brackets + first, count
+            return at + 1
+        end = self.lexer.map_end(at)
+        if end >= 0 and data[end:-1].strip():  # else the buffer may have cut off the record or its separator
+            raise UnusualError
+        return -1
+
+    def reading(self) -> Reading:
+        scanner = self.records.scanner
+        allowed = {"jsonl": [b""], "json": [b"[]"] * scanner.is_closed, "edn": [b"", b"[]", b"()"]}[self.form]
+        if self.brackets not in allowed or self.count_at_bracket not in {0, len(self.records)}:
+            raise UnusualError
+        return self.records.reading(self.where)
+
+
+class _MapReader(_Reader):
+    """The part that JSON lines and EDN share."""
+
+    def __init__(self, where: Where, form: str, ignored: frozenset[str], *, skims: bool) -> None:
+        super().__init__(where)
+        self.lexer = _lexer(self.table, form)
+        self.scanner = Scanner(self.lexer, skims)
+        self.scan = self._scan
+        self._filled = 0
+        self._ignored = ignored
+        #: The paths of the annotations and ignored fields on the events of clients.
+        self.annotations: dict[str, None] = {}
+
+    def _scan(self, data: bytes, start: int) -> int:
+        end = self.scanner.scan(data, start)
+        if self.scanner.filled != self._filled:  # give up early
+            self._filled = self.scanner.filled
+            self.note_skimmed()
+        return end
+
+    def _is_ignored(self, path: str) -> bool:
+        return not self._ignored.isdisjoint((path, path.partition(".")[0]))
+
+    def note_skimmed(self) -> None:
+        """Add the skimmed fields to `annotations`, or raise `UnusualError` if their values may matter."""
+        pairs = iter(self.scanner.paths.column().tolist())
+        paths: list[str] = []
+        for bit, (parent, code) in enumerate(zip(pairs, pairs, strict=True)):
+            name = field_of(self.table.decode_value(code))
+            path = name if parent < 0 else f"{paths[parent]}.{name}"
+            # An exception counts even if it is a map without values.
+            is_filled = self.scanner.filled >> bit & 1 or path == "exception"
+            if (
+                path in paths
+                or is_known(path)
+                or (is_filled and not (is_annotation(path) or self._is_ignored(path)))
+            ):
+                raise UnusualError
+            paths.append(path)
+            if is_filled:
+                self.annotations.setdefault(path)
+
+    def add(self, op: Op, *, has_index: bool, has_time: bool) -> None:
+        """Add an event that the general reader has read."""
+        self.encoded[self.table.label.size] = op
+        self.scanner.indexed += has_index
+        self.scanner.timed += has_time
+        if not self.table.encode(op):
+            raise UnusualError
+
+    def is_too_slow(self) -> bool:
+        """Whether so many records were not scanned that another reader is faster."""
+        return len(self.encoded) > max(_UNSCANNED_MAX, self.table.label.size // 4)
+
+    def events(self) -> Events:
+        count = self.table.label.size
+        if not count or self.scanner.indexed not in {0, count}:
+            raise UnusualError
+        return Events(self.table, self.encoded)
+
+    def regular(self, reading: Reading, events: Events) -> Reading | None:
+        """Return the finished reading, if `Reading.history` would change nothing in it but the keys in values."""
+        table, samples = self.table, events.samples
+        is_ordered = is_rising(table.index.column(), 1) and (
+            self.scanner.indexed
+            or (self.scanner.timed in {0, len(events)} and is_rising(table.time.column(), 0))
+        )
+        if (
+            not is_ordered
+            or any(type(op.process) is not int and (is_client(op) or may_be_client(op)) for op in samples)
+            or not any(op.type == "invoke" and is_client(op) for op in samples)
+        ):
+            return None
+        if self.scanner.paths.size:
+            self.note_skimmed()
+            unused = tuple(
+                Unused(f'the field "{path}"') for path in self.annotations if not self._is_ignored(path)
+            )
+            reading = replace(reading, unused=unused, is_skimmed=True)
+        return None if needs_interpretation(samples) else reading.as_regular()
+
+
+class _JsonReader(_MapReader):
+    def __init__(self, where: Where, ignored: frozenset[str], *, skims: bool) -> None:
+        super().__init__(where, "jsonl", ignored, skims=skims)
+        self.header = jsonl.Header("history")
+
+    def read(self, file: IO[bytes]) -> Reading:
+        self.header = _read_header(file)
+        return super().read(file)
+
+    def read_record(self, data: bytes, at: int) -> int:
+        end = data.find(b"\n", at)
+        if end < 0:
+            return -1
+        found = jsonl.decode_usual_line(data[at:end], self.table.label.size, self.annotations.keys())
+        if found is None or self.is_too_slow():
+            raise UnusualError
+        op, has_index, has_time = found
+        self.add(op, has_index=has_index, has_time=has_time)
+        return end
+
+    def reading(self) -> Reading:
+        events = self.events()
+        is_timed = count_of(self.table.time.column(), 0) < len(events)
+        reading = self.regular(Reading(events, "jsonl", where=self.where, timed=is_timed), events)
+        if reading is None or self.scanner.timed not in {0, len(events)}:
+            raise UnusualError
+        return jsonl.with_header(reading, self.header)
+
+
+class _EdnReader(_MapReader):
+    def __init__(
+        self, where: Where, ignored: frozenset[str], *, skims: bool, is_last_resort: bool = False
+    ) -> None:
+        super().__init__(where, "edn", ignored, skims=skims)
+        self.is_last_resort = is_last_resort
+        self.closer = b""  # of the list or vector around the maps
+        self.extras: dict[int, dict[str, Any]] = {}
+
+    def read_record(self, data: bytes, at: int) -> int:
+        first = data[at : at + 1]
+        if first == b";":
+            return data.find(b"\n", at)
+        if first == self.closer or (first in _CLOSERS and not self.closer):
+            self.closer = _CLOSERS.get(first, b"")
+            return at + 1
+        if not _EDN_MAP.match(data, at):
+            if len(data) - at > 100:  # else the buffer may have cut off a tag
+                raise UnusualError
+            return -1
+        end = self.lexer.map_end(at)
+        if end >= 0:
+            (record,) = read_forms(data[at:end].decode())
+            self._add_record(record)
+        return end
+
+    def _add_record(self, record: Any) -> None:
+        if not isinstance(record, dict) or (self.is_too_slow() and not self.is_last_resort):
+            raise UnusualError
+        place, fields = self.table.label.size, plain(record)
+        if "time_ns" in fields or any(type(fields.get(name, 0)) is not int for name in ("index", "time")):
+            raise UnusualError
+        self.add(operation(fields, place, ""), has_index="index" in fields, has_time="time" in fields)
+        if not has_only(fields, FIELDS, self.annotations.keys()):
+            self.extras[place] = fields
+
+    def _collect_extras(self) -> None:
+        """Add the other fields of the scanned records to `extras`."""
+        triples = iter(self.scanner.extras.column())
+        decode = self.table.decode_value
+        names: dict[int, str] = {}
+        for place, name, value in zip(triples, triples, triples, strict=True):
+            field = names.get(name) or names.setdefault(name, field_of(decode(name)))
+            if field in FIELDS or field == "result" or field in self.extras.setdefault(place, {}):
+                raise UnusualError
+            self.extras[place][field] = decode(value)
+
+    def reading(self) -> Reading:
+        events = self.events()
+        self._collect_extras()
+        names = set().union(*self.extras.values()) - FIELDS
+        if self.closer or any(map(column_of, names)) or is_span(dict.fromkeys(names | {"time"})):
+            raise UnusualError
+        reading = Reading(events, "edn", where=self.where, bare_mismatch=True)
+        is_of_notes = all(place in self.encoded and not is_client(events[place]) for place in self.extras)
+        regular = self.regular(reading, events) if is_of_notes else None
+        if regular is not None:
+            return regular
+        if not self.is_last_resort or self.scanner.timed not in {0, len(events)}:
+            raise UnusualError
+        extras: dict[str, list[Any]] = {}
+        for place in sorted(self.extras):
+            add_extras(extras, self.extras[place], place, len(events))
+        times = self.table.time.column().tolist() if self.scanner.timed else [None] * len(events)
+        return replace(
+            reading, lines=list(events), times=times, numbered=self.scanner.indexed > 0, extras=extras
+        )

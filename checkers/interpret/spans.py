@@ -1,0 +1,473 @@
+"""Operations that are told once, with the times of their call and their return: as Porcupine's are.
+
+Rules of this module
+    1. An operation is a map with a call and a return (``Call``, ``Return``; ``start``, ``end``; ...), a client, and
+       what was asked and answered: ``f``, ``key``, ``value``, ``result``, or Porcupine's ``Input`` and ``Output``.
+    2. Equal times are concurrent, as in Porcupine. An operation that has no return, or whose output is an error, may
+       have happened or not.
+    3. A client is a process, unless its operations overlap (`checkers.compiled.span_order`).
+    4. A numeric ``Input.Op`` has a meaning only in records like those of Porcupine's key-value model.
+    5. Fields that say nothing of the above are left for `checkers.interpret.extras`.
+    6. Evidence names an operation by its place in the file, from 0.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Hashable, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from splitbrain.checkers.compiled.arrays import Column
+from splitbrain.checkers.compiled.span_order import (
+    NAMED_CLIENT,
+    NAMELESS_CLIENT,
+    NO_RETURN,
+    NUMBERED_CLIENT,
+    Schedule,
+)
+from splitbrain.checkers.formats.positions import Position, Where
+from splitbrain.checkers.history import READS, HistoryError, ModelTerms, Op, OpType
+from splitbrain.checkers.history.usage import field_options
+from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.interpret import etcd, recorded
+from splitbrain.checkers.interpret.extras import column_for
+from splitbrain.checkers.interpret.field_table import RESULT_NAMES, Columns
+from splitbrain.checkers.interpret.fields import RESERVED, leaves
+from splitbrain.checkers.interpret.reading import Reading
+from splitbrain.checkers.interpret.records import FIELDS, OUTCOMES, TYPES, Record, field_of, process_of
+from splitbrain.checkers.interpret.span_fields import (
+    ANSWERS,
+    ARGUMENTS,
+    CODES,
+    ERRORS,
+    NAMES,
+    NEW,
+    NUMBERED,
+    OLD,
+    REQUESTS,
+    RESPONSES,
+    ValuesOf,
+    expect_usual_codes,
+    only_value,
+    usual_name,
+)
+from splitbrain.checkers.interpret.times import NoTimeError, column_of, end_of, moments
+from splitbrain.checkers.interpret.vocabulary import ACKNOWLEDGED, leaf, outcome_of
+
+_CLIENTS = ("process", "clientid", "client_id", "client", "thread", "worker")
+_STATES = ("status", "outcome", "success", "type")
+_KNOWN = FIELDS.union(("input", "result"), _CLIENTS, NAMES, ARGUMENTS, ANSWERS, ERRORS, _STATES, OLD, NEW)
+_GROUPS = (*REQUESTS, *RESPONSES)
+
+
+def _paths(groups: Sequence[str], names: Sequence[str]) -> tuple[str, ...]:
+    return (*(f"{group}.{name}" for group in groups for name in names), *names)
+
+
+_ASKED_PATHS = ("f", *_paths(REQUESTS, NAMES))
+_KEY_PATHS = _paths(REQUESTS, ("key",))
+_WRITTEN_PATHS = _paths(REQUESTS, ARGUMENTS)
+_OLD_PATHS, _NEW_PATHS = _paths(REQUESTS, OLD), _paths(REQUESTS, NEW)
+_ANSWER_PATHS = _paths(RESPONSES, ANSWERS)
+_ERROR_PATHS = _paths(RESPONSES, ERRORS)
+#: The names of the fields whose values a reader interprets, rather than copying them into events.
+INTERPRETED_NAMES = frozenset((*NAMES, *_STATES, *ERRORS))
+_ENDS = (True, False)  # whether it is the call
+
+
+class Span(NamedTuple):
+    """An operation and what came of it.
+
+    Attributes:
+        f: what was asked.
+        key: of what.
+        argument: as in an invocation.
+        result: as in a completion.
+        kind: how it ended.
+        error: why, where it did not succeed.
+        revision: see `Op`.
+    """
+
+    f: str
+    key: Any = None
+    argument: Any = None
+    result: Any = None
+    kind: OpType = "ok"
+    error: str | None = None
+    revision: int | None = None
+
+    def invocation(self, index: int, time_ns: int, process: int) -> Op:
+        """Return the operation's first event."""
+        return Op(index, time_ns, process, "invoke", self.f, self.key, self.argument)
+
+    def completion(self, index: int, time_ns: int, process: int) -> Op:
+        """Return the operation's second event."""
+        return Op(
+            index, time_ns, process, self.kind, self.f, self.key, self.result, self.error, None, self.revision
+        )
+
+
+def is_span(record: Record) -> bool:
+    """Whether the record is a whole operation, rather than its begin or its end."""
+    fields = {field_of(name): value for name, value in record.items()}
+    ends = {end.is_call for end in map(end_of, fields) if end is not None}
+    return len(ends) == len(_ENDS) and fields.get("type") != "invoke"
+
+
+def is_known(name: str) -> bool:
+    """Whether a field of that name says anything, of an operation or of its begin or end."""
+    return name in _KNOWN or column_of(name) is not None or end_of(name) is not None
+
+
+def _first(fields: Mapping[str, Any], names: Sequence[str]) -> Any:
+    for name in names:
+        if (value := fields.get(name)) is not None:
+            return value
+    return None
+
+
+def read_spans(
+    records: Sequence[Record], form: str, source: str, where: Where, terms: ModelTerms | None = None
+) -> Reading:
+    """The history that whole operations tell; ``where`` is what to call the record of a place in messages.
+
+    Raises:
+        HistoryError: a record is no operation; with its place.
+    """
+    rows = [{field_of(name): value for name, value in record.items()} for record in records]
+    if terms is None and etcd.is_request(rows[0].get("input")):
+        located = (etcd.Located(record, where(place)) for place, record in enumerate(records))
+        return etcd.read_report(located, (), source)
+    calls, returns = decode_times(recorded_times(rows), source, where)
+    clients = [client_of(recorded_client(row)) for row in rows]
+    spans, rests, notes = take_spans(rows, form, source, where, terms)
+    lines = _lines(clients, spans, calls, returns)
+    return Reading(
+        lines,
+        form,
+        where=lambda place: where(lines[place].index),
+        timed=True,
+        notes=notes,
+        extras=extra_columns(rests, lines),
+        is_whole=True,
+        names_processes=any(client is not None for client in clients),
+    )
+
+
+def take_spans(
+    rows: Sequence[dict[str, Any]],
+    form: str,
+    source: str,
+    where: Where,
+    terms: ModelTerms | None,
+    *,
+    values_of: ValuesOf = only_value,
+) -> tuple[list[Span], list[dict[str, Any]], tuple[str, ...]]:
+    """Return the operation of each row, its remaining fields, and notes."""
+    notes: dict[str, None] = {}
+    values = (
+        None
+        if terms is None
+        else recorded.take_from_spans(rows, terms, form, source, notes, values_of=values_of)
+    )
+    rests = [_flatten(row) for row in rows]
+    written = {
+        value
+        for rest in rests
+        for name in _WRITTEN_PATHS
+        if name in rest and isinstance(value := rest[name], str) and not _is_read(rest)
+    }
+    spans = [
+        _recorded_span(values[place], rest, Position(source, where, place))
+        if values
+        else _take_span(rest, written, Position(source, where, place), notes)
+        for place, rest in enumerate(rests)
+    ]
+    if NUMBERED in notes:
+        expect_usual_codes(rows, source, values_of)
+    return spans, rests, tuple(notes)
+
+
+def _flatten(row: Mapping[str, Any]) -> dict[str, Any]:
+    """The fields of a record, except its client and times, with those of its request and response by their paths."""
+    fields: dict[str, Any] = {}
+    client = next((name for name in _CLIENTS if row.get(name) is not None), None)
+    for name, value in row.items():
+        if value is None or name == client or end_of(name) is not None:
+            continue
+        if not isinstance(value, dict) or name in ARGUMENTS or name in ERRORS or name.startswith(RESERVED):
+            fields[name] = value
+        elif name in _GROUPS and (
+            name in {"input", "output"} or any(is_known(field_of(inner)) for inner in value)
+        ):
+            fields.update(
+                (f"{name}.{field_of(inner)}", one) for inner, one in value.items() if one is not None
+            )
+        elif name in _KNOWN:
+            fields[name] = value
+        else:
+            fields.update(leaves({name: value}))
+    return fields
+
+
+def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Columns:
+    """The fields left by `_take_span`: those of a request on the invocation, those of a response on the completion."""
+    columns: dict[str, list[Any]] = {}
+    for place, op in enumerate(lines if any(rests) else ()):
+        others = RESPONSES if op.type == "invoke" else REQUESTS
+        for name, value in rests[op.index].items():
+            group, _, inner = name.partition(".")
+            is_answer = group in RESPONSES and op.f not in ACKNOWLEDGED and op.f not in READS
+            is_zero = value == "" or (type(value) is int and value == 0 and not is_answer)
+            is_filler = is_zero and (inner or group) in _KNOWN  # Go writes every field of a struct
+            if not (inner and group in others) and not is_filler:
+                column_for(columns, name, len(lines))[place] = value
+    return columns
+
+
+def _take(fields: dict[str, Any], paths: Sequence[str]) -> Any:
+    """Remove the first of these fields that is there, and return its value."""
+    for path in paths:
+        if path in fields:
+            return fields.pop(path)
+    return None
+
+
+def _is_read(fields: Mapping[str, Any]) -> bool:
+    f = _first(fields, _ASKED_PATHS)
+    return f == 0 or field_of(f) in READS
+
+
+class RecordedTimes(NamedTuple):
+    """The times of operations as they were written, and the nanoseconds of their units; 0 if no name has a unit."""
+
+    calls: list[Any]
+    returns: list[Any]
+    call_unit: int
+    return_unit: int
+
+
+def recorded_times(rows: Sequence[Mapping[str, Any]]) -> RecordedTimes:
+    """Pick the fields that hold the times."""
+    names = dict.fromkeys(name for row in rows for name in row)
+    (call_names, call_unit), (return_names, return_unit) = (_columns(names, is_call=one) for one in _ENDS)
+    called = [_first(row, call_names) for row in rows]
+    returned = [_first(row, return_names) for row in rows]
+    return RecordedTimes(called, returned, call_unit, return_unit)
+
+
+def decode_times(written: RecordedTimes, source: str, where: Where) -> tuple[list[int], list[int | None]]:
+    """Return the nanoseconds of the calls and of the returns; None if an operation did not return."""
+    called, returned, call_unit, return_unit = written
+    times = [*called, *(call if ret is None else ret for call, ret in zip(called, returned, strict=True))]
+    try:
+        if call_unit == return_unit:
+            both = moments(times, call_unit)
+        else:
+            begun, ended = moments(called, call_unit), moments(returned, return_unit)
+            both = [*begun, *(begun[n] if ret is None else ended[n] for n, ret in enumerate(returned))]
+    except NoTimeError as error:
+        raise HistoryError(
+            f"{source}: {where(error.place % len(called))} {error}: write times as numbers or like "
+            "2026-12-20T10:00:00.010"
+        ) from None
+    known = [time for time in both if time is not None]
+    if len(known) < len(both):
+        place = both.index(None)
+        what, told = "call" if place < len(called) else "return", show(freeze(times[place]), 40)
+        raise HistoryError(
+            f"{source}: {where(place % len(called))} has no {what} time (it has {told}); give each "
+            "operation a call time, and leave its return time empty only if it never returned"
+        )
+    calls, ends = known[: len(called)], known[len(called) :]
+    rets = [
+        None if told is None or end >= NO_RETURN else end for told, end in zip(returned, ends, strict=True)
+    ]
+    for place, (call, ret) in enumerate(zip(calls, rets, strict=True)):
+        if ret is not None and ret < call:
+            if ret > 0:
+                raise HistoryError(
+                    f"{source}: {where(place)} returned at {ret}, before its call at {call}: correct it"
+                )
+            rets[place] = None  # 0 or -1, where a program has no time
+    return calls, rets
+
+
+def _columns(names: Iterable[str], *, is_call: bool) -> tuple[list[str], int]:
+    """The names of those with the times of calls, or of returns, the one that counts first, and its unit."""
+    found = [(end, name) for name in names if (end := end_of(name)) is not None and end.is_call == is_call]
+    found.sort(key=lambda one: one[0].rank)
+    unit = found[0][0].unit if found else 0
+    return [name for end, name in found if end.unit == unit], unit
+
+
+def _take_span(fields: dict[str, Any], written: set[str], where: Position, notes: dict[str, None]) -> Span:
+    """An operation of Porcupine, or one that is written plainly. The fields that it uses are removed."""
+    f = _operation(fields, where, notes)
+    key, revision = (
+        _take(fields, _KEY_PATHS),
+        fields.pop("revision") if type(fields.get("revision")) is int else None,
+    )
+    is_refused = fields.get("success") is False
+    kind, error = _ending(fields, where)
+    if f in READS:
+        answers = [
+            path for path in _ANSWER_PATHS if path in fields and not _is_outcome(path, fields[path], written)
+        ]
+        result = _take(fields, answers)
+        if outcome_of(error) == "absent":
+            return Span(f, key, revision=revision)
+        return Span(f, key, None, result, kind, error, revision)
+    argument = _take(fields, _WRITTEN_PATHS)
+    if f == "cas" and not isinstance(argument, list):
+        new = _take(fields, _NEW_PATHS)
+        if argument is None or any(path in fields for path in _OLD_PATHS) or new is not None:
+            argument = [_take(fields, _OLD_PATHS), argument if new is None else new]
+    if f == "cas" and error is None and is_refused:
+        return Span(f, key, argument, None, "fail", "mismatch")
+    if f == "cas" and kind == "info" and outcome_of(error) == "mismatch":
+        return Span(f, key, argument, None, "fail", "mismatch")
+    return Span(f, key, argument, argument, kind, error, revision)
+
+
+def _recorded_span(values: recorded.Values, fields: dict[str, Any], where: Position) -> Span:
+    """Add the outcome to an operation for a user-defined model. The fields that it uses are removed."""
+    revision = fields.pop("revision") if type(fields.get("revision")) is int else None
+    is_refused = fields.get("success") is False
+    kind, error = _ending(fields, where)
+    if outcome_of(error) == "absent" and values.argument in (None, ""):
+        return Span(values.f, values.key, values.argument, revision=revision)
+    if (error is None and is_refused) or (kind == "info" and outcome_of(error) == "mismatch"):
+        if values.f == "cas":
+            return Span(values.f, values.key, values.argument, result=False, revision=revision)
+        kind, error = "fail", "mismatch"
+    return Span(*values, kind, error, revision)
+
+
+def _operation(fields: dict[str, Any], where: Position, notes: dict[str, None]) -> str:
+    f = _take(fields, _ASKED_PATHS)
+    if f is None and field_of(fields.get("type")) not in OUTCOMES:
+        f = fields.pop("type", None)
+    if type(f) is int and 0 <= f < len(CODES):
+        notes.setdefault(NUMBERED)
+        f = CODES[f]
+    if not isinstance(f, str):
+        given = (
+            ""
+            if f is None
+            else f" ({show(freeze(f), 60)}; name it with --field f=FIELD:{show(freeze(f), 20)}=put,...)"
+        )
+        raise HistoryError(
+            f"{where} does not name its operation{given}: give f, or Input with Op, Key and Value "
+            "(Go writes only fields whose names begin with a capital)"
+        )
+    return usual_name(f)
+
+
+def _is_outcome(path: str, value: Any, written: set[str]) -> bool:
+    """Whether a field such as ``result`` holds a word for how the read ended, rather than its answer."""
+    return leaf(path) in RESULT_NAMES and outcome_of(value) is not None and value not in written
+
+
+def _ending(fields: dict[str, Any], where: Position) -> tuple[OpType, str | None]:
+    """Whether it happened: as a word says, else as an error does, after which nobody knows."""
+    state = _state(fields, where)
+    errors = [
+        fields.pop(path) for path in _ERROR_PATHS if path in fields and _may_be_error(path, fields[path])
+    ]
+    error = next((one for one in errors if one not in ("", False, 0) and outcome_of(one) != "ok"), None)
+    told = None if error is None else str(error)
+    if state in TYPES:
+        return TYPES[state], told
+    if state in {"absent", "mismatch"}:
+        return "info", "not_found" if state == "absent" else state
+    return ("info" if told is not None else OUTCOMES.get(state, "ok")), told
+
+
+def _may_be_error(path: str, value: Any) -> bool:
+    """A number in the field ``timeout`` is the client's time limit, unless it is 0 or 1."""
+    return leaf(path) != "timeout" or not isinstance(value, int | float) or value in (0, 1)
+
+
+def _state(fields: dict[str, Any], where: Position) -> str:
+    """The word that says how the operation ended: one of `OUTCOMES`, ``absent``, ``mismatch``, or empty.
+
+    Raises:
+        HistoryError: nobody knows the word.
+    """
+    for name in _STATES:
+        told = fields.get(name)
+        if told is None:
+            continue
+        word = field_of(str(told))
+        if name == "success":
+            word = {"1": "true", "0": "false"}.get(word, word)
+        if word.isdecimal() and word[:1] == "2" and len(word) == 3:  # of HTTP
+            word = "ok"
+        state = word if word in OUTCOMES else outcome_of(word)
+        if state is not None:
+            del fields[name]
+            return state
+        if word and name != "type":  # which may say what was asked
+            raise HistoryError(
+                f"{where} has the {name} {show(freeze(told), 40)}, which is not a known outcome: write ok, fail "
+                "(it definitely had no effect) or info (unknown), or say which it is: "
+                f"{field_options([f'outcome={name}:{word}=info'])}"
+            )
+    return ""
+
+
+def _lines(
+    clients: Sequence[Any],
+    spans: Sequence[Span],
+    calls: Sequence[int],
+    returns: Sequence[int | None],
+) -> list[Op]:
+    """Invocations and completions in the order of their times."""
+    # The kernel gets ranks and indexes, since times and clients need not fit into 64 bits.
+    times = sorted({*calls, *(ret for ret in returns if ret is not None)})
+    ranks: dict[int | None, int] = {time: rank for rank, time in enumerate(times)}
+    schedule = Schedule(
+        array("q", map(ranks.__getitem__, calls)),
+        array("q", (ranks.get(ret, NO_RETURN) for ret in returns)),
+        array("q", (span.kind == "info" for span in spans)),
+    )
+    indexes, distinct = index_clients(clients)
+    processes = assign_processes(schedule, indexes, distinct)
+    lines = []
+    for event, rank in zip(schedule.events, schedule.times, strict=True):
+        place, is_completion = divmod(event, 2)
+        span = spans[place] if returns[place] is not None else spans[place]._replace(kind="info")
+        make = span.completion if is_completion else span.invocation
+        lines.append(make(place, times[rank], processes[schedule.process[place]]))
+    return lines
+
+
+def index_clients(clients: Iterable[Hashable]) -> tuple[Column, list[Hashable]]:
+    """Return the index of each client among the distinct ones, and those."""
+    indexes: dict[Hashable, int] = {}
+    return array("q", (indexes.setdefault(client, len(indexes)) for client in clients)), list(indexes)
+
+
+def assign_processes(schedule: Schedule, indexes: Column, clients: Sequence[Any]) -> list[int]:
+    """Run the schedule, and return the number that each of its processes has in the history."""
+    numbers = [client if type(client) is int else -1 for client in clients]
+    kinds = (
+        NAMELESS_CLIENT if client is None else NUMBERED_CLIENT if number >= 0 else NAMED_CLIENT
+        for client, number in zip(clients, numbers, strict=True)
+    )
+    schedule.assign(indexes, array("q", kinds))
+    unused = max(-1, *numbers) + 1
+    return [*numbers, *range(unused, unused + schedule.process_count - len(clients))]
+
+
+def recorded_client(row: Mapping[str, Any]) -> Any:
+    """Return the value of the field that names the client."""
+    return _first(row, _CLIENTS)
+
+
+def client_of(value: Any) -> Hashable:
+    """Return the canonical form of a client's name."""
+    if type(value) is int:
+        return value
+    return process_of(value) if isinstance(value, float | str) else freeze(value)

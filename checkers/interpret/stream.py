@@ -1,0 +1,139 @@
+"""Lines of a ``jsonl`` history, read one at a time for `checkers.linear.online`.
+
+Rules of this module
+    1. A line means what it means in a stored history. Where that depends on lines that are still to come or are
+       forgotten, the stream is refused: lines out of order, keys in values, and extra fields that could matter.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import READS, HistoryError, Op
+from splitbrain.checkers.history.usage import AmbiguousHistoryError, field_options
+from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.interpret import vocabulary
+from splitbrain.checkers.interpret.clients import may_be_client
+from splitbrain.checkers.interpret.extras import EXTRA_FIELDS_MAX
+from splitbrain.checkers.interpret.fields import FieldMapping, leaves
+from splitbrain.checkers.interpret.jsonl import decode_line, extra_fields
+from splitbrain.checkers.interpret.times import NoTimeError, column_of, moments
+from splitbrain.checkers.interpret.unused_fields import could_matter
+
+_OFFLINE = "check the history without --online"
+
+
+class LineReader:
+    """Decodes the lines of one stream.
+
+    Attributes:
+        unused: the names of the extra fields so far.
+        is_order_certain: whether no later line can belong before those so far, because their indexes have no gap.
+    """
+
+    def __init__(self, source: str, mapping: FieldMapping) -> None:
+        self.source = source
+        self.mapping = mapping
+        self.count = 0
+        self.unused: dict[str, None] = {}
+        self.is_order_certain = True
+        self._numbers: dict[int | str, int] = {}
+        self._has_keys = False
+        self._last_index: int | None = None
+        self._is_numbered = False
+        self._last_time: Any = None
+
+    def read(self, number: int, line: bytes) -> tuple[Op, bool]:
+        """Return the operation on a line, and whether it has a ``time_ns``.
+
+        Raises:
+            HistoryError: the line is no operation, or breaks rule 1.
+        """
+        where = f"{self.source}: line {number}"
+        op, has_time = decode_line(line, number, self.source, self.count, self.mapping)
+        extras = extra_fields(line, self.mapping)
+        self._check_order(op, extras, where, has_index=b'"index"' in line.lower())
+        self.count += 1
+        if type(op.process) is not int:
+            if op.process == "":
+                raise HistoryError(f"{where} has no process: give each line its process, or {_OFFLINE}")
+            if op.process not in self._numbers and not self._is_named_client(op):
+                return op, has_time
+            op = replace(op, process=self._numbers.setdefault(op.process, -1 - len(self._numbers)))
+        if op.type == "invoke" and op.f in READS and op.key is None and isinstance(op.value, list):
+            raise HistoryError(
+                f"{where} has a [key, value] pair as its value: put the key in a field named key, or {_OFFLINE}"
+            )
+        self._has_keys = self._has_keys or op.key is not None
+        if op.type == "ok" and op.error and "error" not in self.mapping.ignored:
+            extras["error"] = op.error
+        self._check_extras(op, extras, where)
+        return op, has_time
+
+    def _is_named_client(self, op: Op) -> bool:
+        is_ignored = str(op.process).lower() in self.mapping.ignored
+        return may_be_client(op) and op.f in vocabulary.OPERATIONS and not is_ignored
+
+    def _check_order(self, op: Op, extras: dict[str, Any], where: str, *, has_index: bool) -> None:
+        time = next((extras.pop(name) for name in list(extras) if column_of(name) is not None), None)
+        if self._last_index is not None and has_index:
+            if op.index < self._last_index:
+                raise HistoryError(
+                    f"{where} has index {op.index}, but an earlier line has index {self._last_index}: "
+                    f"sort the lines by index, or {_OFFLINE}"
+                )
+            self._is_numbered = op.index > self._last_index
+        if (has_index and op.index != self.count) or (not has_index and (time is not None or op.time_ns)):
+            self.is_order_certain = False
+        self._last_index = op.index if has_index else None
+        if (
+            time is not None
+            and self._last_time is not None
+            and not self._is_numbered
+            and _is_before(time, self._last_time)
+        ):
+            raise HistoryError(
+                f"{where} has an earlier time than the line above it: sort the lines by time, or {_OFFLINE}"
+            )
+        self._last_time = self._last_time if time is None else time
+
+    def _check_extras(self, op: Op, extras: dict[str, Any], where: str) -> None:
+        for name, value in leaves(extras):
+            if value is None or name in self.mapping.ignored:
+                continue
+            if could_matter(name, value, op):
+                raise AmbiguousHistoryError(
+                    f"{where} has the field {name} ({show(freeze(value), 30)}), which could change the verdict: "
+                    f"{_OFFLINE}, or give {field_options([f'ignore={name}'])}"
+                )
+            if len(self.unused) < EXTRA_FIELDS_MAX and (name != "result" or value != op.value):
+                self.unused[name] = None
+
+    def check_violation(self) -> None:
+        """Refuse a violation that a field which was not used could explain, as the key of the operations.
+
+        Raises:
+            AmbiguousHistoryError: there is such a field.
+        """
+        names = [
+            name
+            for name in self.unused
+            if not vocabulary.is_annotation(name) and vocabulary.flag_outcome(name) is None
+        ]
+        if names and not self._has_keys:
+            raise AmbiguousHistoryError(
+                f"{self.source}: the history is invalid unless the field {names[0]} is the key of each "
+                f"operation: {_OFFLINE}, or give {field_options([f'ignore={names[0]}'])}"
+            )
+
+
+def _is_before(time: Any, other: Any) -> bool:
+    if type(time) is type(other) and isinstance(time, int | float):
+        return bool(time < other)
+    try:
+        first, second = moments([time, other], 0)
+    except NoTimeError:
+        return True
+    return first is not None and second is not None and first < second

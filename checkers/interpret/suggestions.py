@@ -1,0 +1,128 @@
+"""Field mappings that an error message suggests, found by the shape of the values. They are never applied unasked."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from splitbrain.checkers.history import READS, Op
+from splitbrain.checkers.history.calls import hashable
+from splitbrain.checkers.interpret import vocabulary
+from splitbrain.checkers.interpret.fields import RESERVED, leaves, word
+from splitbrain.checkers.interpret.records import OUTCOMES, TAKE_VALUES, TYPES, Record
+from splitbrain.checkers.interpret.spans import is_known, is_span
+from splitbrain.checkers.interpret.times import end_of
+
+_SAMPLE = 2000
+_INVOCATIONS = frozenset({"invoke", "invocation", "call", "begin", "start", "request", "req", "send"})
+_COMPLETIONS = frozenset({"return", "ret", "end", "response", "resp", "reply", "completion", "finish"})
+_SHORT_NAMES = {"r": "read", "w": "write"}
+
+_Columns = Mapping[str, Sequence[Any]]
+
+
+def suggest_layout(records: Sequence[Record]) -> list[str]:
+    """Suggest the fields that say what was asked and when, for records that lack them.
+
+    >>> suggest_layout([{"cmd": "put", "t0": 1, "t1": 4}, {"cmd": "get", "t0": 5, "t1": 6}])
+    ['f=cmd', 'call=t0', 'return=t1']
+    """
+    rows = [dict(leaves(record)) for record in records[:_SAMPLE]]
+    names = dict.fromkeys(name for row in rows for name in row if not name.startswith(RESERVED))
+    if len(names) > _SAMPLE // 10:
+        return []
+    columns = {name: [row.get(name) for row in rows] for name in names}
+    operation = _operation(columns)
+    if operation is None:
+        return []
+    if is_span(records[0]):
+        return [] if is_known(vocabulary.leaf(operation.partition("=")[2].partition(":")[0])) else [operation]
+    when = _type(columns) or _times(columns)
+    return [mapping for mapping in (operation, *when) if mapping not in {"f=f", "type=type"}] if when else []
+
+
+def _operation(columns: _Columns) -> str | None:
+    for name in sorted(columns, key="f".__ne__):
+        words = set(map(word, columns[name]))
+        if words <= _SHORT_NAMES.keys():
+            return f"f={name}:" + ",".join(f"{short}={f}" for short, f in _SHORT_NAMES.items())
+        if name == "f" or 2 * len(words & vocabulary.OPERATIONS) > len(words):
+            return f"f={name}"
+    return None
+
+
+def _type(columns: _Columns) -> list[str]:
+    for name, values in columns.items():
+        words = set(map(word, values))
+        if words & _INVOCATIONS and words <= _INVOCATIONS | _COMPLETIONS | OUTCOMES.keys():
+            meanings = {
+                one: "invoke" if one in _INVOCATIONS else OUTCOMES.get(one, "ok") for one in sorted(words)
+            }
+            listed = ",".join(f"{one}={meaning}" for one, meaning in meanings.items() if one not in TYPES)
+            return [f"type={name}:{listed}" if listed else f"type={name}"]
+    return []
+
+
+def _times(columns: _Columns) -> list[str]:
+    """The two numeric fields of which the second follows the first most closely, relative to their range."""
+    numeric = {
+        name: values
+        for name, values in columns.items()
+        if all(type(value) in {int, float, type(None)} for value in values)
+        and (not is_known(vocabulary.leaf(name)) or end_of(name) is not None or name == "time")
+    }
+    candidates = []
+    for (call, calls), (ret, returns) in itertools.permutations(numeric.items(), 2):
+        if None in calls:
+            continue
+        gaps = [end - start for start, end in zip(calls, returns, strict=True) if end is not None and end > 0]
+        if gaps and min(gaps) >= 0 and max(gaps) > 0 and max(calls) > min(calls):
+            candidates.append((sorted(gaps)[len(gaps) // 2] / (max(calls) - min(calls)), call, ret))
+    if not candidates:
+        return []
+    _, call, ret = min(candidates)
+    return [f"call={call}", f"return={ret}"]
+
+
+def suggest_missing(lines: Sequence[Op], columns: _Columns) -> list[str]:
+    """Suggest the extra fields that hold the processes and the written values, for lines that have none."""
+    sample = lines[:_SAMPLE]
+    mappings = []
+    if all(op.process == "" for op in sample):
+        fitting = [name for name, values in columns.items() if _alternates(sample, values)]
+        fitting.sort(key=lambda name: len(set(map(hashable, columns[name][:_SAMPLE]))))
+        mappings += [f"process={name}" for name in fitting[:1]]
+    writes = [place for place, op in enumerate(sample) if op.type == "invoke" and op.f in TAKE_VALUES]
+    if writes and all(sample[place].value is None for place in writes):
+        candidates = [
+            name
+            for name, values in columns.items()
+            if all(values[place] is not None for place in writes)
+            and not vocabulary.is_annotation(name)
+            and not vocabulary.is_key_name(name)
+        ]
+        candidates.sort(key=lambda name: _likeness_to_values(sample, columns[name], writes), reverse=True)
+        mappings += [f"value={name}" for name in candidates[:1]]
+    return mappings
+
+
+def _alternates(lines: Sequence[Op], processes: Sequence[Any]) -> bool:
+    """Whether each of these processes completes an operation before it invokes the next."""
+    running: dict[Any, str] = {}
+    for op, value in zip(lines, processes, strict=False):
+        process = hashable(value)
+        if op.type == "invoke" and process is not None and process not in running:
+            running[process] = op.f
+        elif op.type == "invoke" or running.pop(process, None) != op.f:
+            return False
+    return True
+
+
+def _likeness_to_values(lines: Sequence[Op], column: Sequence[Any], writes: Sequence[int]) -> tuple[int, ...]:
+    """Rank a field: written values are what reads return, and they differ from each other."""
+    written = {hashable(column[place]) for place in writes if not isinstance(column[place], bool)}
+    reads = [place for place, op in enumerate(lines) if op.type == "ok" and op.f in READS]
+    returned = {hashable(lines[place].value) for place in reads}
+    on_reads = {hashable(column[place]) for place in reads} - {None, ""}
+    return len(written & returned), 2 * len(on_reads & written) >= len(on_reads), len(written), -len(on_reads)

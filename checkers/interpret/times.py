@@ -1,0 +1,394 @@
+"""Times as programs and people write them, and the names of the columns in which they stand.
+
+Rules of this module
+    1. Whole numbers are nanoseconds and numbers with a fraction are seconds, unless the name of the column has a unit.
+    2. Dates and times of day are read as ISO 8601 has them, and as spreadsheets and logs do. Durations may have units.
+    3. Where a spelling has several readings, as ``01/02/2026`` and ``1,005`` have, all times of the column are read in
+       one way. What no time decides counts only where it makes no difference to the order.
+    4. Times of day without a date may pass midnight, where the history took less than half a day.
+    5. A time that is there and cannot be read is an error. None stands where there is no time.
+"""
+
+from __future__ import annotations
+
+import datetime as dt
+import itertools
+import operator
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from decimal import Decimal
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+from splitbrain.checkers.history import collector_paused
+from splitbrain.checkers.history.values import freeze, number, show
+from splitbrain.checkers.interpret.records import field_of, says_nothing
+
+_UNITS = {
+    **dict.fromkeys(("ns", "nanos", "nanosecond", "nanoseconds"), 1),
+    **dict.fromkeys(("us", "µs", "μs", "micros", "microsecond", "microseconds"), 10**3),
+    **dict.fromkeys(("ms", "msec", "millis", "millisecond", "milliseconds"), 10**6),
+    **dict.fromkeys(("s", "sec", "secs", "second", "seconds"), 10**9),
+    **dict.fromkeys(("m", "min", "minute", "minutes"), 60 * 10**9),
+    **dict.fromkeys(("h", "hour", "hours"), 3600 * 10**9),
+}
+_ANY_UNIT = "|".join(sorted(_UNITS, key=len, reverse=True))
+#: Names of the column of times, and a unit after them: ``time_ms``, ``Time (ms)``, ``timestampMs``.
+_NAMES = ("time", "timestamp", "time_stamp", "@timestamp", "ts", "datetime", "date_time")
+_EXPONENT_MAX = 100
+_UNIT_OF_NAME = rf"(?:[\W_]+(?:in_)?({_ANY_UNIT})\W*|(ns|us|ms|millis|nanos|micros))?"
+_COLUMN = re.compile(rf"({'|'.join(_NAMES)}){_UNIT_OF_NAME}")
+
+#: The same for whole operations: ``call``, ``start_ms``, ``completedAt``, ``End time (s)``. Where a record has several,
+#: the first of these words counts.
+_CALLS = ("call", "called", "start", "started", "begin", "began", "invoke", "invoked")
+_RETURNS = (
+    "return", "returned", "ret", "end", "ended", "complete", "completed", "finish", "finished", "respond", "responded",
+)  # fmt: skip
+_END = re.compile(rf"({'|'.join((*_CALLS, *_RETURNS))})(?:_?(?:at|time|timestamp))?{_UNIT_OF_NAME}")
+
+_NUMBER = re.compile(r"[+-]?[0-9]{1,30}(?:\.[0-9]{1,30})?(?:[eE][+-]?[0-9]{1,2})?")
+_DECIMAL_COMMA = re.compile(r"[+-]?[0-9]{1,30},[0-9]{1,30}")
+_THOUSANDS = re.compile(r"[+-]?[1-9][0-9]{0,2}(?:,[0-9]{3}){1,10}(?:\.[0-9]{1,30})?")
+_PART = rf"([0-9]{{1,30}}(?:\.[0-9]{{1,30}})?)\s?({_ANY_UNIT})"
+_DURATION = re.compile(rf"{_PART}(?:\s?{_PART})*+")
+
+_MICROSECOND = dt.timedelta(microseconds=1)
+_DAY = 24 * 3600 * 10**9
+_CLOCK = re.compile(
+    r"(?<![0-9])([0-9]{1,2}):([0-5][0-9])(?::([0-5][0-9]|60)(?:[.,]([0-9]{1,30}))?)?(?![0-9:.,])"
+)
+_ZONE = re.compile(
+    r"\s*(?:([ap])\.?\s?m\.?)?\s*(?:([+-])([0-9]{2}):?([0-9]{2})?)?\s*([a-z]{1,5})?(?:\s+m=[+-][0-9.]+)?",
+    re.IGNORECASE,
+)
+_UNIVERSAL = frozenset({"z", "utc", "gmt"})
+_DATE = re.compile(r"([0-9]{1,4})([-/.])([0-9]{1,2})\2([0-9]{1,4})")
+_DAYS = re.compile(r"([0-9]{1,6}) days?")
+_MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
+_WEEKDAYS = frozenset({"mon", "tue", "wed", "thu", "fri", "sat", "sun"})
+#: Digits of a fraction that `datetime` would lose, and the length from which on a time may have them.
+_FINE = re.compile(r"[.,][0-9]{6}([0-9]{1,3})")
+_FINE_CHARS = 23
+
+
+class NoTimeError(ValueError):
+    """A time that cannot be read, by its place; the text says what is wrong with it, after the name of its line."""
+
+    def __init__(self, place: int, text: str) -> None:
+        super().__init__(text)
+        self.place = place
+
+
+class Column(NamedTuple):
+    """The name of a column of times, and the nanoseconds of its unit, 0 where it names none."""
+
+    name: str
+    unit: int = 0
+
+
+class End(NamedTuple):
+    """A column with the times of calls, or of returns.
+
+    Attributes:
+        is_call: else it has the returns.
+        rank: of several columns the one with the lowest counts.
+        unit: nanoseconds of its unit, 0 where it names none.
+    """
+
+    is_call: bool
+    rank: int
+    unit: int
+
+
+class _Time(NamedTuple):
+    """How a time is written, and what it is: several values, by the ways to read it, None where one is impossible."""
+
+    kind: str
+    readings: tuple[Any, ...]
+    zone: int | str | None = None
+
+
+@lru_cache(1 << 10)
+def column_of(name: str) -> Column | None:
+    """The column of times that the name is of, None for any other column, and for ``time_ns``, which is ours.
+
+    >>> column_of("time_(ms)"), column_of("timeout")
+    (Column(name='time_(ms)', unit=1000000), None)
+    """
+    match = None if name == "time_ns" else _COLUMN.fullmatch(field_of(name))
+    return None if match is None else Column(name, _unit_of(match))
+
+
+@lru_cache(1 << 10)
+def end_of(name: str) -> End | None:
+    """What the times of that column are of, where records are whole operations; None for any other column.
+
+    >>> end_of("completedat(ms)")
+    End(is_call=False, rank=6, unit=1000000)
+    """
+    match = _END.fullmatch(name)
+    if match is None:
+        return None
+    word = match.group(1)
+    words = _CALLS if word in _CALLS else _RETURNS
+    return End(words is _CALLS, words.index(word), _unit_of(match))
+
+
+def _unit_of(match: re.Match[str]) -> int:
+    """Nanoseconds of the unit in the name of a column, 0 where it has none."""
+    return _UNITS.get(match.group(2) or match.group(3), 0)
+
+
+def columns_in(names: Iterable[str]) -> list[Column]:
+    """Those of the names that are of times, ``time`` first."""
+    found = [column for column in map(column_of, names) if column is not None]
+    return sorted(found, key=lambda column: (column.name != "time", column.name))
+
+
+def moments(times: Sequence[Any], unit: int = 0) -> Sequence[int | None]:
+    """Nanoseconds, by the rules of the module; None where there is no time.
+
+    Args:
+        times: as they were written.
+        unit: nanoseconds of the unit of plain numbers; 0 by rule 1.
+
+    Raises:
+        NoTimeError: one cannot be read.
+    """
+    if all(type(time) is int for time in times):
+        return [time * unit for time in times] if unit else times
+    told = [number(time.strip()) if _is_number(time) else time for time in times]
+    for place, time in enumerate(told):
+        if (
+            type(time) is Decimal and time.adjusted() > _EXPONENT_MAX
+        ):  # as an integer it would fill the memory
+            raise NoTimeError(place, f"has the time {_shown(time)}, which is too large")
+    if all(type(time) in (int, float, Decimal) for time in told):
+        try:
+            return _scaled(told, unit)
+        except (ValueError, ArithmeticError):  # not a number, or an infinite one
+            pass
+    quick = _iso(told)
+    if quick is not None:
+        return quick
+    with collector_paused():
+        return _any(told, unit)
+
+
+def _is_number(time: Any) -> bool:
+    return isinstance(time, str) and _NUMBER.fullmatch(time.strip()) is not None
+
+
+def _scaled(numbers: Sequence[Any], unit: int) -> list[int | None]:
+    """By rule 1."""
+    known = [one for one in numbers if one is not None]
+    if not unit:
+        unit = 1 if all(one == int(one) for one in known) else 10**9
+    return [
+        None if one is None else round(one * unit) if isinstance(one, float) else int(one * unit)
+        for one in numbers
+    ]
+
+
+def _iso(times: Sequence[Any]) -> list[int | None] | None:
+    """The times where all are as ISO 8601 has them, quickly; else None."""
+    try:
+        parsed = [dt.datetime.fromisoformat(time.strip()) for time in times]
+        first = parsed[0]
+        told: list[int | None] = [(time - first) // _MICROSECOND * 1000 for time in parsed]
+        if max(map(len, times)) < _FINE_CHARS:
+            return told
+        rests = [_FINE.search(time) for time in times]
+        if not any(rests):
+            return told
+        return [
+            one if one is None or rest is None else one + int(rest.group(1).ljust(3, "0"))
+            for one, rest in zip(told, rests, strict=True)
+        ]
+    except (AttributeError, ValueError, TypeError, IndexError):  # TypeError: some have no time zone
+        return None
+
+
+def _any(times: Sequence[Any], unit: int) -> Sequence[int | None]:
+    """The times one by one, whatever their spelling is."""
+    read = {place: one for place, time in enumerate(times) if (one := _read(time, place)) is not None}
+    if not read:
+        return [None] * len(times)
+    _expect_one_kind(read, times)
+    told = _in_one_way(read, times)
+    kind, first = next((one.kind, told[place]) for place, one in read.items())
+    found = [told.get(place) for place in range(len(times))]
+    if kind == "number":
+        return _scaled(found, unit)
+    if kind == "clock":
+        return _over_midnight(found, times)
+    return [None if one is None else one - first for one in found]
+
+
+def _expect_one_kind(read: Mapping[int, _Time], times: Sequence[Any]) -> None:
+    """Times of different kinds cannot be compared, nor those of zones of which only the name is known."""
+    zones = {one.zone for one in read.values()}
+    told: list[tuple[str, dict[int, Any]]] = [
+        ("has a different format from", {place: one.kind for place, one in read.items()})
+    ]
+    if len(zones) > 1 and not all(type(zone) is int for zone in zones):
+        told.append(("has a different time zone from", {place: one.zone for place, one in read.items()}))
+    for what, said in told:
+        usual = Counter(said.values()).most_common(1)[0][0]
+        odd = next((place for place, one in said.items() if one != usual), None)
+        if odd is not None:
+            other = next(place for place, one in said.items() if one == usual)
+            raise NoTimeError(odd, f"has the time {_shown(times[odd])}, which {what} {_shown(times[other])}")
+
+
+def _in_one_way(read: Mapping[int, _Time], times: Sequence[Any]) -> dict[int, Any]:
+    """What the times are, by rule 3."""
+    ways: list[dict[int, Any]] = []
+    for way in range(max(len(one.readings) for one in read.values())):
+        found = {place: one.readings[way % len(one.readings)] for place, one in read.items()}
+        if found not in ways:
+            ways.append(found)
+    possible = [found for found in ways if None not in found.values()]
+    if not possible:
+        best = max(ways, key=lambda found: sum(one is not None for one in found.values()))
+        odd = next(place for place, one in best.items() if one is None)
+        raise NoTimeError(
+            odd, f"has the time {_shown(times[odd])}, which has a different format from the other times"
+        )
+    orders = [sorted(found, key=lambda place, found=found: found[place]) for found in possible]  # type: ignore[misc]
+    if any(order != orders[0] for order in orders):
+        odd = next(place for place, one in read.items() if len(set(one.readings) - {None}) > 1)
+        raise NoTimeError(odd, f"has the time {_shown(times[odd])}, which can be read in more than one way")
+    return possible[0]
+
+
+def _read(time: Any, place: int) -> _Time | None:
+    """One time; None where there is none."""
+    if says_nothing(time) or time != time:  # noqa: PLR0124  (not a number)
+        return None
+    if isinstance(time, int | float | Decimal) and abs(time) != float("inf"):
+        return _Time("number", (time,))
+    found = _read_text(time.strip()) if isinstance(time, str) else None
+    if found is None:
+        raise NoTimeError(place, f"has the time {_shown(time)}, which cannot be read")
+    return found
+
+
+def _read_text(text: str) -> _Time | None:
+    """By rule 2, None where it is no time."""
+    clock = _CLOCK.search(text) if ":" in text else None
+    if clock is not None:
+        return _read_clock(clock, text)
+    decimal, thousands = _DECIMAL_COMMA.fullmatch(text), _THOUSANDS.fullmatch(text)
+    if decimal or thousands:
+        one = number(text.replace(",", ".")) if decimal else None
+        return _Time("number", (one, number(text.replace(",", "")) if thousands else None))
+    if _NUMBER.fullmatch(text):
+        return _Time("number", (number(text),))
+    if _DURATION.fullmatch(text):
+        parts = re.findall(_PART, text)
+        return _Time("duration", (sum(int(Decimal(count) * _UNITS[unit]) for count, unit in parts),))
+    days = _days(text)
+    return _Time("date", days) if days else None
+
+
+def _read_clock(clock: re.Match[str], text: str) -> _Time | None:
+    """A time of day, with a date before it or without one."""
+    days, after = _days(text[: clock.start()]), _zone(text[clock.end() :])
+    if days is None or after is None:
+        return None
+    half, zone = after
+    hour, minute, second, fraction = clock.groups()
+    if int(hour) > (23 if half is None else 12):
+        return None
+    hours = int(hour) if half is None else int(hour) % 12 + half
+    seconds = (hours * 60 + int(minute)) * 60 + int(second or 0) - (zone if isinstance(zone, int) else 0)
+    at = seconds * 10**9 + int((fraction or "0")[:9].ljust(9, "0"))
+    if not days:
+        return _Time("clock", (at,), zone)
+    return _Time("date", tuple(None if day is None else day + at for day in days), zone)
+
+
+@lru_cache(1 << 10)
+def _days(text: str) -> tuple[int | None, ...] | None:
+    """The begin of a day, by the ways to read it: day, month or year first.
+
+    Empty without a date; None where the text is none.
+    """
+    text = text.strip(" \t,:Tt[")
+    if not text:
+        return ()
+    passed = _DAYS.fullmatch(text)
+    if passed:
+        return (int(passed.group(1)) * _DAY,)
+    date = _DATE.fullmatch(text)
+    if date is None:
+        return _named_month(text)
+    one, sign, two, three = date.groups()
+    if len(one) == 4:
+        found = [_begin(one, two, three)]
+    elif sign == ".":
+        found = [_begin(three, two, one)]
+    else:
+        found = [_begin(three, two, one), _begin(three, one, two)]
+        found += [_begin(one, two, three)] if len(three) <= 2 else [None]
+    return tuple(found) if any(day is not None for day in found) else None
+
+
+def _named_month(text: str) -> tuple[int | None, ...] | None:
+    """The begin of a day such as ``20 Dec 2026``, ``Sun, 20/Dec/2026`` or ``December 20, 2026``."""
+    words = [word[:3].lower() for word in re.findall(r"[A-Za-z]+", text)]
+    months = [word for word in words if word not in _WEEKDAYS]
+    numbers = sorted(re.findall(r"[0-9]+", text), key=len)
+    if len(months) != 1 or months[0] not in _MONTHS or len(numbers) != 2 or len(numbers[1]) != 4:
+        return None
+    day = _begin(numbers[1], str(_MONTHS.index(months[0]) + 1), numbers[0])
+    return None if day is None else (day,)
+
+
+def _begin(year: str, month: str, day: str) -> int | None:
+    if len(year) not in {2, 4}:
+        return None
+    try:
+        found = dt.date(int(year) + (2000 if len(year) == 2 else 0), int(month), int(day))
+    except ValueError:
+        return None
+    return found.toordinal() * _DAY
+
+
+@lru_cache(1 << 10)
+def _zone(text: str) -> tuple[int | None, int | str | None] | None:
+    """What stands after a time of day: the hours before its half of the day, and its zone, in seconds or as a name."""
+    match = _ZONE.fullmatch(text.strip(" \t]"))
+    if match is None:
+        return None
+    half, sign, hours, minutes, name = match.groups()
+    offset: int | str | None = name.lower() if name else None
+    if sign:
+        offset = (int(hours) * 60 + int(minutes or 0)) * 60 * (-1 if sign == "-" else 1)
+    elif offset in _UNIVERSAL:
+        offset = 0
+    return (None if half is None else 12 * (half.lower() == "p")), offset
+
+
+def _over_midnight(clocks: Sequence[int | None], times: Sequence[Any]) -> Sequence[int | None]:
+    """By rule 4: those before the widest gap are of the next day."""
+    places = [place for place, clock in enumerate(clocks) if clock is not None]
+    told = [clock for clock in clocks if clock is not None]
+    ordered = sorted(set(told))
+    if ordered[-1] - ordered[0] < _DAY // 2 or all(map(operator.le, told, told[1:])):
+        return clocks
+    gap, last = max((two - one, one) for one, two in itertools.pairwise(ordered))
+    if gap > _DAY // 2:
+        return [None if clock is None else clock + _DAY * (clock <= last) for clock in clocks]
+    odd = next(places[n + 1] for n, (one, two) in enumerate(itertools.pairwise(told)) if one > two)
+    raise NoTimeError(
+        odd,
+        f"has the time {_shown(times[odd])} without a date, and the history may span more than one day",
+    )
+
+
+def _shown(time: Any) -> str:
+    return repr(time) if isinstance(time, str) and len(time) < 60 else show(freeze(time), 60)

@@ -1,0 +1,283 @@
+"""Fields that no reader used, and the roles that their names and values leave possible.
+
+A field that has the shape of an outcome, an argument, an answer, a version or a key gets the mappings that would read
+it as one. `checkers.history.usage` tries them, so a wrong guess here costs a refusal and never a verdict.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from splitbrain.checkers.history import READS, WRITES, Op, Unused
+from splitbrain.checkers.history.usage import EITHER, field_options
+from splitbrain.checkers.history.values import same
+from splitbrain.checkers.interpret import vocabulary
+from splitbrain.checkers.interpret.field_table import (
+    CONDITIONAL,
+    EMPTY,
+    RESULT_NAMES,
+    TAKERS,
+    FieldTable,
+    outcome_of_code,
+    outcome_of_flag,
+)
+from splitbrain.checkers.interpret.fields import word
+from splitbrain.checkers.interpret.vocabulary import (
+    is_status_name,
+    leaf,
+    suggests_failure,
+)
+
+_CODES = 8
+#: A flag that is false on so many operations, and on all of their kind, does not report failures.
+_CONSTANT_FROM = 3
+_LOCKING = frozenset({"acquire", "release", "lock", "unlock"})
+_COUNTING = frozenset({"add", "subtract", "increment", "decrement"})
+_CODE_NAMES = frozenset({*RESULT_NAMES, "status", "state", "outcome", "code", "rc", "ret", "res"})
+
+
+class UnusedFields(FieldTable):
+    """The fields that are left after `checkers.interpret.extras` has applied the others."""
+
+    def unused(self) -> Iterator[Unused]:
+        """Yield each field with the mappings that could fit it."""
+        answered = self.answered()
+        for name, column in self.columns.items():
+            if vocabulary.is_annotation(name) or self._is_constant(name):
+                yield Unused(f'the field "{name}"')
+                continue
+            place, mappings = self._as_outcome(name, answered)
+            mappings = [
+                *self._as_argument(name),
+                *self._as_answer(name, answered),
+                *self._as_count(name, answered),
+                *mappings,
+                *self._as_version(name),
+            ]
+            overturns: tuple[str, ...] = EITHER
+            if self._could_be_key(name):
+                is_named = vocabulary.is_key_name(name) or vocabulary.is_scope_name(name)
+                overturns = EITHER if mappings or is_named else ("invalid",)
+                mappings.insert(0 if is_named else len(mappings), f"key={name}")
+            if not mappings:
+                yield Unused(f'the field "{name}"')
+                continue
+            if place is None:
+                place = next(place for place in self.clients if column[place] is not None)
+            yield Unused(
+                self.subject(name, place), overturns, tuple(mappings), field_options([f"ignore={name}"])
+            )
+
+    def _is_constant(self, name: str) -> bool:
+        """Whether every line has the same text or number, and the name does not suggest an error or a version."""
+        column = self.columns[name]
+        is_plain = (
+            type(column[0]) in {str, int}
+            and not vocabulary.is_error_name(name)
+            and not self._as_version(name)
+        )
+        return (
+            is_plain and outcome_of_code(name, column[0]) is None and column.count(column[0]) == len(column)
+        )
+
+    def _as_outcome(self, name: str, answered: Sequence[int]) -> tuple[int | None, list[str]]:
+        """Return a line on which the field may report a failure, and the mappings that say so."""
+        column = self.columns[name]
+        if vocabulary.is_error_name(name):
+            place = next((place for place in answered if column[place] not in EMPTY), None)
+            return place, [] if place is None else [f"error={name}"]
+        if self.is_known_early(column) or not _is_code(name, [column[place] for place in answered]):
+            return None, []
+        self.need_all_values(name)
+        if self._is_on_failures(column):
+            return None, []
+        if self.is_about_conditions(column):
+            refused = next(
+                (p for p in answered if column[p] is False and self.lines[p].f in CONDITIONAL), None
+            )
+            return refused, [] if refused is None else [f"outcome={name}:false=mismatch,*=ok"]
+        words = {place: word(column[place]) for place in answered}
+        known = {words[place]: outcome_of_code(name, column[place]) for place in answered}
+        choices = self._failure_words(name, words, known)
+        if not choices:
+            return None, []
+        first = next(place for place in answered if words[place] in choices[0])
+        is_spellable = len(choices[0]) <= _CODES and all(
+            _is_spellable(one) for choice in choices for one in choice
+        )
+        mappings = [
+            f"outcome={name}:{','.join(f'{one}={known[one] or meaning}' for one in choice)},*=ok"
+            for choice in choices
+            for meaning in ("fail", "info")
+        ]
+        takers = [place for place in answered if self.lines[place].f in TAKERS]
+        if takers and not any(column[place] for place in answered if self.lines[place].f not in TAKERS):
+            for flag, suffix in ((False, ""), (True, ":true=false,false=true")):
+                marked = [self.lines[place].value for place in takers if column[place] is flag]
+                if marked and all(value in EMPTY for value in marked):
+                    mappings.insert(0, f"found={name}{suffix}")
+        return first, list(dict.fromkeys(mappings)) if is_spellable else [f"error={name}"]
+
+    def _is_on_failures(self, column: Sequence[Any]) -> bool:
+        """Whether known failures have the same value as reads with an answer, so that the field is no outcome."""
+        lines = self.lines
+        failed = {word(column[p]) for p in self.clients if lines[p].type == "fail" and lines[p].f != "cas"}
+        reads = (p for p in self.answered() if lines[p].f in READS and lines[p].value not in EMPTY)
+        return any(column[place] is not None and word(column[place]) in failed for place in reads)
+
+    def _failure_words(
+        self, name: str, words: Mapping[int, str], known: Mapping[str, str | None]
+    ) -> list[list[str]]:
+        """Return each set of a field's values that may mean a failure. The value of a read with an answer does not."""
+        lines = self.lines
+        good = {
+            one for place, one in words.items() if lines[place].f in READS and lines[place].value not in EMPTY
+        }
+        good |= {one for one, outcome in known.items() if outcome == "ok"}
+        counts: Counter[str] = Counter()
+        for place, one in words.items():
+            if one not in good:
+                counts[one] += self.weight(place)
+        total = sum(map(self.weight, words))
+        has_success_word = bool(good - {"null", ""})
+        if len(good - {"null", ""}) > 1 or not counts:
+            return []
+        if counts.keys() <= {"true", "false"}:
+            is_usual = "false" not in counts or counts.total() >= min(total, _CONSTANT_FROM)
+            is_constant = len(counts) == 1 and is_usual and not has_success_word and self._is_uniform(words)
+            return [] if is_constant else [[one] for one in ("false", "true") if one in counts]
+        is_suspect = any(known[one] or suggests_failure(one) for one in counts)
+        if self._is_uniform(words) and not is_suspect and not is_status_name(name):
+            return []
+        if not has_success_word and self._covers_an_operation(words, good):
+            harmless = (one for one, _ in counts.most_common() if not (known[one] or suggests_failure(one)))
+            del counts[next(harmless, "")]
+        is_rare = 2 * counts.total() <= total or is_suspect or is_status_name(name)
+        return [list(counts)] if counts and is_rare else []
+
+    def _is_uniform(self, words: Mapping[int, str]) -> bool:
+        """Whether the field follows from the kind of operation."""
+        pairs = {(self.lines[place].f, one) for place, one in words.items()}
+        return len(pairs) == len({f for f, _ in pairs})
+
+    def _covers_an_operation(self, words: Mapping[int, str], good: set[str]) -> bool:
+        """Whether some kind of operation never has a value that is known to mean success."""
+        fs = {self.lines[place].f for place in words}
+        return fs != {self.lines[place].f for place, one in words.items() if one in good}
+
+    def _as_answer(self, name: str, answered: Sequence[int]) -> list[str]:
+        column = self.columns[name]
+        has_answers = any(
+            column[place] not in (None, "") and self.lines[place].f in TAKERS for place in answered
+        )
+        is_candidate = has_answers and (leaf(name) in RESULT_NAMES or bool(self.reads_without_answers()))
+        is_flag = all(isinstance(column[place], bool | None) for place in answered)
+        return [f"result={name}"] if is_candidate and not is_flag and not self.is_known_early(column) else []
+
+    def _as_argument(self, name: str) -> list[str]:
+        """The field may hold the value that a write expects, the owner of a lock, or the amount of an addition."""
+        column = self.columns[name]
+        asked = [
+            (self.lines[place], column[place]) for place in self.clients if self.lines[place].type == "invoke"
+        ]
+        having = [(op, value) for op, value in asked if value not in (None, "")]
+        if vocabulary.is_old_name(name) and any(op.f in WRITES for op, _ in having):
+            return [f"old={name}"]
+        if not having or any(op.value is not None for op, _ in having):
+            return []
+        is_owner = vocabulary.is_owner_name(name) and all(op.f in _LOCKING for op, _ in having)
+        is_amount = all(op.f in _COUNTING and type(value) is int for op, value in having)
+        return [f"argument={name}"] if is_owner or is_amount else []
+
+    def _as_count(self, name: str, answered: Sequence[int]) -> list[str]:
+        """The field may hold the number that an addition returns, or a fencing token."""
+        column = self.columns[name]
+        having = [place for place in answered if column[place] is not None and column[place] != 0]
+        fs = {self.lines[place].f for place in having}
+        fits = (
+            fs <= _COUNTING or fs <= {"acquire", "lock"} or (fs <= _LOCKING and re.search("token|fenc", name))
+        )
+        is_number = bool(having) and all(type(column[place]) is int for place in having)
+        is_asked = not self.is_whole and self.is_known_early(column) and fs <= _COUNTING
+        return [f"result={name}"] if fits and is_number and not is_asked else []
+
+    def _as_version(self, name: str) -> list[str]:
+        """A put that succeeds with version 0 expected that version: the one that it creates is higher."""
+        column = self.columns[name]
+        puts = [
+            column[p] for p in self.clients if self.lines[p].type == "invoke" and self.lines[p].f in WRITES
+        ]
+        is_version = leaf(name).startswith(("ver", "expect", "if_")) and all(type(one) is int for one in puts)
+        return [f"version={name}"] if is_version and 0 in puts else []
+
+    def _could_be_key(self, name: str) -> bool:
+        asked = [place for place in self.clients if self.lines[place].type == "invoke"] or self.clients
+        keys = [self.columns[name][place] for place in asked]
+        has_keys = any(self.lines[place].key is not None for place in asked)
+        if (has_keys and not vocabulary.is_scope_name(name)) or any(
+            type(key) not in {int, str} for key in keys
+        ):
+            return False
+        distinct = len(set(keys))
+        if distinct < 2:
+            return False
+        has_repeats = distinct < len(keys) or (self.sample is not None and self.sample.has_repeats(name))
+        return has_repeats or vocabulary.is_key_name(name) or has_keys
+
+
+def could_matter(name: str, value: Any, op: Op) -> bool:
+    """Whether one extra field could change a verdict, for a reader that sees a single line."""
+    if vocabulary.is_annotation(name):
+        return False
+    if vocabulary.is_scope_name(name):
+        return True
+    if op.type == "invoke":
+        is_version = (leaf(name).endswith("version") or vocabulary.is_old_name(name)) and op.f in WRITES
+        return (
+            is_version
+            or (op.key is None and vocabulary.is_key_name(name))
+            or (op.f in WRITES and op.value is None)
+        )
+    return (
+        op.type == "ok"
+        and value != ""
+        and not same(value, op.value)
+        and _could_change_answer(name, value, op)
+    )
+
+
+def _could_change_answer(name: str, value: Any, op: Op) -> bool:
+    if isinstance(value, bool):
+        is_known = vocabulary.flag_outcome(name) is not None or vocabulary.is_found_flag(name)
+        return not is_known or outcome_of_flag(name, value) != "ok"
+    outcome = outcome_of_code(name, value)
+    if outcome is not None:
+        return outcome != "ok"
+    is_answer = op.f in READS and (op.value is None or leaf(name) in RESULT_NAMES)
+    is_code = (
+        op.f not in READS
+        and isinstance(value, str | int)
+        and (leaf(name) in _CODE_NAMES or is_status_name(name) or suggests_failure(word(value)))
+    )
+    return is_answer or is_code or (vocabulary.is_error_name(name) and value not in EMPTY)
+
+
+def _is_code(name: str, values: Sequence[Any]) -> bool:
+    """Whether the values look like flags, status codes or messages, rather than measurements or identifiers."""
+    if not all(isinstance(value, int | str | None) for value in values):
+        return False
+    distinct = set(values)
+    numbers = [value for value in distinct if type(value) is int]
+    if numbers:
+        return len(distinct) <= _CODES and (
+            is_status_name(name) or all(-1 <= n <= 1 for n in numbers) or all(200 <= n < 600 for n in numbers)
+        )
+    return len(distinct) <= _CODES or not distinct.isdisjoint((None, ""))
+
+
+def _is_spellable(text: str) -> bool:
+    """Whether a word can stand in a mapping."""
+    return 0 < len(text) <= 24 and not set(text) & set(",=:*")

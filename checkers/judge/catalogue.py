@@ -1,0 +1,428 @@
+"""Every checker that is not a model's, by name: what a history's header or `splitbrain check --checker` may ask for.
+
+Rules of this module
+    1. A checker is a pure function from a history and its options to a `Verdict`. A malformed history is a
+       `HistoryError`. So is a response of an unknown form in a file; in a run, that makes the verdict ``unknown``.
+    2. Nothing that was checked is never a pass: a history without the operations that a checker needs is ``unknown``.
+    3. What a checker does not know may have changed what it judges: where such an operation did not fail, the answer is
+       ``unknown``. The option ``ignore`` of every checker has the names of operations that change nothing, joined by
+       ``+``: they are left out. For transactions, the name of an anomaly there means the same as in ``allow``.
+    4. The value that a history begins with is where registers and counters begin; for objects that begin empty the
+       answer is then ``unknown``.
+"""
+
+from __future__ import annotations
+
+import importlib
+import math
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass, replace
+from functools import partial
+from types import MappingProxyType
+from typing import Any
+
+from splitbrain.checkers.budget import Budget, OverBudget, guarded
+from splitbrain.checkers.etcd import schema as etcd
+from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
+from splitbrain.checkers.history.calls import UnknownFormError, calls_of
+from splitbrain.checkers.history.synonyms import in_terms_of
+from splitbrain.checkers.history.ties import with_client_order
+from splitbrain.checkers.history.usage import Use
+from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.plugins.user_checker import CheckerObject, is_own, run_own
+from splitbrain.checkers.transactions import NOT_UNIQUE
+from splitbrain.checkers.transactions.isolation import ANOMALIES
+from splitbrain.checkers.verdict import ConfirmationScope, Verdict
+from splitbrain.checkers.workloads import LOG_OPERATIONS
+from splitbrain.checkers.workloads.sessions import GUARANTEES
+
+__all__ = ["CHECKERS", "CheckerCall", "CheckerEntry", "checkers_that_know", "run_checker"]
+
+
+@dataclass(frozen=True, slots=True)
+class CheckerEntry:
+    """A checker.
+
+    Attributes:
+        summary: what it finds.
+        check: the function.
+        options: its options with their defaults.
+        knows: the operations that it knows by their names.
+        any_name: whether it takes others too: it looks at their values, and raises for what is no transaction.
+        needs: operations without which it decides nothing.
+        is_linearizability: whether it checks linearizability, and so takes the argument ``confirm``.
+        uses_real_time: whether it needs to know when operations began.
+        uses: the parts of operations that it looks at, where it leaves some out (`checkers.history.usage`).
+        inferred: options whose default it does not assume: it takes them from the history, or asks for them.
+        is_search: whether it searches for an order of its own, and so takes the argument ``budget``.
+    """
+
+    summary: str
+    check: Callable[..., Verdict]
+    options: Mapping[str, Any]
+    knows: Collection[str] = ()
+    any_name: bool = False
+    needs: Collection[str] = ()
+    is_linearizability: bool = False
+    uses_real_time: bool = True
+    uses: Mapping[str, Use] | None = None
+    inferred: Collection[str] = ()
+    is_search: bool = False
+
+
+def _deferred(module: str, name: str) -> Callable[..., Verdict]:
+    """Return a checker that is imported when it is called; importing all takes longer than most checks."""
+
+    def check(history: History, **options: Any) -> Verdict:
+        function = getattr(importlib.import_module(f"splitbrain.checkers.{module}"), name)
+        verdict: Verdict = function(history, **options)
+        return verdict
+
+    return check
+
+
+_ADDITIONS = {"add": Use.ARGUMENT, "subtract": Use.ARGUMENT}
+
+
+CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
+    {
+        "list-append": CheckerEntry(
+            "transactions that append to lists and read them, against a consistency model (as Elle)",
+            _deferred("transactions.list_append", "check_list_append"),
+            {"model": "strict-serializable", "allow": ""},
+            ("txn", "append", "read"),
+            any_name=True,
+        ),
+        "rw-register": CheckerEntry(
+            "transactions that read and write registers, against a consistency model (as Elle)",
+            _deferred("transactions.rw_register", "check_rw_register"),
+            {"model": "strict-serializable", "allow": ""},
+            ("txn", "read", "write"),
+            any_name=True,
+        ),
+        "set": CheckerEntry(
+            "every acknowledged element is in the last read",
+            _deferred("workloads.sets", "check_set"),
+            {},
+            ("add", "broadcast", "read", "remove"),
+        ),
+        "set-full": CheckerEntry(
+            "an element stays visible once it was read or acknowledged; measures stale reads",
+            _deferred("workloads.sets", "check_set_full"),
+            {"linearizable": True},
+            ("add", "broadcast", "read", "remove"),
+        ),
+        "bank": CheckerEntry(
+            "the balances of a bank always add up",
+            _deferred("workloads.bank", "check_bank"),
+            {"total": 100, "accounts": 0, "negative": False},
+            ("read", "transfer"),
+            inferred=("total",),
+        ),
+        "counter": CheckerEntry(
+            "every read of a counter is within its bounds",
+            _deferred("workloads.counters", "check_counter"),
+            {},
+            ("add", "subtract", "read"),
+            uses=_ADDITIONS,
+        ),
+        "eventual-set": CheckerEntry(
+            "every node converges to all acknowledged elements",
+            _deferred("workloads.convergence", "check_eventual_set"),
+            {},
+            ("add", "broadcast", "read", "final-read"),
+            needs=("final-read",),
+        ),
+        "eventual-counter": CheckerEntry(
+            "every node converges to a possible sum",
+            _deferred("workloads.convergence", "check_eventual_counter"),
+            {},
+            ("add", "subtract", "read", "final-read"),
+            uses=_ADDITIONS,
+            needs=("final-read",),
+        ),
+        "answered": CheckerEntry(
+            "at least this fraction of the operations succeeded",
+            _deferred("workloads.availability", "check_answered"),
+            {"share": 1.0},
+            any_name=True,
+        ),
+        "echo": CheckerEntry(
+            "each response equals its request",
+            _deferred("workloads.echoes", "check_echo"),
+            {},
+            ("echo",),
+            uses_real_time=False,
+        ),
+        "unique-ids": CheckerEntry(
+            "no identifier is issued twice",
+            _deferred("workloads.counters", "check_unique_ids"),
+            {},
+            ("generate",),
+            uses_real_time=False,
+        ),
+        "queue": CheckerEntry(
+            "only enqueued elements are dequeued, in order",
+            _deferred("workloads.queues", "check_queue"),
+            {"fifo": False, "redelivery": False},
+            ("enqueue", "dequeue", "drain"),
+        ),
+        "total-queue": CheckerEntry(
+            "each enqueued element is dequeued exactly once",
+            _deferred("workloads.queues", "check_total_queue"),
+            {"redelivery": False},
+            ("enqueue", "dequeue", "drain"),
+        ),
+        "log": CheckerEntry(
+            "Kafka-style logs: consistent offsets and ordered polls",
+            _deferred("workloads.logs", "check_log"),
+            {"whole": False},
+            LOG_OPERATIONS,
+        ),
+        "watch": CheckerEntry(
+            "a watcher sees every change once, in order",
+            _deferred("workloads.watches", "check_watch"),
+            {},
+            ("write", "watch"),
+        ),
+        "lease": CheckerEntry(
+            "a key exists for as long as its lease lasts",
+            _deferred("workloads.leases", "check_lease"),
+            {"ttl_ms": 2000},
+            ("hold", "renew", "drop", "look"),
+        ),
+        "session": CheckerEntry(
+            "read-your-writes, monotonic reads and writes, writes-follow-reads",
+            _deferred("workloads.sessions", "check_sessions"),
+            {"guarantees": "+".join(GUARANTEES)},
+            ("append", "read"),
+        ),
+        "causal": CheckerEntry(
+            "registers are causally consistent",
+            _deferred("workloads.causal", "check_causal"),
+            {"convergence": True},
+            ("read", "write"),
+            uses_real_time=False,
+        ),
+        "sequential": CheckerEntry(
+            "one order of all operations fits a model and keeps each process's order",
+            _deferred("workloads.sequential", "check_sequential"),
+            {"model": ""},
+            any_name=True,
+            uses_real_time=False,
+            is_search=True,
+        ),
+        "monotonic": CheckerEntry(
+            "counters and timestamps that only grow are never seen to decrease",
+            _deferred("workloads.monotonic", "check_monotonic"),
+            {"order": "realtime", "unique": True},
+            any_name=True,
+        ),
+        "causal-reverse": CheckerEntry(
+            "no read sees a write without those that ended before it",
+            _deferred("workloads.forks", "check_causal_reverse"),
+            {},
+            ("read", "write"),
+        ),
+        "long-fork": CheckerEntry(
+            "no two reads see two writes in opposite orders",
+            _deferred("workloads.forks", "check_long_fork"),
+            {},
+            ("read", "write", "txn"),
+        ),
+        "g2": CheckerEntry(
+            "of two inserts that exclude each other one succeeds",
+            _deferred("workloads.forks", "check_g2"),
+            {},
+            ("insert",),
+        ),
+        "revisions": CheckerEntry(
+            "revisions never repeat and never go backwards",
+            _deferred("workloads.revisions", "check_revisions"),
+            {"reads": "key"},
+            any_name=True,
+        ),
+        etcd.CHECKER: CheckerEntry(
+            "a report of etcd's robustness tests is linearizable, and its watches keep etcd's guarantees",
+            _deferred("etcd.check", "check_etcd"),
+            {},
+            (*etcd.OPERATIONS.values(), etcd.WATCH),
+            needs=("range",),
+        ),
+        "multi-register": CheckerEntry(
+            "reads and writes of several registers at once are linearizable, with each key as an independent group",
+            _deferred("workloads.groups", "check_multi_register"),
+            {},
+            ("txn",),
+            any_name=True,
+            is_linearizability=True,
+        ),
+    }
+)
+"""Every checker by its name."""
+
+_BEGIN_EMPTY = frozenset(
+    {
+        "list-append",
+        "set",
+        "set-full",
+        "eventual-set",
+        "queue",
+        "total-queue",
+        "session",
+        "causal-reverse",
+        "long-fork",
+    }
+)
+_KINDS = {bool: "true or false", int: "an integer", float: "a number", str: "a word"}
+
+
+def run_checker(
+    call: CheckerCall,
+    history: History,
+    *,
+    confirm: ConfirmationScope = "none",
+    seconds: float = math.inf,
+    budget: Budget | None = None,
+) -> Verdict:
+    """Return the checker's verdict; `confirm` is as for `check_linearizable`.
+
+    The verdict is ``unknown`` if the checker exceeds the budget, or without one the `seconds` of CPU time.
+
+    Raises:
+        CheckerCallError: there is no such checker, or it has no such option, or not of that kind.
+        HistoryError: the history is malformed.
+    """
+    entry = CHECKERS.get(call.name)
+    try:
+        if entry is not None and (entry.is_linearizability or entry.is_search):
+            return _run(
+                call, history, confirm, budget or Budget()
+            )  # it guards itself, and not its counterexample
+        budget = (budget or Budget(seconds=seconds)).started()
+        with guarded(budget, len(history)):
+            return _run(call, history, confirm, budget)
+    except (OverBudget, UnknownFormError) as error:
+        if isinstance(error, UnknownFormError) and history.is_parsed:
+            raise UnknownFormError(f"{history.source}: {error}") from None
+        return Verdict(valid="unknown", checker=call.name, cause=str(error))
+
+
+def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget: Budget) -> Verdict:
+    if isinstance(call, CheckerObject) or is_own(call.name):
+        return run_own(call, history)
+    entry = CHECKERS.get(call.name)
+    if entry is None:
+        from difflib import get_close_matches  # noqa: PLC0415 - only for a mistake
+
+        close = get_close_matches(call.name, CHECKERS, n=1)
+        hint = f"did you mean {close[0]!r}?" if close else f"known checkers: {', '.join(CHECKERS)}"
+        raise CheckerCallError(f"unknown checker {call.name!r}; {hint}")
+    options, names = _options(call, entry)
+    fs = history.client_fs()
+    if names:
+        history = _without(history, names)
+    if not entry.any_name or "allow" in entry.options:
+        history = in_terms_of(history, entry.knows, fs)
+    cause = _not_known(call.name, entry, history) or _not_empty(call.name, history)
+    if cause:
+        return Verdict(valid="unknown", checker=call.name, cause=cause)
+    if entry.is_linearizability:
+        options |= {"confirm": confirm, "budget": budget}
+    if entry.is_search:
+        options["budget"] = budget
+    if "allow" in entry.options or call.name == etcd.CHECKER:
+        options["seconds"] = budget.seconds_left()
+    defaults = {name: value for name, value in entry.options.items() if name not in entry.inferred}
+    verdict = _checked(entry, history, defaults | options, budget)
+    idle = sorted(names - fs) if fs else []
+    note = f"ignore={'+'.join(idle)} has no effect, because the history has no operation with such a name"
+    return replace(verdict, notes=(*verdict.notes, note)) if idle else verdict
+
+
+def _checked(entry: CheckerEntry, history: History, options: dict[str, Any], budget: Budget) -> Verdict:
+    """Run a checker, several times if the history has ties or repeated values that it cannot handle itself."""
+    check = partial(entry.check, **options)
+    is_transactional = "allow" in options
+    if entry.uses_real_time and not entry.is_linearizability and not is_transactional:
+        return with_client_order(history, check, lambda found: found.valid == "invalid")
+    verdict = check(history)
+    if not is_transactional or not (verdict.cause or "").endswith(NOT_UNIQUE):
+        return verdict
+    from splitbrain.checkers.workloads.repeated_values import check_repeated  # noqa: PLC0415 - few histories need it
+
+    return check_repeated(history, check, budget, model=options["model"], allow=options["allow"])
+
+
+def _options(call: CheckerCall, entry: CheckerEntry) -> tuple[dict[str, Any], frozenset[str]]:
+    """Return the options for the checker, and the names of the operations to ignore.
+
+    Raises:
+        CheckerCallError: the checker has no such option, or not of that kind.
+    """
+    options = {**call.options}
+    ignored = options.pop("ignore", "")
+    if not isinstance(ignored, str):
+        raise CheckerCallError(
+            f"option ignore of checker {call.name} is {ignored!r}; give operation names joined by +"
+        )
+    for name, value in options.items():
+        if name not in entry.options:
+            known = ", ".join(("ignore", *entry.options))
+            raise CheckerCallError(f"checker {call.name} has no option {name!r}; its options are {known}")
+        expected = float if name == "total" else type(entry.options[name])
+        if type(value) is not expected and not (expected is float and type(value) is int):
+            kind = _KINDS[expected]
+            raise CheckerCallError(f"option {name} of checker {call.name} is {value!r}; give {kind}")
+    names = frozenset(filter(None, ignored.split("+")))
+    if "allow" in entry.options and names & ANOMALIES:
+        options["allow"] = "+".join(filter(None, (options.get("allow"), *sorted(names & ANOMALIES))))
+        names -= ANOMALIES
+    return options, names
+
+
+def checkers_that_know(operations: Iterable[str]) -> tuple[str, ...]:
+    """The checkers that know all these operations by their names.
+
+    >>> checkers_that_know(["generate"])
+    ('unique-ids',)
+    """
+    asked = frozenset(operations)
+    return tuple(
+        name
+        for name, entry in CHECKERS.items()
+        if asked and asked.issubset(entry.knows) and asked.issuperset(entry.needs)
+    )
+
+
+def _without(history: History, ignored: frozenset[str]) -> History:
+    """The history without these operations of clients."""
+    return history.with_lines(
+        [op for op in history.lines if op.f not in ignored or type(op.process) is not int]
+    )
+
+
+def _not_known(checker: str, entry: CheckerEntry, history: History) -> str:
+    """A sentence about the first operation that the checker does not know and that may have happened."""
+    there = history.client_fs()
+    if entry.any_name or there.issubset(entry.knows):
+        return ""
+    strange = next((c for c in calls_of(history) if c.f not in entry.knows and c.status != "fail"), None)
+    if strange is None:
+        return ""
+    known, ignore = ", ".join(entry.knows), f"{checker}:ignore={strange.f}"
+    names = ", ".join(checkers_that_know(there))
+    advice = f"These checkers support all operations of the history: {names}. " if names else ""
+    return (
+        f"checker {checker} supports only these operations: {known}. Operation {strange.span} is {strange.f!r}. "
+        f"{advice}If {strange.f!r} does not change the state, you can skip it with --checker {ignore}"
+    )
+
+
+def _not_empty(checker: str, history: History) -> str:
+    if checker not in _BEGIN_EMPTY or history.initial in (None, [], ()):
+        return ""
+    return (
+        f"the history has the initial value {show(freeze(history.initial), 40)}, but this checker "
+        "requires objects that start empty"
+    )

@@ -1,0 +1,516 @@
+"""The choice of a model or checker for a history whose user names none.
+
+Rules of this module
+    1. The evidence is, in this order: the header, the test that is stored beside the history, and the shape of the
+       operations.
+    2. Where the evidence leaves the guarantee open, the strictest usual one is chosen, and the weaker ones are its
+       rivals: a note names the first that holds.
+    3. Where it leaves the meaning of an operation open, the rival is *decisive*: if it disagrees, the history is
+       refused.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from splitbrain.checkers.formats.stored_test import StoredTest, stored_test
+from splitbrain.checkers.history import (
+    READS,
+    WRITES,
+    CheckerCall,
+    History,
+    HistoryError,
+    Op,
+    is_mismatch,
+    is_transaction,
+    why_empty,
+)
+from splitbrain.checkers.history.calls import hashable
+from splitbrain.checkers.history.events import Events
+from splitbrain.checkers.history.synonyms import FINAL_READ, SPELLINGS, in_terms_of
+from splitbrain.checkers.history.usage import explained_field_options, unused_parts
+from splitbrain.checkers.models import model_by_name, uses_of
+
+#: The name of a model, or a checker with its options.
+Target = str | CheckerCall
+
+_MODEL_BY_FS: tuple[tuple[frozenset[str], str], ...] = (
+    (frozenset({"read", "write"}), "register"),
+    (frozenset({"read", "write", "cas"}), "cas-register"),
+    (frozenset({"get", "put", "append"}), "string-kv"),
+    (frozenset({"get", "put", "read", "write", "cas", "delete"}), "kv"),
+    (frozenset({"get", "read", "versioned-put"}), "versioned-kv"),
+    (frozenset({"txn"}), "multi-register"),
+    (frozenset({"enqueue", "dequeue"}), "fifo-queue"),
+    (frozenset({"push", "pop"}), "stack"),
+    (frozenset({"acquire", "release"}), "mutex"),
+    (frozenset({"acquire", "renew", "release"}), "lease"),
+    (frozenset({"read", "append"}), "append-list"),
+    (frozenset({"read", "get", "add", "remove", "contains"}), "set"),
+    (frozenset({"read", "get", "add", "subtract", "write", "put", "set", "cas"}), "counter"),
+)
+#: Operations that only one workload has, and its checker (docs/workloads.md).
+_CHECKER_BY_F: tuple[tuple[frozenset[str], CheckerCall], ...] = (
+    (frozenset({"transfer"}), CheckerCall("bank")),
+    (frozenset({"generate"}), CheckerCall("unique-ids")),
+    (frozenset({"echo"}), CheckerCall("echo")),
+    (frozenset({"broadcast"}), CheckerCall("set-full", {"linearizable": False})),
+    (frozenset({"send", "poll", "subscribe", "assign"}), CheckerCall("log")),
+    (frozenset({"drain"}), CheckerCall("total-queue")),
+    (frozenset({"insert"}), CheckerCall("g2")),
+    (frozenset({"watch"}), CheckerCall("watch")),
+    (frozenset({"hold", "drop", "look"}), CheckerCall("lease")),
+)
+_WEAKER_ISOLATION = (
+    "strong-session-serializable",
+    "serializable",
+    "snapshot-isolation",
+    "causal",
+    "read-atomic",
+    "read-committed",
+    "read-uncommitted",
+)
+_EVENTUAL_SET = CheckerCall("set-full", {"linearizable": False})
+
+
+class Rival(msgspec.Struct, frozen=True):
+    """Another reasonable way to check the history.
+
+    Attributes:
+        target: the model or checker.
+        meaning: the assumption behind it, as a clause that starts with "if".
+        against: the verdict of the chosen target at which it is tried.
+        is_decisive: see rule 3.
+    """
+
+    target: Target
+    meaning: str
+    against: str = "invalid"
+    is_decisive: bool = False
+
+
+class Choice(msgspec.Struct, frozen=True):
+    """How a history is checked, and why.
+
+    Attributes:
+        target: the model or checker.
+        why: the evidence, as a sentence.
+        rivals: tried in order, until one disagrees.
+        convention: the same guarantee with another convention for the answers; it counts if it is valid.
+        fallback: used if the target cannot decide.
+        test: the test that is stored beside the history.
+    """
+
+    target: Target
+    why: str
+    rivals: tuple[Rival, ...] = ()
+    convention: str | None = None
+    fallback: str | None = None
+    test: StoredTest | None = None
+
+
+def option_of(target: Target) -> str:
+    """Spell a target as an option of the command line.
+
+    >>> option_of("kv"), option_of(CheckerCall("set-full", {"linearizable": False}))
+    ('--model kv', '--checker set-full:linearizable=false')
+    """
+    if isinstance(target, str):
+        return f"--model {target}"
+    options = ",".join(
+        f"{name}={str(value).lower() if isinstance(value, bool) else value}"
+        for name, value in target.options.items()
+    )
+    return f"--checker {target.name}{':' if options else ''}{options}"
+
+
+def choose(history: History) -> Choice:
+    """Choose by the rules of the module.
+
+    Raises:
+        HistoryError: nothing fits the operations.
+    """
+    if history.model is not None:
+        return Choice(
+            history.model, f"model {history.model}, which is named in the header of the history file"
+        )
+    test = stored_test(history.source)
+    shape = _Shape(history)
+    choice = shape.choice()
+    if test is not None:
+        choice = replace(_by_test(test, shape, choice) or choice, test=test)
+    return choice
+
+
+def choose_by_shape(history: History) -> Choice:
+    """Choose by the operations alone.
+
+    Raises:
+        HistoryError: nothing fits them.
+    """
+    return _Shape(history).choice()
+
+
+def default_model(history: History) -> tuple[str, str]:
+    """Return the best model for a history and the reason, for callers that only check linearizability.
+
+    Raises:
+        HistoryError: no model fits the operations.
+    """
+    choice = choose(history) if history.model is not None else choose_by_shape(history)
+    if isinstance(choice.target, str):
+        return choice.target, choice.why
+    if choice.target.name == "rw-register":
+        return "strict-multi-register", _fits("strict-multi-register", sorted(history.client_fs()))
+    there = ", ".join(sorted(history.client_fs()))
+    raise HistoryError(
+        f"{_file(history)}no linearizability model fits the operations in this history ({there}); use "
+        f"{option_of(choice.target)}"
+    )
+
+
+def transaction_checker(history: History) -> str:
+    """Return the checker for the transactions of a history: of lists if any appends, else of registers."""
+    appends = (
+        op.f == "append"
+        or (is_transaction(op.value) and any(str(step[0]).endswith("append") for step in op.value))
+        for op in _sample_invocations(history)
+    )
+    return "list-append" if any(appends) else "rw-register"
+
+
+def _file(history: History) -> str:
+    return f"{history.source}: " if history.source else ""
+
+
+def _invocations(history: History) -> Iterator[Op]:
+    return (op for op in history.lines if op.type == "invoke" and type(op.process) is int)
+
+
+def _sample_invocations(history: History) -> Iterator[Op]:
+    return (op for op in history.samples if op.type == "invoke" and type(op.process) is int)
+
+
+def _fits(target: Target, fs: Sequence[str], more: str = "") -> str:
+    kind, _, name = option_of(target).removeprefix("--").partition(" ")
+    return (
+        f"{kind} {name} was chosen because it fits the operations ({', '.join(fs)}){more}. Use --{kind} "
+        "to choose another"
+    )
+
+
+class _Shape:
+    def __init__(self, history: History) -> None:
+        self.history = history
+        self.fs = sorted(history.client_fs())
+        self.names = {SPELLINGS.get(f, f) for f in self.fs}
+
+    def choice(self) -> Choice:
+        if not self.fs and why_empty(self.history) is not None:
+            return Choice("register", "")  # with any model the answer is that nothing was checked
+        if self._is_of_transactions():
+            return self._transactions()
+        names = {"read" if f == FINAL_READ else f for f in self.names}
+        model = next((model for known, model in _MODEL_BY_FS if known >= names), None)
+        if model == "counter" and names.isdisjoint({"add", "subtract"}):
+            model = "kv"
+        if model is None or (model == "multi-register" and self._sends()):
+            return self._workload()
+        refine = {
+            "register": self._register,
+            "cas-register": self._register,
+            "string-kv": self._strings,
+            "mutex": self._lock,
+            "set": self._collection,
+            "counter": self._collection,
+            "fifo-queue": self._queue,
+        }.get(model, self._plain)
+        return refine(model)
+
+    def _plain(self, target: Target, more: str = "", *rivals: Rival) -> Choice:
+        return Choice(target, _fits(target, self.fs, more), rivals)
+
+    def _workload(self) -> Choice:
+        checker = next((call for known, call in _CHECKER_BY_F if known & self.names), None)
+        if checker is None and self._sends():
+            checker = CheckerCall("log")
+        if checker is not None:
+            stricter = Rival(CheckerCall("set-full"), "if every read must be up to date", "valid")
+            return self._plain(checker, "", *([stricter] if checker == _EVENTUAL_SET else []))
+        from splitbrain.checkers.judge.catalogue import checkers_that_know  # noqa: PLC0415 - most histories need no catalogue
+
+        checkers = " or ".join(checkers_that_know(self.fs))
+        remedy = (
+            f"give --checker {checkers}"
+            if checkers
+            else "choose a model with --model (splitbrain check --help lists them)"
+        )
+        known = frozenset[str]().union(*(fs for fs, _ in _MODEL_BY_FS))
+        example = next((f for f in sorted(self.names) if f not in known), None)
+        rename = (
+            f", or map the operation names to known ones, e.g. {explained_field_options([f'f=f:{example}=write'])}"
+            if example and not checkers
+            else ""
+        )
+        raise HistoryError(
+            f"{_file(self.history)}no model fits the operations in this history "
+            f"({', '.join(self.fs)}); {remedy}{rename}"
+        )
+
+    def _sends(self) -> bool:
+        """Whether transactions are of Kafka's workload."""
+        steps = (step for op in _invocations(self.history) if isinstance(op.value, list) for step in op.value)
+        return any(
+            isinstance(step, list) and step[:1] in (["send"], [":send"], ["poll"], [":poll"])
+            for step in steps
+        )
+
+    def _is_of_transactions(self) -> bool:
+        values = (op.value for op in _sample_invocations(self.history) if op.value != [] or op.f != "txn")
+        return is_transaction(next(values, None)) and all(map(is_transaction, values))
+
+    def _transactions(self) -> Choice:
+        name = transaction_checker(self.history)
+        level = "strong-session-serializable" if self.history.format == "plume" else "strict-serializable"
+        weaker = [
+            Rival(CheckerCall(name, {"model": model}), "if your system promises only that isolation level")
+            for model in _WEAKER_ISOLATION
+            if model != level
+        ]
+        choice = self._plain(CheckerCall(name, {"model": level}), "", *weaker)
+        if self.history.format == "plume":
+            causal = Rival(
+                CheckerCall(name, {"model": "causal"}),
+                "if your system promises only that isolation level",
+                "unknown",
+            )
+            return replace(choice, rivals=(*choice.rivals, causal))
+        if name == "list-append":
+            return choice
+        first = next(op.value for op in _sample_invocations(self.history) if op.value)
+        if str(first[0][0]).removeprefix(":") in {"read", "write"} and self._repeats_values():
+            # Knossos spells steps so; its tests start with values that they do not record.
+            meaning = "if a read of null means that the key is absent"
+            rivals = (
+                [Rival("strict-multi-register", meaning, "valid", is_decisive=True)]
+                if self._reads_null()
+                else []
+            )
+            return self._plain("multi-register", "; this model allows any initial value for a key", *rivals)
+        if isinstance(self.history.initial, dict):
+            return self._plain("strict-multi-register")
+        return replace(choice, fallback="strict-multi-register")
+
+    def _repeats_values(self) -> bool:
+        writes = [
+            hashable([op.key, *step[1:]])
+            for op in _invocations(self.history)
+            for step in op.value
+            if str(step[0]).removeprefix(":") in {"w", "write"}
+        ]
+        return len(set(writes)) < len(writes)
+
+    def _reads_null(self) -> bool:
+        answers = (op.value for op in self.history.lines if op.type == "ok" and is_transaction(op.value))
+        return any(step[-1] is None for steps in answers for step in steps)
+
+    def _register(self, model: str) -> Choice:
+        """Knossos takes a read of nil for one that says nothing; other recorders mean an absent key."""
+        if self.history.format not in {"edn", "jepsen-log"}:
+            lenient = Rival(model, "if a read of null and a failed cas say nothing about the value")
+            return self._plain(
+                "etcd-register", "; in this model, a read of null means that the key is absent", lenient
+            )
+        rivals = []
+        if self._has_late_null_read():
+            meaning = "if a read of null means that the key is absent"
+            rivals.append(Rival("etcd-register", meaning, "valid", is_decisive=True))
+        elif any(op.type == "fail" and is_mismatch(op, bare=True) for op in self.history.samples):
+            rivals.append(
+                Rival(
+                    "etcd-register", "if a failed cas means that the value was not the expected one", "valid"
+                )
+            )
+        return self._plain(
+            model, "; in this model, a read that returns null is consistent with any value", *rivals
+        )
+
+    def _has_late_null_read(self) -> bool:
+        """Whether a read of null began after its key was known to hold a value. Earlier ones fit both readings."""
+        if isinstance(self.history.lines, Events):
+            late_read = self.history.lines.table.late_null_read(self.history.initial is not None)
+            if late_read >= 0:
+                return late_read == 1
+        filled = set()
+        late: dict[int | str, bool] = {}
+        for op in self.history.lines:
+            if op.type == "invoke":
+                late[op.process] = hashable(op.key) in filled or self.history.initial is not None
+            elif op.type == "ok" and op.f in READS and op.value is None:
+                if late.get(op.process):
+                    return True
+            elif op.type == "ok":
+                filled.add(hashable(op.key))
+        return False
+
+    def _strings(self, model: str) -> Choice:
+        first = next((op.value for op in self._sample() if op.type == "invoke" and op.f not in READS), "")
+        if isinstance(first, str):
+            return self._plain(model)
+        return self._plain("append-list" if "append" in self.names else "kv")
+
+    def _sample(self) -> Iterator[Op]:
+        """The sample events of clients."""
+        return (op for op in self.history.samples if type(op.process) is int)
+
+    def _unused_by(self, model: str) -> set[str]:
+        uses = uses_of(model_by_name(model)) or {}
+        return {part.part for part in unused_parts(in_terms_of(self.history, uses, self.fs), uses)}
+
+    def _lock(self, model: str) -> Choice:
+        unused = self._unused_by(model)
+        tokens = [
+            op.value
+            for op in self.history.lines
+            if op.type == "ok" and SPELLINGS.get(op.f, op.f) == "acquire"
+        ]
+        again = "if the holder may acquire the lock again"
+        if "results" in unused and all(type(token) is int for token in tokens):
+            reentrant = Rival("reentrant-fenced-mutex", again, is_decisive=True)
+            expiring = Rival("lease", "if the lock expires")
+            return self._plain(
+                "fenced-mutex", "; in this model, acquire returns a fencing token", reentrant, expiring
+            )
+        has_owners = any(op.value is not None for op in _invocations(self.history))
+        reentrant = Rival("reentrant-mutex", again, is_decisive=has_owners)
+        if "arguments" in unused:
+            return self._plain(
+                "owned-mutex", "; in this model, an operation's value names the lock's owner", reentrant
+            )
+        owned = Rival("owned-mutex", "if only the process that acquired the lock may release it", "valid")
+        return self._plain(model, "", reentrant, owned)
+
+    def _queue(self, model: str) -> Choice:
+        return self._plain(model, "", Rival("unordered-queue", "if the order of elements does not matter"))
+
+    def _collection(self, model: str) -> Choice:
+        """Tell sets from counters, which both have ``add`` and ``read``."""
+        reads = (op.value for op in self._sample() if op.f in {*READS, FINAL_READ} and op.type == "ok")
+        read = next((value for value in reads if value is not None), None)
+        if isinstance(read, dict) and self.fs == ["inc", "read"]:  # Jepsen's monotonic workload
+            return self._plain(CheckerCall("monotonic"))
+        is_set = model == "set" and (
+            bool(self.names & {"remove", "contains"})
+            or isinstance(read, list | tuple | set | frozenset)
+            or (read is None and self._looks_like_elements())
+        )
+        model = "set" if is_set else "counter"
+        if self.names <= {"add", "subtract", "read", FINAL_READ} and self._has_final_reads():
+            stricter = Rival(model, "if every read must be up to date", "valid")
+            return self._plain(
+                CheckerCall(f"eventual-{model}"),
+                "; this checker requires only the final reads to be up to date",
+                stricter,
+            )
+        if "results" in self._unused_by(model) and self._returns(*((bool,) if is_set else (int, float))):
+            if is_set:
+                return self._plain(
+                    "set-with-results", "; in this model, add and remove return whether they changed the set"
+                )
+            return replace(
+                self._plain("add-and-get", "; in this model, an addition returns the counter's value"),
+                convention="get-and-add",
+            )
+        if is_set:
+            return self._plain(model, "", Rival(_EVENTUAL_SET, "if reads may be stale"))
+        bounds = Rival(
+            CheckerCall("counter"),
+            "if a read may return any value between the lowest and the highest possible sum",
+        )
+        return self._plain(model, "", *([bounds] if self.names <= {*READS, "add", "subtract"} else []))
+
+    def _has_final_reads(self) -> bool:
+        return FINAL_READ in self.names or any(op.final for op in self.history.samples)
+
+    def _looks_like_elements(self) -> bool:
+        """Without a read: whether the additions are not those of a counter."""
+        if "add" not in self.fs or any(
+            not isinstance(op.value, int | float | None) for op in _invocations(self.history)
+        ):
+            return "add" in self.fs
+        return not ("results" in self._unused_by("counter") and self._returns(int))
+
+    def _returns(self, *kinds: type) -> bool:
+        others = {*READS, *WRITES, "contains"}
+        return any(
+            type(op.value) in kinds for op in self.history.samples if op.type == "ok" and op.f not in others
+        )
+
+
+def _by_test(test: StoredTest, shape: _Shape, choice: Choice) -> Choice | None:
+    """Return the check that the stored test ran, where that is known and fits the operations."""
+    target = choice.target
+    name = target if isinstance(target, str) else target.name
+    is_knossos = test.name == "lin-kv" or test.reports("knossos.model", ":analyzer ")
+    if isinstance(target, str) and is_knossos:
+        rivals = tuple(replace(rival, is_decisive=False) for rival in choice.rivals)
+        return replace(
+            choice,
+            why=f"{choice.why}; the Jepsen test {test.name} also checked linearizability, with Knossos",
+            rivals=rivals,
+        )
+    if name in {"list-append", "rw-register"}:
+        call = _isolation_of(test, name)
+    elif name == "bank":
+        settings = {"total": test.setting("total-amount"), "negative": test.setting("negative-balances?")}
+        call = CheckerCall(
+            name, {option: value for option, value in settings.items() if isinstance(value, int)}
+        )
+    else:
+        call = _collection_checker(test, shape)
+    if call is None:
+        return None
+    kind = option_of(call).removeprefix("--")
+    return Choice(
+        call,
+        f"{kind} was chosen because the Jepsen test {test.name} used it; use --checker to choose another",
+    )
+
+
+def _isolation_of(test: StoredTest, checker: str) -> CheckerCall | None:
+    from splitbrain.checkers.transactions.isolation import is_model  # noqa: PLC0415 - only for transactions
+
+    named: Any = test.setting("consistency-models") or test.setting("expected-consistency-model")
+    models = sorted(
+        str(model).removeprefix(":") for model in ([named] if isinstance(named, str) else named or ())
+    )
+    if test.reports(":early-read-count") and checker == "rw-register":
+        return CheckerCall("long-fork")
+    return (
+        CheckerCall(checker, {"model": "+".join(models)}) if models and all(map(is_model, models)) else None
+    )
+
+
+def _collection_checker(test: StoredTest, shape: _Shape) -> CheckerCall | None:
+    """Jepsen's checkers of sets, counters and queues are known by the keys of their results."""
+    if shape.names <= {"enqueue", "dequeue", "drain"}:
+        return CheckerCall("total-queue") if test.reports(":recovered") else None
+    if not shape.names <= {"add", "broadcast", "read"}:
+        return None
+    # Jepsen does not store the option of set-full. A run that passed has no stale element, or allowed them.
+    set_full = _EVENTUAL_SET if test.recorded()[0] == "valid" else CheckerCall("set-full")
+    evidence = (
+        (
+            test.name in {"g-counter", "pn-counter"} or test.reports(":final-reads"),
+            CheckerCall("eventual-counter"),
+        ),
+        (test.name in {"g-set", "broadcast"}, _EVENTUAL_SET),
+        (test.reports(":stable-count"), set_full),
+        (test.reports(":recovered"), CheckerCall("set")),
+        (test.reports(":reads [", ":reads\n"), CheckerCall("counter")),
+    )
+    return next((call for fits, call in evidence if fits), None)

@@ -1,0 +1,151 @@
+"""What may be wrong with a history that was found invalid, or that no model fits: sentences for people.
+
+Rules of this module
+    1. A hint never changes a verdict. It says what would, where one of the usual mistakes explains the finding.
+    2. It examines only an excerpt of a long history (`checkers.verdict.excerpts`).
+"""
+
+from __future__ import annotations
+
+import bisect
+import itertools
+from collections.abc import Container, Hashable, Iterator, Sequence
+from typing import Any
+
+from splitbrain.checkers.compiled.writers import WRITERS_MAX
+from splitbrain.checkers.history import READS, History, is_mismatch, is_transaction
+from splitbrain.checkers.history.calls import Call, calls_of, hashable
+from splitbrain.checkers.history.values import show
+from splitbrain.checkers.judge.choice import transaction_checker
+from splitbrain.checkers.linear import Budget, check_linearizable
+from splitbrain.checkers.models import Model, model_by_name, register_code
+from splitbrain.checkers.verdict import Verdict
+from splitbrain.checkers.verdict.excerpts import EVENTS_MAX, excerpt_of, values_seen, values_written
+
+LINES_MAX = EVENTS_MAX  # its released name
+_SECONDS = 5.0
+_SHOWN, _KEYS_MAX = 3, 20
+_CHARS = 40
+
+
+def hints(
+    history: History, model: Model | None, keys: Sequence[str] = (), verdict: Verdict | None = None
+) -> tuple[str, ...]:
+    """What explains that the history is invalid.
+
+    Args:
+        history: it has been checked.
+        model: what it was checked with; None for another checker.
+        keys: the model's invalid keys, if it checks several; of a long history only these are examined.
+        verdict: the invalid one; of long keys only its counterexample is examined.
+    """
+    excerpt = excerpt_of(history, keys[:_KEYS_MAX] if model is not None else (), verdict)
+    if excerpt is None:
+        return ()
+    calls = calls_of(excerpt.history)
+    readers = [call for call in calls if excerpt.readers is None or call.invoke.index in excerpt.readers]
+    found = [*_read_though_failed(calls, readers, bare=history.bare_mismatch)]
+    if model is not None and history.initial is None:
+        initial = other_initial(history, model, excerpt.history)
+        found += [] if initial is None else [_on_initial(initial)]
+    elif history.initial is None:
+        found += _other_initial_of_transactions(history, calls, readers)
+    return tuple(found)
+
+
+def _read_though_failed(calls: Sequence[Call], readers: Sequence[Call], *, bare: bool) -> Iterator[str]:
+    """Values that only a failed operation wrote, and that somebody saw: the commonest mistake of those who record."""
+    failed: dict[tuple[Hashable, Hashable], list[Call]] = {}
+    for call in sorted(calls, key=_start):
+        for one in values_written(call) if call.status == "fail" else ():
+            failed.setdefault(one, []).append(call)
+    writers = _first_writers(calls, failed) if failed else {}
+    told: set[int] = set()
+    for call in readers if failed else ():
+        for one in values_seen(call):
+            earlier = bisect.bisect_left(failed.get(one, ()), call.complete.index, key=_start)
+            writer, known = failed[one][earlier - 1] if earlier else None, writers.get(one, ())
+            if writer is None or writer.invoke.index in told or len(told) == _SHOWN:
+                continue
+            if any(other is not call and other.invoke.index < call.complete.index for other in known):
+                continue
+            told.add(writer.invoke.index)
+            seen = show(one[1], _CHARS)
+            origin = f"{writer.span} wrote, but that write"
+            if earlier > 1:
+                origin = f"{earlier} failed operations wrote; the last of them, {writer.span},"
+            yield f"operation {call.span} saw {seen}, which only {origin} {_why_not(writer, bare)}"
+
+
+def _start(call: Call) -> int:
+    return call.invoke.index
+
+
+def _why_not(writer: Call, bare: bool) -> str:  # noqa: FBT001 - as `is_mismatch` has it
+    """What the history says of an operation that failed."""
+    if is_mismatch(writer.complete, bare=bare):
+        return "was rejected; check whether it took effect anyway or was retried"
+    error = f" (error: {writer.complete.error})" if writer.complete.error else ""
+    return (
+        f"is recorded as `fail`{error}. Use `fail` only for operations that had no effect; record "
+        "timeouts and other unknown outcomes as `info`"
+    )
+
+
+def _first_writers(
+    calls: Sequence[Call], values: Container[tuple[Hashable, Hashable]]
+) -> dict[tuple[Hashable, Hashable], list[Call]]:
+    """Of each of these values the first two who may have written it: one of them may be who saw it."""
+    writers: dict[tuple[Hashable, Hashable], list[Call]] = {}
+    for call in calls:
+        for one in values_written(call) if call.status != "fail" else ():
+            if one in values and len(writers.setdefault(one, [])) < WRITERS_MAX:
+                writers[one].append(call)
+    return writers
+
+
+def _on_initial(value: Any) -> str:
+    return (
+        f"the history is valid if the initial value is {show(value, _CHARS)}; if your system starts with that value, "
+        "pass --initial "
+        f"{show(value, _CHARS)}"
+    )
+
+
+def other_initial(history: History, model: Model, part: History | None = None) -> Any:
+    """Return the value that the history, or this part of it, reads and never writes, if it is valid starting so."""
+    operations = (history if part is None else part).operations
+    codes = [register_code(model, operation) for operation in operations[:1]]
+    if not codes or codes[0] is None or model.initial() is not None:
+        return None
+    written = {hashable(operation.argument) for operation in operations if operation.f not in READS}
+    written |= {o.argument[1] for o in operations if o.f == "cas" and isinstance(o.argument, tuple)}
+    read = (o.result for o in operations if o.f in READS and o.status == "ok" and o.result is not None)
+    strange = list(itertools.islice(dict.fromkeys(value for value in read if value not in written), 2))
+    expected = [o.argument[0] for o in operations if o.f == "cas" and isinstance(o.argument, tuple)]
+    candidates: list[Any] = (
+        strange or [value for value in dict.fromkeys(expected) if value not in written][:1]
+    )
+    if len(candidates) != 1 or candidates[0] is None:
+        return None
+    other = model_by_name(model.name, candidates[0])
+    verdict = check_linearizable(history, other, budget=Budget(seconds=_SECONDS), explain=False)
+    return candidates[0] if verdict.valid == "valid" else None
+
+
+def _other_initial_of_transactions(
+    history: History, calls: Sequence[Call], readers: Sequence[Call]
+) -> Iterator[str]:
+    """Suggest another initial value that would explain the reads of transactions on registers."""
+    if not calls or not all(is_transaction(call.argument) for call in calls):
+        return
+    written = {pair for call in calls for pair in values_written(call)}
+    strange = {pair[1] for call in readers for pair in values_seen(call) if pair not in written}
+    if len(strange) != 1 or None in strange or transaction_checker(history) != "rw-register":
+        return
+    from splitbrain.checkers.transactions.rw_register import check_rw_register  # noqa: PLC0415 - only for these
+
+    other = history.with_lines(history.lines)
+    other.initial = strange.pop()
+    if check_rw_register(other, seconds=_SECONDS).valid == "valid":
+        yield _on_initial(other.initial)

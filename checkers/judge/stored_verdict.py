@@ -1,0 +1,100 @@
+"""What a run of splitbrain has found out about itself, which its history alone does not tell.
+
+A history that fits its model is no pass where the run was interrupted, a fault was not healed, or the nodes broke an
+invariant of their protocol. `splitbrain run` has said so, and `splitbrain check` of the same run says so again.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from splitbrain.checkers.formats.stored_test import StoredTest
+from splitbrain.checkers.formats.stores import is_stored_run, place_of
+from splitbrain.checkers.formats.unpack import PACKED
+from splitbrain.checkers.plugins.own_code import short
+from splitbrain.checkers.verdict import Validity, Verdict
+from splitbrain.checkers.verdict.words import BEFORE
+
+if TYPE_CHECKING:
+    from splitbrain.checkers.formats.unpack import Place
+
+_HISTORY, _RESULTS = "history.jsonl", "results.json"
+_VALIDITIES: dict[Any, Validity] = {True: "valid", False: "invalid"}
+_LINES = 20
+
+
+def verdicts_of_run(
+    source: str, repeated: Sequence[Verdict] = (), *, is_requested: bool = False
+) -> Iterator[Verdict]:
+    """Yield the stored checks that did not pass, of the run whose history is this file; none if it is of no run.
+
+    Every stored check counts, whatever its name. Repeating a check may decide what was unknown, but it overturns a
+    stored violation only if the user chose how to repeat it.
+
+    Args:
+        source: the path of the history.
+        repeated: the verdicts of the checks that were just made.
+        is_requested: whether the user named their model or checkers.
+    """
+    history = place_of(Path(source))
+    run: Any = history.parent
+    if history.name.removesuffix(PACKED) != _HISTORY or not is_stored_run(run):
+        return
+    current = {verdict.checker: verdict.valid for verdict in repeated}
+    for stored in _read_verdicts(run / _RESULTS):
+        now = current.get(stored.checker)
+        is_replaced = now is not None and (is_requested or now == "invalid" or stored.valid == "unknown")
+        # A run stores no lines for a check that only confirms another.
+        is_redundant = stored.cause is None and "invalid" in current.values()
+        if stored.valid != "valid" and not is_replaced and not is_redundant:
+            yield replace(stored, cause=stored.cause or "reported by the run")
+
+
+def _read_verdicts(file: Place) -> list[Verdict]:
+    try:
+        results = json.loads(file.read_bytes())
+        verdicts = [_verdict_of(name, check) for name, check in results["checks"].items()]
+        overall = _verdict_of("run", results)
+    except FileNotFoundError:
+        cause = "the run has not finished: it was killed, or is still running"
+    except (OSError, ValueError, KeyError, TypeError, AttributeError, RecursionError):
+        cause = f"{file} is damaged, so it is unknown whether the run finished"
+    else:
+        is_explained = any(verdict.valid == overall.valid for verdict in verdicts)
+        return verdicts if is_explained else [*verdicts, overall]
+    return [Verdict(valid="unknown", checker="harness", cause=cause)]
+
+
+def _verdict_of(name: str, check: Mapping[str, Any]) -> Verdict:
+    if check.get("confirmation", {}).get(
+        "is_disagreement"
+    ):  # repeating one of the two checkers settles nothing
+        name = "confirmation"
+    lines = [str(line).partition(BEFORE)[0].strip() for line in check.get("lines", ())[:_LINES]]
+    cause = f"reported by the run: {'; '.join(lines)}" if lines else None
+    return Verdict(valid=_VALIDITIES.get(check["valid"], "unknown"), checker=short(name), cause=cause)
+
+
+def compared_with_test(verdict: Verdict, test: StoredTest) -> Verdict:
+    """Set a verdict beside the one that Jepsen recorded. A history that did not pass there does not pass here."""
+    recorded, failed = test.recorded()
+    if recorded == verdict.valid == "valid" and failed:
+        note = (
+            f"according to Jepsen's results.edn, other checks of this run did not pass: {', '.join(failed)}"
+        )
+        return replace(verdict, notes=(*verdict.notes, note))
+    if recorded in {None, verdict.valid}:
+        return verdict
+    link = ", except for these checks:" if recorded == "valid" else " because of these checks:"
+    parts = f"{link} {', '.join(failed)}" if failed else ""
+    sentence = f"Jepsen's results.edn for this run says {recorded}{parts}"
+    if verdict.valid == "valid":
+        cause = (
+            f"this check found no violation, but {sentence}; pass --model or --checker to ignore results.edn"
+        )
+        return replace(verdict, valid="unknown", cause=cause)
+    return replace(verdict, notes=(*verdict.notes, sentence))

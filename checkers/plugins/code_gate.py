@@ -1,0 +1,121 @@
+"""The gate that all loading of user code passes: data never chooses code to run.
+
+Code that the user names is loaded. A reader declares with `named_by` that names come from a file instead, and
+`checkers.plugins.own_code` then loads only what `admit` lets through: the code of the user's own runs. A run is the
+user's if
+
+- it lies in a store of the project, which is the current directory, and the code is a source file of that project; or
+- this user has run that code with that store on this machine (`remember`).
+
+Neither rule believes anything that the run says about itself, because whoever sends a run can write anything into it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterable, Iterator
+from contextvars import ContextVar
+from pathlib import Path
+from typing import NamedTuple
+
+from splitbrain.checkers.formats.stores import is_stored_run
+from splitbrain.checkers.formats.unpack import read_document
+from splitbrain.checkers.history import HistoryError
+from splitbrain.checkers.plugins import user_state
+
+_RECORDS = "stores"
+_CONFIG_FILES_MAX, _CONFIG_BYTES_MAX = 100, 1 << 20
+_INSTALLED = frozenset({"site-packages", "dist-packages"})
+
+
+class CodeNotAllowedError(HistoryError):
+    """A file names code, and the user has not allowed it to run."""
+
+
+class _Source(NamedTuple):
+    name: str
+    trusts_own_runs: bool
+
+
+_source: ContextVar[_Source | None] = ContextVar("source of the names of code", default=None)
+
+
+@contextlib.contextmanager
+def named_by(file: str | Path, *, allow_code: bool = False, trusts_own_runs: bool = False) -> Iterator[None]:
+    """Declare that within the block, the names of code come from this file.
+
+    Args:
+        file: the history, plan or table that is being read.
+        allow_code: the user has allowed any code that it names.
+        trusts_own_runs: allow the code if the file belongs to one of the user's own runs; see the module.
+    """
+    token = _source.set(None if allow_code else _Source(str(file), trusts_own_runs))
+    try:
+        yield
+    finally:
+        _source.reset(token)
+
+
+def admit(spec: str, files: Iterable[Path]) -> Path | None:
+    """Return the first of the files, each of which the import spec may stand for, that may be loaded.
+
+    The result is None if the user named the code, and there is no such file.
+
+    Raises:
+        CodeNotAllowedError: data named the code, and none of the files may be loaded.
+    """
+    source = _source.get()
+    if source is None:
+        return next(iter(files), None)
+    with contextlib.suppress(OSError, ValueError):  # a name that no file can have
+        run = Path(source.name).resolve().parent
+        is_run = source.trusts_own_runs and Path(source.name).is_file() and is_stored_run(run)
+        for file in files if is_run else ():
+            if _is_remembered(run, file) or _is_of_project(run, file.resolve()):
+                return file
+    raise CodeNotAllowedError(
+        f"{source.name or 'the history'}: it names the Python code {spec[:500]}, which was not run; if you trust "
+        "that code, pass --allow-code (in Python, allow_code=True)"
+    )
+
+
+def remember(run: Path, file: Path) -> None:
+    """Record that the user ran the code in this file for a run, so that the runs of its store may name it."""
+    user_state.write(_RECORDS, _record_name(run, file), b"")
+
+
+def _is_remembered(run: Path, file: Path) -> bool:
+    return user_state.read(_RECORDS, _record_name(run, file)) is not None
+
+
+def _record_name(run: Path, file: Path) -> str:
+    import hashlib  # noqa: PLC0415 - few histories name code
+
+    return hashlib.sha256(os.fsencode(f"{run.resolve().parent}\0{file.resolve()}")).hexdigest()
+
+
+def _is_of_project(run: Path, file: Path) -> bool:
+    """Code inside a store may have arrived with a run, and an installed package is not the project's source."""
+    project = Path.cwd().resolve()
+    if project == project.parent or not file.is_relative_to(project):
+        return False
+    stores = [(project / store).resolve() for store in _stores_of(project)]
+    return (
+        any(map(run.is_relative_to, stores))
+        and not any(map(file.is_relative_to, stores))
+        and _INSTALLED.isdisjoint(file.relative_to(project).parts)
+    )
+
+
+def _stores_of(project: Path) -> Iterator[str]:
+    """Yield the default folders of runs, and those that the project's configuration files name."""
+    import tomllib  # noqa: PLC0415 - few histories name code
+
+    yield from ("store", "nightly")
+    for file in sorted(project.glob("*.toml"))[:_CONFIG_FILES_MAX]:
+        with contextlib.suppress(
+            OSError, ValueError, RecursionError
+        ):  # the commands that need it report that
+            settings = tomllib.loads(read_document(file, str(file), _CONFIG_BYTES_MAX).decode())
+            yield from (name for name in map(settings.get, ("store", "artifacts")) if isinstance(name, str))
