@@ -39,14 +39,13 @@ if TYPE_CHECKING:
     from splitbrain.harness.config import Config
     from splitbrain.harness.errors import ConfigError, SetupError, SplitbrainError
     from splitbrain.harness.plan import Plan
-    from splitbrain.harness.plan import draw as draw_plan
     from splitbrain.harness.plan import read as read_plan
     from splitbrain.harness.record.results import CheckResult, FaultResult, Run, read_run
     from splitbrain.harness.scenario import Ran, Sim, Test
     from splitbrain.harness.scenario import run as run_scenario
     from splitbrain.harness.sim.properties import always, buggify, sometimes
     from splitbrain.harness.sim.world.host import Host
-    from splitbrain.harness.subjects.single_run import run
+    from splitbrain.harness.subjects.single_run import draw_plan, run
     from splitbrain.harness.systems.contract import Node, Refused, System
     from splitbrain.harness.systems.custom_faults import fault
     from splitbrain.harness.testing.simulate import simulate
@@ -133,7 +132,7 @@ _PLACES = {
     "always": "harness.sim.properties",
     "buggify": "harness.sim.properties",
     "check": "checkers.check",
-    "draw_plan": "harness.plan:draw",
+    "draw_plan": "harness.subjects.single_run",
     "fault": "harness.systems.custom_faults",
     "read_history": "checkers.interpret.files",
     "read_plan": "harness.plan:read",

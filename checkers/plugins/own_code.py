@@ -48,9 +48,9 @@ def absolute(place: str, beside: Path | None = None) -> str:
 
 
 def file_beside(name: str, beside: Path | None = None) -> str:
-    """The whole path of a file; one that a config file names may lie beside that."""
+    """Return the whole path of a file: in the folder `beside` if it is there, or else in the current directory."""
     path = Path(name).expanduser()
-    if beside is not None and not path.is_file() and (beside / path).is_file():
+    if beside is not None and (beside / path).is_file():
         path = beside / path
     return str(path.absolute())
 

@@ -22,14 +22,14 @@ from splitbrain.harness.commands.adapter_checks import Finding, Verifier
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.config import flags
 from splitbrain.harness.config.resolve import resolve
-from splitbrain.harness.config.table import SETTINGS
+from splitbrain.harness.config.table import DEPLOYMENT_SETTINGS, SETTINGS
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.subjects.fitting import adapted
 from splitbrain.harness.systems.tuning import system_of
 
 DEFAULTS = {"cluster": "local", "nodes": 3, "faults": (), "time_limit_s": 1.0, "rate_hz": 1.0}
-_SETTINGS = ("cluster", "nodes", "hosts", "compose_file", "binaries", "image")
+_SETTINGS = ("nodes", *DEPLOYMENT_SETTINGS)
 MARKS = {"ok": "[green]ok     [/]", "wrong": "[bold red]FAILED [/]", "unknown": "[yellow]unknown[/]"}
 
 

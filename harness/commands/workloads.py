@@ -16,15 +16,15 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.measure import BUGS, is_served, table
 from splitbrain.harness.config import Config, changed_settings, flags, load, located
-from splitbrain.harness.config.table import SETTINGS
+from splitbrain.harness.config.table import DEPLOYMENT_SETTINGS, SETTINGS
 from splitbrain.harness.errors import ConfigError, unknown_name
 from splitbrain.harness.subjects.fitting import adapted
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Workload, defaults_of
 
 _SETTINGS = (
-    "cluster", "nodes", "time_limit_s", "rate_hz", "faults", "fault_interval_s", "hosts", "ssh_key", "ssh_known_hosts",
-    "compose_file", "concurrency", "op_timeout_ms",
+    *DEPLOYMENT_SETTINGS, "store", "nodes", "time_limit_s", "rate_hz", "faults", "fault_interval_s", "concurrency",
+    "op_timeout_ms",
 )  # fmt: skip
 _DEFAULTS = {"time_limit_s": 20.0}
 

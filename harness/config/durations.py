@@ -9,6 +9,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import math
+from typing import Any
 
 from splitbrain.harness.errors import ConfigError
 
@@ -21,6 +22,19 @@ def parse_duration(text: str, unit: str) -> float:
     if suffix is None:
         return float(text)
     return round(float(text.removesuffix(suffix)) * _UNITS_MS[suffix] / _UNITS_MS[unit], 9)
+
+
+def in_unit_of(name: str, value: Any) -> Any:
+    """Convert a duration such as "2s" to the unit with which a name ends; return any other value as it is.
+
+    >>> in_unit_of("ttl_ms", "2s"), in_unit_of("limit_s", "500ms"), in_unit_of("label", "2s")
+    (2000, 0.5, '2s')
+    """
+    if isinstance(value, str) and value.endswith(tuple(_UNITS_MS)) and name.endswith(("_s", "_ms")):
+        with contextlib.suppress(ValueError):
+            number = parse_duration(value, name.rpartition("_")[2])
+            return int(number) if number.is_integer() else number
+    return value
 
 
 def seconds(text: str, what: str) -> float:

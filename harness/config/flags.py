@@ -12,21 +12,19 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.text import shell_command
 from splitbrain.harness.config import durations
-from splitbrain.harness.config.credentials.masking import register_arguments
 from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.model import Config, ScenarioConfig, changed_settings
 from splitbrain.harness.config.paths import from_here, map_paths
 from splitbrain.harness.config.requirements import for_campaign, for_single_run, with_failover_decided
+from splitbrain.harness.config.spellings import OPTION_LISTS, option_table
 from splitbrain.harness.config.table import (
     GROUPS,
     SETTINGS,
     Setting,
 )
-from splitbrain.harness.errors import ConfigError
 
 #: A run derives these from the failover and restart times unless they are explicit (`harness.subjects.fitting`).
 FITTED = ("time_limit_s", "fault_interval_s", "ops_per_key", "op_timeout_ms", "liveness_bound_s")
-_OPTION_LISTS = {"workload_options": "splitbrain workloads", "system_options": "docs/raft.md"}
 
 
 def add_run_flags(parser: argparse.ArgumentParser, *, hidden: Collection[str] = ()) -> None:
@@ -83,17 +81,7 @@ def _help(row: Setting, default: Any) -> str:
 def options_of(args: argparse.Namespace, names: Iterable[str] = Config.__struct_fields__) -> dict[str, Any]:
     """Return the settings among `names` that parsed flags set; raise `ConfigError` for a malformed NAME=VALUE."""
     options = {name: value for name in names if (value := getattr(args, name, None)) is not None}
-    return options | {name: _option_table(name, options[name]) for name in _OPTION_LISTS if name in options}
-
-
-def _option_table(name: str, words: list[str]) -> dict[str, Any]:
-    from splitbrain.checkers.check import setting  # noqa: PLC0415 - slow to load
-
-    try:
-        return dict(map(setting, words))
-    except ValueError as error:
-        register_arguments(words)
-        raise ConfigError(f"{SETTINGS[name].flag} {error}; see `{_OPTION_LISTS[name]}`") from None
+    return options | {name: option_table(name, options[name]) for name in OPTION_LISTS if name in options}
 
 
 def command_of(
@@ -106,7 +94,7 @@ def command_of(
     >>> command_of(Config(nodes=3, faults=("kill",), require_effect=False, workload_options={"cas": False}), 8)
     'splitbrain run --seed 8 --option cas=false --nodes 3 --fault kill --no-require-effect'
     """
-    config = map_paths(concealed(config), from_here)  # so that the command works in another checkout
+    config = map_paths(concealed(config), lambda _row, path: from_here(path))  # valid in another checkout
     scenario = config.scenario
     if scenario is not None and config.is_scenario:
         words, values = ["sim", "run", scenario.test], _scenario_values(config, scenario)
@@ -162,7 +150,7 @@ def _arguments(row: Setting, value: Any) -> list[str]:
     """Return the argument of each repetition of the flag."""
     if row.metavar == "N,N":
         return [",".join(map(str, value))]
-    if row.metavar == "FILE":
+    if row.path == "file":
         return [str(from_here(value))]
     if row.type is dict:
         return [f"{key}={json.dumps(item)}" for key, item in value.items()]

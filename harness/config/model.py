@@ -72,6 +72,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         fault_intensity: a factor for the frequency of faults; 2 doubles it.
         failover_s, restart_s: the time that the system needs to replace its leader (0: no failover), and to serve
             clients again after all nodes restart. Fault durations are scaled to these times; see docs/nemesis.md.
+        assume_fixed_primary: whether a `failover_s` of 0 is only an assumption, which an election refutes.
         require_effect: whether the verdict is unknown if some kind of fault had no effect. By default, only kinds that
             were requested explicitly must have an effect.
         require_failover: whether the verdict is unknown if faults hit the leader and no other node took over. Defaults
@@ -169,6 +170,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     require_failover: bool | None = None
     keep_going: bool = False
     crash_model: str = "strict"
+    assume_fixed_primary: bool = False
 
     @property
     def is_scenario(self) -> bool:

@@ -1,4 +1,6 @@
-"""The paths in a configuration, made portable between checkouts.
+"""The paths in a configuration, made portable between checkouts. The table of settings says which there are.
+
+A relative path is looked for beside the file that names it, and then in the current directory.
 
 Run directories, saved failures and sweeps name the user's files relative to their own folder. Earlier releases stored
 absolute paths. If a stored file has moved, the file with the longest matching tail in a folder above it, or in the
@@ -7,21 +9,29 @@ current one, is used: so a replay tests the current checkout, even if the old on
     saved as   /ci/build-17/tests/mydb.py:MyDb
     plan at    /home/me/project/failures/x/plan.json
     found at   /home/me/project/tests/mydb.py:MyDb
+
+Many directories are named `bin`, so a directory is relative, and is looked for, only within the project.
 """
 
 from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
+from typing import Any
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
-from splitbrain.harness.config import Config
-from splitbrain.harness.config.own_code import MAELSTROM, short
+from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS
+from splitbrain.harness.config.model import Config
+from splitbrain.harness.config.own_code import MAELSTROM, absolute, short
+from splitbrain.harness.config.table import SETTINGS, Setting
 
 DEFAULT_STORE = Config().store
+_INPUTS = {name: row for name, row in SETTINGS.items() if row.path not in (None, "output")}
+_PROJECT_MARKS = (".git", "splitbrain.toml", "pyproject.toml")
 
 
 def from_here(path: str | Path) -> Path:
@@ -30,15 +40,60 @@ def from_here(path: str | Path) -> Path:
     return path.relative_to(here) if path.is_relative_to(here) and here != here.parent else path
 
 
+def anchored(values: Mapping[str, Any], folders: Sequence[Path], cluster: Any) -> dict[str, Any]:
+    """Return a layer of settings with each relative path in the first of the folders that has it."""
+
+    def find(row: Setting, text: str) -> str:
+        if row.path == "spec":
+            return _anchored_spec(text, folders)
+        if text.startswith("~"):
+            return text
+        return str(_first_existing(row, (folder / text for folder in folders)) or folders[0] / text)
+
+    return {**values, **_map_values(values, cluster, find)}
+
+
+def _anchored_spec(spec: str, folders: Sequence[Path]) -> str:
+    def find(name: str) -> str:
+        folder = next((one for one in folders if os.path.isfile(one / name)), Path())  # noqa: PTH113 - a long word must not raise
+        return name if folder.resolve() == Path.cwd() else str((folder / name).absolute())
+
+    if spec.startswith(MAELSTROM):
+        return _map_words(spec, find)
+    module, _, member = spec.partition(":")
+    if module.isidentifier() and member.isidentifier() and (file := Path(find(f"{module}.py"))).is_absolute():
+        # A variant of a built-in system, such as redis:Valkey, has the same form.
+        is_defined = os.access(file, os.R_OK) and member.encode() in file.read_bytes()
+        return f"{file}:{member}" if is_defined else spec
+    return map_name(spec, lambda path: Path(find(str(path))))
+
+
+def with_absolute_paths(config: Config) -> Config:
+    """Return the configuration with paths that do not depend on the current directory."""
+
+    def whole(row: Setting, text: str) -> str:
+        if row.path == "spec":
+            return absolute(text)
+        if row.owner == "machine" and text.startswith("~"):  # valid for another user too
+            return text
+        return os.path.abspath(os.path.expanduser(text))  # noqa: PTH100, PTH111 - keeps links, and never raises
+
+    return _map_texts(config, whole)
+
+
 def portable(config: Config, folder: Path) -> Config:
     """Return the configuration with paths relative to the folder in which it will be saved."""
     folder = folder.resolve()
 
-    def relative(path: Path) -> Path:
-        # A file that shares only the root with the folder, such as a system program, is not part of the checkout.
-        if not (path.is_absolute() and path.is_file()) or path.resolve().parts[:2] != folder.parts[:2]:
+    def relative(row: Setting, path: Path) -> Path:
+        if not (path.is_absolute() and _first_existing(row, [path])):
             return path
-        return Path(os.path.relpath(path.parent.resolve() / path.name, folder))
+        real = path.parent.resolve() / path.name
+        if row.path == "directory" or row.owner == "machine":
+            is_of_checkout = any(map(real.is_relative_to, _projects_of(folder)))
+        else:  # a system program shares only the root with the folder
+            is_of_checkout = path.resolve().parts[:2] == folder.parts[:2]
+        return Path(os.path.relpath(real, folder)) if is_of_checkout else path
 
     return replace(map_paths(config, relative), store=str(from_here(config.store)))
 
@@ -51,42 +106,116 @@ def located(config: Config, plan_file: Path, *, is_saved_failure: bool = False) 
     )
     roots = (*folder.parents[:-1], Path.cwd())
 
-    def find(path: Path) -> Path:
+    def find(row: Setting, path: Path) -> Path:
+        if row.path == "directory":
+            return _find_directory(row, path, folder)
         if not path.is_absolute() and (folder / path).is_file():
             return Path(os.path.normpath(folder / path))
         if path.is_file() and not has_moved:
             return path
-        parts = [part for part in path.parts if part not in ("..", path.anchor)]
         # Only a file that is gone, or that of a saved failure, may be matched by its name alone.
-        shortest = 1 if is_saved_failure or not path.is_file() else 2
-        tails = [Path(*parts[start:]) for start in range(len(parts) - shortest + 1)]
-        return next((root / tail for tail in tails for root in roots if (root / tail).is_file()), path)
+        tails = _tails(path) if is_saved_failure or not path.is_file() else _tails(path)[:-1]
+        return _first_existing(row, (root / tail for tail in tails for root in roots)) or path
 
     config = map_paths(config, find)
     return replace(config, store=DEFAULT_STORE) if is_saved_failure else config
 
 
-def with_files_of(config: Config, source: Config) -> Config:
-    """Return the configuration with the system, the user's code and the store that another one names."""
-    names = ["system", "checkers", "compose_file", "store"]
-    names += ["workload"] * (short(source.workload) == short(config.workload))
-    config = replace(config, **{name: getattr(source, name) for name in names})
-    if config.scenario is None or source.scenario is None:
-        return config
-    return replace(config, scenario=replace(config.scenario, test=source.scenario.test))
-
-
-def map_paths(config: Config, change: Callable[[Path], Path]) -> Config:
-    """Change the path of each of the user's files that a configuration names."""
-    scenario = config.scenario and replace(config.scenario, test=map_name(config.scenario.test, change))
-    return replace(
-        config,
-        system=map_name(config.system, change),
-        workload=map_name(config.workload, change),
-        checkers=tuple(map_name(name, change) for name in config.checkers),
-        compose_file=config.compose_file and str(change(Path(config.compose_file))),
-        scenario=scenario,
+def _find_directory(row: Setting, path: Path, folder: Path) -> Path:
+    """Return the directory of this checkout that a plan in `folder` means."""
+    projects = _projects_of(folder)
+    if not path.is_absolute():
+        exact = Path(os.path.normpath(folder / path))
+        elsewhere = (root / tail for tail in _tails(path)[:1] for root in (*projects, Path.cwd()))
+        return _first_existing(row, (exact, *elsewhere)) or exact
+    if not _first_existing(row, [path]):
+        return (
+            _first_existing(row, (root / tail for tail in _tails(path) for root in (*projects, Path.cwd())))
+            or path
+        )
+    # Releases up to 0.4.0 stored whole paths. The directory is another checkout's if that has our store or corpus too.
+    copies = (
+        root / path.relative_to(old)
+        for old in (path, *path.parents[:-1])
+        for root in projects
+        if root != folder.parent and (old / folder.parent.relative_to(root)).is_dir()
     )
+    return _first_existing(row, copies) or path
+
+
+def _projects_of(folder: Path) -> list[Path]:
+    """Return the directories above a run or a saved failure that may be its project, the nearest first."""
+    return [
+        parent
+        for level, parent in enumerate(folder.parents[:-1])
+        if level == 1 or parent == Path.cwd() or any((parent / mark).exists() for mark in _PROJECT_MARKS)
+    ]
+
+
+def _tails(path: Path) -> list[Path]:
+    parts = [part for part in path.parts if part not in ("..", path.anchor)]
+    return [Path(*parts[start:]) for start in range(len(parts))]
+
+
+def _first_existing(row: Setting, candidates: Iterable[Path]) -> Path | None:
+    exists = os.path.isdir if row.path == "directory" else os.path.isfile
+    return next((path for path in candidates if exists(path)), None)
+
+
+def with_files_of(config: Config, source: Config) -> Config:
+    """Return the configuration with the paths of another one. Its operations need the workload that planned them."""
+    values = {name: value for name, value in _values_of(source).items() if SETTINGS[name].path}
+    if short(source.workload) != short(config.workload):
+        del values["workload"]
+    return _with_values(config, values)
+
+
+def map_paths(config: Config, change: Callable[[Setting, Path], Path]) -> Config:
+    """Change the path of each file and directory of this machine that a configuration reads."""
+
+    def of_text(row: Setting, text: str) -> str:
+        return map_name(text, partial(change, row)) if row.path == "spec" else str(change(row, Path(text)))
+
+    return _map_texts(config, of_text)
+
+
+def _map_texts(config: Config, change: Callable[[Setting, str], str]) -> Config:
+    return _with_values(config, _map_values(_values_of(config), config.cluster, change))
+
+
+def _map_values(
+    values: Mapping[str, Any], cluster: Any, change: Callable[[Setting, str], str]
+) -> dict[str, Any]:
+    """Return the changed values of those settings that name an input. Wrong types are left to the validation."""
+
+    def changed(row: Setting, value: Any) -> Any:
+        if isinstance(value, list | tuple):
+            return type(value)(changed(row, item) for item in value)
+        return change(row, value) if value and isinstance(value, str) else value
+
+    kind = CLUSTER_KINDS.get(str(cluster))
+    has_remote_programs = kind is not None and kind.programs == "remote"
+    return {
+        name: changed(row, values[name])
+        for name, row in _INPUTS.items()
+        if name in values and not (row.path == "directory" and has_remote_programs)
+    }
+
+
+def _values_of(config: Config) -> dict[str, Any]:
+    """Return the settings by the names of their rows, including the paths inside `Config.scenario`."""
+    values = asdict(config)
+    if scenario := values.pop("scenario"):
+        values |= {"scenario": scenario.test, "fault_plan": scenario.fault_plan}
+    return values
+
+
+def _with_values(config: Config, values: Mapping[str, Any]) -> Config:
+    """The inverse of `_values_of`, for some of the settings."""
+    merged = {**_values_of(config), **values}
+    test, fault_plan = merged.pop("scenario", None), merged.pop("fault_plan", None)
+    scenario = config.scenario and replace(config.scenario, test=test, fault_plan=fault_plan)
+    return replace(config, scenario=scenario, **merged)
 
 
 def map_name(name: str, change: Callable[[Path], Path]) -> str:
@@ -102,14 +231,15 @@ def map_name(name: str, change: Callable[[Path], Path]) -> str:
         return str(path) if "/" in str(path) else f"./{path}"
 
     if name.startswith(MAELSTROM):
-        words = list(map(of_word, _words(name)))
-        return MAELSTROM + shlex.join(words) if words != _words(name) else name
+        return _map_words(name, of_word)
     file, colon, member = name.partition(".py:")
     return f"{change(Path(f'{file}.py'))}:{member}" if colon else name
 
 
-def _words(name: str) -> list[str]:
+def _map_words(name: str, change: Callable[[str], str]) -> str:
     try:
-        return shlex.split(name.removeprefix(MAELSTROM))
+        words = shlex.split(name.removeprefix(MAELSTROM))
     except ValueError:  # reported when the system is loaded
-        return []
+        return name
+    changed = list(map(change, words))
+    return name if changed == words else MAELSTROM + shlex.join(changed)

@@ -59,9 +59,7 @@ class Requirements:
     def of_campaign(cls, config: Config, explicit: Collection[str]) -> Requirements:
         """Return the requirements that some seed of a campaign must meet."""
         any_fault = bool(config.faults) and config.require_effect is not False
-        return cls(
-            any_fault and _names_faults(config, explicit), any_fault, _failover_choice(config) is not False
-        )
+        return cls(any_fault and _names_faults(config, explicit), any_fault, not waives_failover(config))
 
 
 def for_single_run(config: Config, explicit: Collection[str] = (), *, has_fault_plan: bool = False) -> Config:
@@ -91,6 +89,11 @@ def waived(config: Config) -> Config:
 def for_campaign(config: Config) -> Config:
     """Decide `require_effect` for one seed of a campaign, which is judged as a whole."""
     return msgspec.structs.replace(config, require_effect=bool(config.require_effect))
+
+
+def waives_failover(config: Config) -> bool:
+    """Return whether the check for a failover is turned off."""
+    return _failover_choice(config) is False
 
 
 def _failover_choice(config: Config) -> bool | None:

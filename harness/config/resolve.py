@@ -7,15 +7,16 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from splitbrain.harness.config.model import Config, ScenarioConfig, explicit_settings
-from splitbrain.harness.config.own_code import MAELSTROM, absolute, file_beside, short
+from splitbrain.harness.config.own_code import MAELSTROM, absolute, short
+from splitbrain.harness.config.paths import anchored, with_absolute_paths
+from splitbrain.harness.config.spellings import canonical, name_of
 from splitbrain.harness.config.table import (
     SCENARIO_SETTINGS,
 )
@@ -52,21 +53,25 @@ def resolve(
         options: override the file; a value of None is not set.
         defaults: those of the entry point, where they differ from the defaults of `Config`.
         decorator_of: returns the settings of the test that the setting `scenario` names.
-        beside: the folder of relative paths, if there is no file.
+        beside: the folder of the file from which the options come, if there is no `file`.
 
     Raises:
         ConfigError: the file is unreadable, or a setting is unknown, out of range or does not apply.
     """
-    given = _without_none(options)
+    given = canonical(_without_none(options))
     in_file = read_toml(file) if file is not None else {}
-    beside = file.parent if file is not None else beside
-    values = overlay(in_file, given)
+    folders = (file.parent if file is not None else beside or Path(), Path())
+    cluster = given.get("cluster", in_file.get("cluster"))
     try:
+        values = overlay(
+            anchored(canonical(in_file), folders, cluster),
+            anchored(given, folders if file is None else folders[::-1], cluster),
+        )
         if "scenario" in values:
-            return _resolve_test(values, decorator_of, beside)
-        return Resolved(_build(overlay(defaults or {}, values), beside), tuple(sorted(values)))
+            return _resolve_test(values, decorator_of)
+        return Resolved(_build(overlay(defaults or {}, values)), tuple(sorted(values)))
     except ConfigError as error:
-        if file is None or error.setting not in in_file or error.setting in given:
+        if file is None or error.setting not in set(map(name_of, in_file)) or error.setting in given:
             raise
         raise ConfigError(f"{file}: {error}{line_of(file, error.setting)}") from None
 
@@ -116,28 +121,28 @@ def _without_none(values: Mapping[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in values.items() if value is not None}
 
 
-def _build(values: Mapping[str, Any], beside: Path | None) -> Config:
-    return validate(located(_with_node_count(convert(values, Config)), beside))
+def _build(values: Mapping[str, Any]) -> Config:
+    return validate(located(_with_node_count(convert(values, Config))))
 
 
 def _with_node_count(config: Config) -> Config:
     return replace(config, nodes=len(config.hosts)) if config.hosts else config
 
 
-def _resolve_test(
-    values: dict[str, Any], decorator_of: Callable[[str], Mapping[str, Any]], beside: Path | None
-) -> Resolved:
+def _resolve_test(values: dict[str, Any], decorator_of: Callable[[str], Mapping[str, Any]]) -> Resolved:
     """Resolve the settings of an async test: on a cluster if they name a system, else as a scenario."""
     name = values.pop("scenario")
     if not isinstance(name, str):
         raise ConfigError(f"scenario is {name!r}; give FILE.py:NAME or MODULE:NAME", setting="scenario")
-    test = absolute(name, beside)
+    test = absolute(name)
+    folders = (Path(test.rpartition(":")[0]).parent, Path())
     try:
-        values = overlay(_without_none(decorator_of(test)), values)
+        declared = canonical(_without_none(decorator_of(test)))
+        values = overlay(anchored(declared, folders, (declared | values).get("cluster")), values)
     except ConfigError as error:
         raise ConfigError(str(error).replace(test, name, 1), setting="scenario") from error
     if "system" in values:
-        config = _build(_cluster_test_defaults(values) | values, beside)
+        config = _build(_cluster_test_defaults(values) | values)
         config = replace(config, scenario=ScenarioConfig(test, on_cluster=True))
         return Resolved(config, tuple(sorted({"scenario", *values, *FIXED_BY_TEST})))
     if unknown := next((name for name in values if name not in SCENARIO_SETTINGS), None):
@@ -148,7 +153,7 @@ def _resolve_test(
     own = {name: values.pop(name) for name in ScenarioConfig.__struct_fields__ if name in values}
     scenario = convert({"test": test, **own}, ScenarioConfig)
     fixed = {"system": test, "workload": SCENARIO_WORKLOAD, "scenario": scenario}
-    return Resolved(_build({"faults": (), **values, **fixed}, None), explicit)
+    return Resolved(_build({"faults": (), **values, **fixed}), explicit)
 
 
 def _cluster_test_defaults(values: Mapping[str, Any]) -> dict[str, Any]:
@@ -166,20 +171,8 @@ def located(config: Config, beside: Path | None = None) -> Config:
     """Return the configuration with absolute paths for the user's files; raise `ConfigError` if it cannot run."""
     config = normalize_types(config)
     require_runnable(config)
-    return replace(
-        config,
-        faults=tuple(kind for kind in config.faults if kind != "none"),
-        system=absolute(config.system, beside),
-        workload=absolute(config.workload, beside),
-        checkers=tuple(absolute(name, beside) for name in config.checkers),
-        compose_file=file_beside(config.compose_file, beside) if config.compose_file else None,
-        binaries=_directory(config.binaries, config, beside),
-        upgrade_to=_directory(config.upgrade_to, config, beside),
+    if beside is not None:
+        config = replace(config, **anchored(asdict(config), (beside, Path()), config.cluster))
+    return with_absolute_paths(
+        replace(config, faults=tuple(kind for kind in config.faults if kind != "none"))
     )
-
-
-def _directory(path: str | None, config: Config, beside: Path | None) -> str | None:
-    """Return the absolute path of a directory with programs; for the cluster `ssh` it is one on the hosts."""
-    if path is None or config.cluster_kind.programs == "remote":
-        return path
-    return os.path.normpath(((beside or Path()) / Path(path).expanduser()).absolute())

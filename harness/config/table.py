@@ -39,6 +39,10 @@ class Setting:
         limits: the lowest and the highest value.
         is_size: a run allocates memory in proportion to it, and cannot be planned unless it is positive.
         scope: whether it applies to a workload on a cluster, to a scenario, or to both.
+        path: what the value names on disk (`harness.config.paths`): a file, a directory of programs, or user code
+            by an import spec. An `output` is written and not read, so it is relative to the current directory.
+        owner: what it describes. A saved failure keeps the settings of its test, and is rechecked with today's
+            system and machine.
     """
 
     name: str
@@ -50,6 +54,8 @@ class Setting:
     choices: tuple[str, ...] = ()
     is_size: bool = False
     scope: Literal["cluster", "scenario", "both"] = "cluster"
+    path: Literal["file", "directory", "spec", "output"] | None = None
+    owner: Literal["system", "machine", "test"] = "test"
 
     @property
     def type(self) -> Any:
@@ -77,7 +83,7 @@ class Setting:
     @property
     def is_path(self) -> bool:
         """Whether the value names a file or a directory."""
-        return self.metavar in ("FILE", "DIR")
+        return self.path not in (None, "spec")
 
     @property
     def clusters(self) -> tuple[str, ...]:
@@ -113,41 +119,41 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             help="the seed of every random choice (default: a random seed, which is printed)",
         ),
         Setting(
-            "store", "--store", "DIR", scope="both",
+            "store", "--store", "DIR", scope="both", path="output", owner="machine",
             help="the directory in which runs are stored",
         ),
     ),
     "system under test": (
         Setting(
-            "system", "--system", "NAME",
+            "system", "--system", "NAME", path="spec", owner="system",
             help="the system to test: a name from `splitbrain systems`, or your adapter as FILE.py:CLASS",
         ),
         Setting(
-            "system_options", "--system-option", "NAME=VALUE",
+            "system_options", "--system-option", "NAME=VALUE", owner="system",
             help="set an option of the built-in Raft store (see docs/raft.md), or an attribute of your adapter; "
             "repeatable. Give a secret as NAME=env:VARIABLE (see docs/secrets.md)",
         ),
         Setting(
-            "binaries", "--binaries", "DIR",
+            "binaries", "--binaries", "DIR", path="directory", owner="system",
             help="take the system's programs from this directory (default: the PATH)",
         ),
         Setting(
-            "upgrade_to", "--upgrade-to", "DIR",
+            "upgrade_to", "--upgrade-to", "DIR", path="directory", owner="system",
             help="the directory with another version's programs, for --fault upgrade",
         ),
         Setting(
-            "image", "--image", "NAME",
+            "image", "--image", "NAME", owner="system",
             help="take the system's programs from this image",
         ),
         Setting(
-            "scenario", "--scenario", "FILE.py:NAME", scope="both",
+            "scenario", "--scenario", "FILE.py:NAME", scope="both", path="spec", owner="system",
             help="run this scenario (a function that starts its own nodes) or @splitbrain.simulate test in the "
             "simulator, instead of a system; see docs/simulator.md",
         ),
     ),
     "cluster": (
         Setting(
-            "cluster", "--cluster", "KIND", choices=tuple(CLUSTER_KINDS),
+            "cluster", "--cluster", "KIND", choices=tuple(CLUSTER_KINDS), owner="machine",
             help="where the nodes run; `sim` is the simulator",
         ),
         Setting(
@@ -155,34 +161,34 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             help="number of nodes",
         ),
         Setting(
-            "node_cpus", "--node-cpus", "N", limits=(0.01, 1024),
+            "node_cpus", "--node-cpus", "N", limits=(0.01, 1024), owner="machine",
             help="CPU limit of each node",
         ),
         Setting(
-            "node_memory_mb", "--node-memory", "MB", limits=(16, 1_048_576),
+            "node_memory_mb", "--node-memory", "MB", limits=(16, 1_048_576), owner="machine",
             help="memory limit of each node",
         ),
         Setting(
-            "hosts", "--node", "[USER@]HOST[:PORT][=ADDRESS]",
+            "hosts", "--node", "[USER@]HOST[:PORT][=ADDRESS]", owner="machine",
             help="a node's host, or its Compose service or running container; repeatable. Add =ADDRESS if the other "
             "nodes reach the host at an address other than its ssh address",
         ),
         Setting(
-            "compose_file", "--file", "FILE",
+            "compose_file", "--file", "FILE", path="file", owner="system",
             help="the compose file whose services are started for the run and stopped afterwards",
         ),
         Setting(
-            "ssh_key", "--ssh-key", "FILE",
+            "ssh_key", "--ssh-key", "FILE", path="file", owner="machine",
             help="with --cluster ssh: the private key (default: the agent's keys and ~/.ssh)",
         ),
         Setting(
-            "ssh_known_hosts", "--ssh-known-hosts", "FILE",
+            "ssh_known_hosts", "--ssh-known-hosts", "FILE", path="file", owner="machine",
             help="with --cluster ssh: a file of host keys to trust in addition to ~/.ssh/known_hosts",
         ),
     ),
     "workload": (
         Setting(
-            "workload", "--workload", "NAME",
+            "workload", "--workload", "NAME", path="spec",
             help="the workload: a name from `splitbrain workloads`, or your own as FILE.py:CLASS",
         ),
         Setting(
@@ -259,12 +265,17 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             "means no failover (default: from the adapter, or measured)",
         ),
         Setting(
+            "assume_fixed_primary", "--assume-fixed-primary",
+            help="with --failover 0: the verdict is unknown if the nodes hold an election. This is set when no "
+            "failover is declared and none can be measured",
+        ),
+        Setting(
             "restart_s", "--restart", "TIME", limits=(0, 3600),
             help="how long the system takes to serve clients after a restart of all nodes (default: from the "
             "adapter, or measured)",
         ),
         Setting(
-            "fault_plan", "--fault-plan", "FILE", scope="both",
+            "fault_plan", "--fault-plan", "FILE", scope="both", path="file",
             help="inject the faults of this file instead of random ones; see docs/fault-plans.md",
         ),
         Setting(
@@ -284,7 +295,7 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             "at most a minority)",
         ),
         Setting(
-            "disk_backend", "--disk-backend", "NAME", choices=DISK_BACKENDS,
+            "disk_backend", "--disk-backend", "NAME", choices=DISK_BACKENDS, owner="machine",
             help="how disk faults are injected: through a FUSE file system or an LD_PRELOAD shim; `auto` uses FUSE "
             "if it works",
         ),
@@ -296,7 +307,7 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
     ),
     "checks": (
         Setting(
-            "checkers", "--checker", "NAME",
+            "checkers", "--checker", "NAME", path="spec",
             help="also run this checker: a name that `splitbrain check --checker` accepts, or your own as "
             "FILE.py:CLASS; repeatable",
         ),
@@ -321,7 +332,7 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
     ),
     "built-in Raft store only": (
         Setting(
-            "bug", "--bug", "NAME",
+            "bug", "--bug", "NAME", owner="system",
             help="enable a seeded (deliberate) bug of the built-in Raft store; see `splitbrain bugs`",
         ),
         Setting(
@@ -373,6 +384,12 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
     ),
 }  # fmt: skip
 SETTINGS: Mapping[str, Setting] = {row.name: row for rows in GROUPS.values() for row in rows}
+#: The settings with which any command starts a cluster, apart from the choice of the system and its seeded bug.
+DEPLOYMENT_SETTINGS = tuple(
+    name
+    for name, row in SETTINGS.items()
+    if row.owner != "test" and row.scope == "cluster" and name not in ("system", "bug")
+)
 #: The rows as they apply to a scenario, whose virtual time may be much longer than a run on a cluster.
 SCENARIO_SETTINGS: Mapping[str, Setting] = {
     **{name: row for name, row in SETTINGS.items() if row.scope != "cluster"},

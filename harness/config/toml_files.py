@@ -10,6 +10,7 @@ from typing import Any
 from splitbrain.checkers.formats.nesting import too_deep_line
 from splitbrain.checkers.formats.unpack import read_document
 from splitbrain.checkers.history import HistoryError
+from splitbrain.harness.config.spellings import name_of
 from splitbrain.harness.errors import ConfigError
 
 CONFIG_BYTES_MAX = 1 << 20
@@ -56,7 +57,9 @@ def read_toml(file: Path) -> dict[str, Any]:
 
 def _has_nul(value: Any) -> bool:
     if isinstance(value, dict):  # options are the data of a workload or a system, and may hold anything
-        return any(_has_nul(member) for name, member in value.items() if not name.endswith("_options"))
+        return any(
+            _has_nul(member) for name, member in value.items() if not name_of(name).endswith("_options")
+        )
     return any(map(_has_nul, value)) if isinstance(value, list) else isinstance(value, str) and "\0" in value
 
 
@@ -101,6 +104,11 @@ def line_of(file: Path, setting: str | None, table: str | None = None) -> str:
             inside = table is not None and bare.endswith(f".{table}]")
             if inside and setting is None:
                 return f" (line {number})"
-        elif inside and bare.startswith((f"{setting}=", f"{setting}.")):
+        elif (
+            inside
+            and setting
+            and (key := re.match(r"([^=.]+)[=.]", bare))
+            and name_of(key[1]) == name_of(setting)
+        ):
             return f" (line {number})"
     return ""

@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from splitbrain.harness.config.credentials.masking import mask_value
+from splitbrain.harness.config.durations import in_unit_of
 from splitbrain.harness.config.model import Config, ScenarioConfig
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.config.table import (
@@ -42,8 +43,9 @@ _IMPORT_SPECS = {
 
 def convert(values: Mapping[str, Any], struct: type[T], *, strict: bool = False) -> T:
     """Build a struct of settings, or raise `ConfigError` for an unknown name or a value of the wrong type."""
+    in_units = {name: in_unit_of(name, value) for name, value in values.items()}
     try:
-        return msgspec.convert(values, struct, strict=strict)
+        return msgspec.convert(in_units, struct, strict=strict)
     except msgspec.ValidationError as error:
         name = setting_in(str(error))
         if name is None or name not in struct.__struct_fields__:
@@ -53,6 +55,8 @@ def convert(values: Mapping[str, Any], struct: type[T], *, strict: bool = False)
     row, value = SETTINGS[name], mask_value(name, values[name])
     expected = _IMPORT_SPECS.get(name) or " or ".join(row.choices) or _TYPE_NAMES[row.type]
     example = f", as [{value!r}]" if row.type is tuple and isinstance(value, str) else ""
+    if row.metavar == "TIME":
+        example = ', or a duration such as "30s"'
     raise ConfigError(f"{name} is {value!r}; give {expected}{example}", setting=name)
 
 

@@ -24,7 +24,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config.own_code import short
-from splitbrain.harness.config.paths import DEFAULT_STORE
+from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.nightly.evidence import Evidence
 from splitbrain.harness.plan import Plan
@@ -235,7 +235,8 @@ def mark(saved: Saved, failure: Failure) -> Saved:
 
 def _write_plan(file: Path, plan: Plan) -> None:
     # These belong to one machine and its user; a night takes them from its suite.
-    config = replace(plan.config, store=DEFAULT_STORE, ssh_key=None, ssh_known_hosts=None)
+    defaults = {name: row.default for name, row in SETTINGS.items() if row.owner == "machine" and row.path}
+    config = replace(plan.config, **defaults)
     write_whole(file, plans.encode_for(replace(plan, config=config), file.parent))
 
 

@@ -219,7 +219,9 @@ class _NightRunner:
         is_new_plan = task.plan != trials.task_of(recheck.saved.plan).plan
         if is_new_plan or not (recheck.saved.story or task.config.repeats_itself):
             with self._writing():
-                finding.saved = corpus.update(recheck.saved, *_reproduction(task, result))
+                finding.saved = corpus.update(
+                    recheck.saved, *_reproduction(self._suites[finding.suite], task, result)
+                )
         if task.config.cluster_kind.has_virtual_time and (is_new_plan or not recheck.saved.story):
             self._unshrunk.append(recheck)
         self._keep_run(finding, result)
@@ -292,7 +294,9 @@ class _NightRunner:
             commit=night.commit, server_version=result.server_version, version=corpus.VERSION,
         )  # fmt: skip
         with self._writing():
-            finding.saved = corpus.save(self._settings.failures, failure, *_reproduction(task, result))
+            finding.saved = corpus.save(
+                self._settings.failures, failure, *_reproduction(self._suites[suite], task, result)
+            )
             finding.name = finding.saved.name
             recheck = self._track(finding)
             self._unshrunk += [recheck] * (task.config.cluster_kind.has_virtual_time)
@@ -424,9 +428,9 @@ def _by_kind(rechecks: Sequence[Recheck]) -> list[list[Recheck]]:
     return [group for group in groups if group]
 
 
-def _reproduction(task: Task, result: Result) -> tuple[Plan, str]:
+def _reproduction(suite: Suite, task: Task, result: Result) -> tuple[Plan, str]:
     """Return the plan to save for a failing run. A run on real nodes is not shrunk; its story is the counterexample."""
-    plan = subject_of(task.config).draw(task)
+    plan = suite.applied_to(subject_of(task.config).draw(task))
     if result.run_dir is not None:
         plan = trials.reproduction_of(plan, Path(result.run_dir))
     return plan, "" if plan.config.cluster_kind.is_simulated else "".join(

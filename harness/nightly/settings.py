@@ -39,6 +39,8 @@ from splitbrain.harness.archive.prune import bytes_of
 from splitbrain.harness.config import Config, paths
 from splitbrain.harness.config.credentials.masking import mask_value
 from splitbrain.harness.config.credentials.settings import with_secrets_of
+from splitbrain.harness.config.spellings import canonical
+from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.config.toml_files import line_of
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
@@ -53,7 +55,6 @@ BUDGET = "10m"
 ARTIFACTS_SIZE = "100MB"  # what a GitLab of one's own takes where nobody has changed it
 TIME_LIMIT_S = 20.0  # of one run, where a suite does not say otherwise
 SUITE_NAME_CHARS_MAX = 60
-_OF_TODAY = ("bug", "hosts", "ssh_key", "ssh_known_hosts", "binaries", "upgrade_to", "image")
 _NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{SUITE_NAME_CHARS_MAX - 1}}}")
 
 
@@ -90,13 +91,23 @@ class Suite(msgspec.Struct, frozen=True):
 
     def applied_to(self, plan: Plan) -> Plan:
         """Return a saved plan for the system, the user's code and the machines that the suite names today."""
-        today = self.config
-        config = replace(
-            with_secrets_of(paths.with_files_of(plan.config, today), today),
-            system_options=plan.config.system_options | today.system_options,
-            **{name: getattr(today, name) for name in _OF_TODAY},
-        )
-        return replace(plan, config=config)
+        today, saved = self.config, plan.config
+        values = {
+            name: getattr(today, name)
+            for name, row in SETTINGS.items()
+            if row.owner != "test" and not row.path
+        }
+        if saved.repeats_itself:  # elsewhere, seeds draw no options
+            drawn = {
+                name: value for name, value in saved.system_options.items() if name not in plan.suite_options
+            }
+            values["system_options"] = drawn | today.system_options
+        kinds = (saved.cluster_kind, today.cluster_kind)
+        if saved.cluster != today.cluster and any(kind.is_simulated or kind.names_nodes for kind in kinds):
+            # Its faults and the names of its nodes exist only on its own kind of cluster.
+            values |= {name: getattr(saved, name) for kind in kinds for name in ("cluster", *kind.settings)}
+        config = replace(with_secrets_of(paths.with_files_of(saved, today), today), **values)
+        return replace(plan, config=config, suite_options=tuple(today.system_options))
 
 
 class Settings(msgspec.Struct, frozen=True):
@@ -127,7 +138,7 @@ class Settings(msgspec.Struct, frozen=True):
 
 class _File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     suites: dict[str, dict[str, Any]]
-    budget: str | int = BUDGET
+    budget: str | int | float = BUDGET
     runs: int | None = None
     failures: str = "failures"
     artifacts: str = "nightly"
@@ -244,7 +255,12 @@ def _with_versions(file: Path, tables: Mapping[str, Any]) -> dict[str, tuple[str
             name = f"{table}-{version}" if version else table
             if name in suites:
                 raise ConfigError(f"{file}: two suites are named {name!r}; rename one of them")
-            suites[name] = table, configs.overlay(shared, own)
+            try:
+                suites[name] = table, configs.overlay(canonical(shared), canonical(own))
+            except ConfigError as error:
+                raise ConfigError(
+                    f"{file}: suite {name!r}: {error}{line_of(file, error.setting, table)}"
+                ) from None
     return suites
 
 

@@ -59,6 +59,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             the same keys when the system falls behind.
         reads_every_node: whether the final reads cover only the keys that were used, and are repeated on each node.
         until_s: on a virtual cluster, the time at which the run stops and keeps the nodes' data, or None.
+        suite_options: in a saved failure, the names of the system options that its suite set; the seed drew the rest.
     """
 
     version: int
@@ -75,6 +76,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     shares_operations: bool = False
     reads_every_node: bool = False
     until_s: float | None = None
+    suite_options: tuple[str, ...] = ()
 
 
 class _StoredSettings(msgspec.Struct):

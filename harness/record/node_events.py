@@ -83,6 +83,20 @@ def leaderships(events: Iterable[NodeEvent]) -> list[Leadership]:
     return sorted([*ended, *current.values()], key=lambda period: (period.start_s, period.node))
 
 
+def has_election(first_leaders: Mapping[str, int | None], events: Iterable[NodeEvent]) -> bool:
+    """Return whether a node led that is not among the first leaders, or one of those led a higher term than it had.
+
+    >>> [has_election({"n1": 3}, [NodeEvent(1, "n1", "leader", {"term": term})]) for term in (3, 4)]
+    [False, True]
+    """
+    return any(
+        (period.term or 0) > (first_leaders[period.node] or 0)
+        if period.node in first_leaders
+        else period.is_confirmed
+        for period in leaderships(events)
+    )
+
+
 def of_simulation(events: Sequence[ClusterEvent]) -> Iterator[NodeEvent]:
     """Convert what simulated nodes reported. The clock restarts when the cluster is ready; earlier events get 0."""
     ready = next((n for n in range(len(events) - 1, 0, -1) if events[n].at_ms < events[n - 1].at_ms), 0)

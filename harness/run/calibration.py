@@ -5,6 +5,7 @@ a row are answered. The leader is paused rather than killed, since a closed conn
 than they do to a partition.
 
 A cluster that does not serve again is stored as a run, with its history, its logs, and a plan of the same faults.
+One that shows neither a failover nor any election is taken to have a fixed primary.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters.log_masking import masked_afterwards
 from splitbrain.harness.clusters.real.cluster import RealCluster
+from splitbrain.harness.config.requirements import waives_failover
 from splitbrain.harness.errors import EXIT_UNKNOWN, CutShort, Interrupted, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import Components
@@ -28,6 +30,7 @@ from splitbrain.harness.plan.operations import PlannedOp, keys_of
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record import store
 from splitbrain.harness.record.facts import FaultRecord, RunRecord
+from splitbrain.harness.record.node_events import has_election
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.run.execute import Execution, save_observations, seal
 from splitbrain.harness.run.progress import waiting
@@ -49,7 +52,7 @@ Log = Callable[[str], object]
 
 
 class NoFailoverError(SetupError):
-    """The system stopped serving when its leader was paused, and the user has not declared that it has no failover."""
+    """The system stopped serving when its leader was paused, although it holds elections or must fail over."""
 
     exit_code = EXIT_UNKNOWN
 
@@ -164,7 +167,7 @@ class _Calibration:
         return failover_s, restart_s
 
     async def _failover_s(self) -> float | None:
-        """Return None if the cluster is not healthy to begin with, or does not fail over."""
+        """Return None if the cluster is not healthy to begin with, or fails to fail over; 0 for a fixed primary."""
         cluster, limit_s = self._cluster, self._adapter.ready_timeout_s
         with waiting(self._log, "every node to be ready", limit_s):
             await cluster.recover()
@@ -185,13 +188,20 @@ class _Calibration:
         self._note_fault(Pause(aim="named", nodes=(leader,)), f"pause {leader}", paused_ns, leader)
         if failover_s is None:
             is_back = await self._served_within(cluster.nodes, FIRST_ANSWER_S) is not None
+            if not self._expects_failover():
+                return 0.0
             self.is_frozen = True
             self.failure = (
                 f"{self._adapter.name} did not fail over: while its leader {leader} was paused for {limit_s:g} s, "
                 f"the other nodes did not serve every key. The cluster {'served' if is_back else 'did not serve'} "
                 f"again within {FIRST_ANSWER_S:g} s after {leader} resumed"
             )
-        return failover_s
+        return None if failover_s is None else max(failover_s, POLL_S)
+
+    def _expects_failover(self) -> bool:
+        config, cluster = self._plan.config, self._cluster
+        holds_elections = has_election(cluster.monitor.first_leaders, cluster.events.recorded())
+        return bool(config.require_failover) or (holds_elections and not waives_failover(config))
 
     async def _restart_s(self) -> float:
         """Return 0 for a system that does not come back: longer pauses would not help."""

@@ -135,7 +135,8 @@ def run(
     runner.result.facts = cluster.facts()
     runner.result.events = _node_events(cluster, runner)
     service = components.system.service
-    if runner.result.violations is None and service is not None and service.has_unique_terms:
+    has_unique_terms = service and service.has_unique_terms and not runner.result.facts.get("assumes_shards")
+    if runner.result.violations is None and has_unique_terms:
         runner.result.violations = election_safety.violations(runner.result.events)
     if isinstance(cluster, Observable):
         runner.result.violated_ns = _first_node_failure_ns(runner.result)

@@ -7,9 +7,11 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 from splitbrain.checkers import Op
+from splitbrain.harness import clusters
 from splitbrain.harness.clusters.base import Cluster, Insight
 from splitbrain.harness.clusters.sim.messages import SimCluster
-from splitbrain.harness.plan import Plan
+from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.plan import Plan, check_operations
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import MemoryRecorder
 from splitbrain.harness.run.in_memory import MemoryRun, run_in_memory
@@ -17,8 +19,10 @@ from splitbrain.harness.sim.messages.host import Observer, SimHost
 from splitbrain.harness.verdict.findings import NodeCrashed
 from splitbrain.harness.verdict.signature import CRASH
 from splitbrain.harness.verdict.violations import (
+    CONFIGURATIONS_MAX,
     INVARIANT,
     LIVENESS,
+    STORED_CONFIGURATIONS_MAX,
     Violation,
     find_violations,
     violations_of,
@@ -35,7 +39,7 @@ class Attempt:
     Attributes:
         ops: the history.
         violations: those of the model and the checkers, then broken invariants, a lack of progress and a crash.
-        record: None if the run raised an exception. That is another kind of failure, so it has no violations.
+        record: None if a candidate of the shrinker raised an exception. `attempt` raises it instead.
         error: that exception's message.
         deaths: a message for each node that crashed.
     """
@@ -60,7 +64,35 @@ def attempt(plan: Plan, *, wanted: str = "", prepare: Callable[[Cluster], None] 
         wanted: the `Violation.what` of the violation to look for. If it is an invariant or a crash, the run stops at
             the first violated invariant or the first crash, respectively.
         prepare: a function that is called with the cluster before it starts.
+
+    Raises:
+        ConfigError: the plan cannot run in the simulator.
+        SetupError: there is no violation, but the run was not performed as planned.
     """
+    if plan.config.is_scenario or not plan.config.cluster_kind.is_simulated:
+        subject = "a scenario" if plan.config.is_scenario else f"cluster {plan.config.cluster!r}"
+        raise ConfigError(
+            f"attempt runs workloads in the simulator, and this plan is for {subject}; use splitbrain.run"
+        )
+    check_operations(plan, "the plan")
+    clusters.check(plan)
+    outcome = _run(plan, wanted, prepare, STORED_CONFIGURATIONS_MAX)
+    if not outcome.violations and (record := outcome.record) and (record.problems or record.interrupted):
+        raise SetupError(f"the run has no verdict: {next(iter(record.problems), 'it was interrupted')}")
+    return outcome
+
+
+def try_candidate(
+    plan: Plan, *, wanted: str = "", prepare: Callable[[Cluster], None] | None = None
+) -> Attempt:
+    """Like `attempt` for the shrinker, which skips a candidate that cannot run or takes long to check."""
+    try:
+        return _run(plan, wanted, prepare, CONFIGURATIONS_MAX)
+    except Exception as error:  # noqa: BLE001 - see `Attempt.record`
+        return Attempt(error=f"{type(error).__name__}: {error}")
+
+
+def _run(plan: Plan, wanted: str, prepare: Callable[[Cluster], None] | None, configurations: int) -> Attempt:
     crash = _FirstCrash(ends_run=wanted == CRASH)
 
     def attach(cluster: Cluster) -> None:
@@ -70,12 +102,9 @@ def attempt(plan: Plan, *, wanted: str = "", prepare: Callable[[Cluster], None] 
             cluster.end_when_violated()
         crash.attach(cluster)
 
-    try:
-        run = run_in_memory(plan, prepare=attach)
-    except Exception as error:  # noqa: BLE001 - see `Attempt.record`
-        return Attempt(error=f"{type(error).__name__}: {error}")
+    run = run_in_memory(plan, prepare=attach)
     ops = run.recorder.ops
-    visible = () if run.record.interrupted else violations_of(ops, plan.config)
+    visible = () if run.record.interrupted else violations_of(ops, plan.config, configurations=configurations)
     violations = (*visible, *_internal_violations(run, crash.at_ns))
     return Attempt(ops, violations, run.record, deaths=tuple(unexcused(run.cluster.exits())))
 

@@ -28,11 +28,12 @@ from msgspec.structs import replace
 
 from splitbrain.checkers import Op
 from splitbrain.harness.config.seeds import Streams, below
+from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.plan.search import nondefault_settings
 from splitbrain.harness.shrink import edits
-from splitbrain.harness.shrink.attempt import Attempt, attempt
+from splitbrain.harness.shrink.attempt import Attempt, try_candidate
 from splitbrain.harness.shrink.burst import burst
 from splitbrain.harness.shrink.driver import Budget, BudgetSpent, Shrinker, Shrunk, Step
 from splitbrain.harness.shrink.fault_window import fault_window
@@ -129,7 +130,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         assert self._target is not None, "the first run has set it"
         if self._misses > STALL_MIN + STALL_OPS // (1 + len(self.best.ops)) and _excess(self.best):
             raise _Stalled
-        return attempt(candidate, wanted=self._target.what).with_only(self._target)
+        return try_candidate(candidate, wanted=self._target.what).with_only(self._target)
 
     def consider(self, candidate: Plan) -> bool:
         """Run a candidate, with the recovery time that even a correct system needs."""
@@ -173,7 +174,9 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         return False
 
     def _run_original(self) -> bool:
-        first = attempt(self.best)
+        first = try_candidate(self.best)
+        if first.error is not None:
+            raise SetupError(f"the run cannot be repeated: {first.error}")
         self._target = self._target or next(iter(first.violations), None)
         run = first.with_only(self._target) if self._target is not None else None
         if run is None:

@@ -23,13 +23,14 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.config import DEFAULT_FAULTS, OPERATIONS_MAX, Config
 from splitbrain.harness.config.flags import FITTED
 from splitbrain.harness.config.own_code import MAELSTROM
-from splitbrain.harness.config.requirements import fault_kinds
+from splitbrain.harness.config.requirements import fault_kinds, waives_failover
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.contract import System
 from splitbrain.harness.systems.tuning import system_of
+from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE
 from splitbrain.nemesis.plan.kinds import UPGRADES, kind
 from splitbrain.nemesis.plan.timing import Timing, is_disruptive
 
@@ -49,8 +50,12 @@ def _to_stderr(line: str) -> None:
     sys.stderr.write(f"{line}\n")
 
 
-def fitted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> Config:
+def fitted(
+    config: Config, stated: Collection[str], log: Log = _to_stderr, *, is_draft: bool = False
+) -> Config:
     """Return the configuration with defaults that fit its system; `stated` are the settings that the user set.
+
+    With `is_draft`, the caller may still edit the faults, and no cluster is started: only declared times are used.
 
     Raises:
         SplitbrainError: a measurement was necessary, and the system cannot run here.
@@ -59,12 +64,16 @@ def fitted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> Co
         return config
     config = adapted(config, stated, log)
     kinds = (*fault_kinds(config), *workloads.by_name(config.workload).faults)
-    if config.upgrade_to is not None and UPGRADES.keys().isdisjoint(kinds):
+    if config.upgrade_to is not None and UPGRADES.keys().isdisjoint(kinds) and not is_draft:
         raise ConfigError(
             "upgrade_to is set, but no fault uses it; add --fault upgrade", setting="upgrade_to"
         )
     if kinds and (system := system_of(config)).adapter is not None:
-        config = _with_times(config, system, system.adapter, log)
+        declared = _with_declared_times(config, system.adapter)
+        if None in (declared.failover_s, declared.restart_s) and not is_draft:
+            config = _with_measured_times(declared, system, system.adapter, log)
+        elif declared.failover_s is not None:
+            config = declared
     timing = plans.timing_of(config)
     if timing is None or not kinds:
         return config
@@ -125,14 +134,15 @@ def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -
     return replace(config, faults=(*(name for name in config.faults if name not in reasons), *upgrade))
 
 
-def _with_times(config: Config, system: Driver, adapter: System, log: Log) -> Config:
-    config = replace(
+def _with_declared_times(config: Config, adapter: System) -> Config:
+    return replace(
         config,
         failover_s=_first_of(config.failover_s, 0.0 if config.nodes == 1 else adapter.failover_s),
         restart_s=_first_of(config.restart_s, adapter.restart_s),
     )
-    if config.failover_s is not None and config.restart_s is not None:
-        return config
+
+
+def _with_measured_times(config: Config, system: Driver, adapter: System, log: Log) -> Config:
     from splitbrain.harness.clusters.real import remembered  # noqa: PLC0415 - loaded only for real nodes
     from splitbrain.harness.report.artifacts import present  # noqa: PLC0415
     from splitbrain.harness.run import calibration  # noqa: PLC0415
@@ -151,6 +161,9 @@ def _with_times(config: Config, system: Driver, adapter: System, log: Log) -> Co
         )
 
     timing = remembered.recall(_identity(plan, system), measure, Timing)
+    if config.failover_s is None and not timing.failover_ms:
+        log(f"warning: {FIXED_PRIMARY_NOTE}")
+        config = replace(config, assume_fixed_primary=True)
     return replace(
         config,
         failover_s=_first_of(config.failover_s, timing.failover_ms / 1000),
@@ -189,5 +202,5 @@ def _identity(plan: plans.Plan, system: Driver) -> str:
         with contextlib.suppress(OSError):
             stamps.append((str(file), Path(file).stat().st_mtime_ns))
     names = ("system", "system_options", "cluster", "nodes", "hosts", "image", "binaries", "node_cpus", "failover_s",
-             "restart_s", "keys")  # fmt: skip
-    return repr(([getattr(config, name) for name in names], stamps))
+             "restart_s", "keys", "require_failover")  # fmt: skip
+    return repr(([getattr(config, name) for name in names], waives_failover(config), stamps))

@@ -77,7 +77,7 @@ def load(
 
 def configure(test: str, settings: Mapping[str, Any]) -> Resolved:
     """Resolve the settings of a test's decorator, without importing the test."""
-    return _check_names(resolve(None, {**settings, "scenario": test}))
+    return _check_names(resolve(None, {"scenario": test}, decorator_of=lambda _test: settings))
 
 
 def _check_names(resolved: Resolved) -> Resolved:

@@ -23,7 +23,7 @@ from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink import simulated
-from splitbrain.harness.shrink.attempt import attempt
+from splitbrain.harness.shrink.attempt import try_candidate
 from splitbrain.harness.shrink.driver import Budget
 from splitbrain.harness.shrink.real_nodes import FailingRun, RealNodeShrinker
 from splitbrain.harness.subjects import exactness
@@ -70,7 +70,7 @@ def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduc
 def timeline(plan: Plan, wanted: str = "") -> str:
     """Run a plan in the simulator, and return the timeline of its first violation, or of the `wanted` kind."""
     observer = ClusterObserver(logs=wanted.startswith(INVARIANT))
-    run = attempt(plan, prepare=observer.attach)
+    run = try_candidate(plan, prepare=observer.attach)
     violations = sorted(run.violations, key=lambda violation: violation.what != wanted)
     if not wanted and violations and violations[0].what.startswith(INVARIANT):
         return timeline(plan, violations[0].what)

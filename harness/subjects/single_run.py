@@ -23,6 +23,7 @@ from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
+from splitbrain.harness.subjects.default_keywords import with_workable_keywords
 from splitbrain.harness.subjects.fitting import adapted, fitted
 
 
@@ -32,7 +33,7 @@ def draw(config: Config, stated: Collection[str] = (), fault_plan: Path | None =
         config = replace(config, require_effect=True)
     if fault_plan is not None and config.scenario is not None and config.is_scenario:
         config, fault_plan = (
-            replace(config, scenario=replace(config.scenario, fault_plan=str(fault_plan))),
+            replace(config, scenario=replace(config.scenario, fault_plan=str(fault_plan.absolute()))),
             None,
         )
     config = for_single_run(config, stated)
@@ -40,6 +41,20 @@ def draw(config: Config, stated: Collection[str] = (), fault_plan: Path | None =
     config = with_failover_decided(config)
     plan = subject_of(config).draw(Task(config, config.seed if config.seed is not None else fresh_seed()))
     return plans.with_faults(plan, fault_plan) if fault_plan is not None else plan
+
+
+def draw_plan(config: Config, seed: int | None = None) -> Plan:
+    """Generate a plan from a configuration, with the defaults of its system, as `run` does.
+
+    No cluster is started, so faults are fitted only to recovery times that the adapter or the configuration gives.
+
+    Raises:
+        ConfigError: the system, the workload or a kind of fault is unknown.
+    """
+    config, explicit = resolve_object(config)
+    if config.cluster_kind.names_nodes:
+        config = checked(config)
+    return plans.draw(fitted(*with_workable_keywords(config, explicit, is_draft=True), is_draft=True), seed)
 
 
 def prepare(plan: Plan) -> Plan:
@@ -65,7 +80,7 @@ def run(test: Config | Plan, *, store_in: str | Path | None = None, generator: A
     for mistake in mistakes(config):
         warnings.warn(str(mistake), stacklevel=2)
     if isinstance(test, Config):
-        test = draw(config if config.is_scenario else checked(config), explicit)
+        test = draw(*with_workable_keywords(config if config.is_scenario else checked(config), explicit))
     elif generator is None:
         plans.check_operations(test, "the plan")  # `read_plan` cannot do so for user-defined code
     plan = prepare(test)

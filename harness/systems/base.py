@@ -154,6 +154,7 @@ class Service(ABC):
         refusal: the body of a response that means: rejected before anything was done.
         logs_events: whether `event` understands the nodes' logs. If not, the nodes are polled.
         has_unique_terms: whether two leaders of one term are a violation.
+        may_have_shards: that is only a default, which does not hold if several nodes lead from the start.
         tells_digests, reports_version: whether a node reports its data, and its version.
         membership: the requests that change the membership.
         faults: the faults that the system defines, by name.
@@ -177,6 +178,7 @@ class Service(ABC):
     refusal = b""
     logs_events = tells_digests = reports_version = is_bundled = calls_kernel = False
     has_unique_terms = True
+    may_have_shards = False
     membership: MemberService | None = None
     faults: Mapping[str, FaultMethod] = {}
     log_patterns: tuple[str, ...] = ()

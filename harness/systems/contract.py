@@ -163,7 +163,8 @@ class System:
         ready_timeout_s: the timeout for a new cluster to have all nodes ready and a leader.
         look_timeout_s: the timeout of `leads`.
         has_unique_terms: whether a term that `leads` returns may have only one leader. Set it to False if each shard
-            counts its own terms, or if a new leader may report the previous term.
+            counts its own terms, or if a new leader may report the previous term. Unless the adapter sets it,
+            several leaders before any load or fault are taken for shards.
         keep: patterns of files in a node's directory to store with the run, in addition to the node's output.
         log_patterns: regular expressions. The run is invalid if a line of a node's output matches one.
         clock_exit_message: text that a node logs when it exits on purpose because clocks disagree. After a clock

@@ -69,6 +69,11 @@ class ExternalService(Service):
         self.roles = tuple(system.roles)
         self.calls_kernel = system.calls_kernel
         self.has_unique_terms = system.has_unique_terms
+        self.may_have_shards = not any(
+            "has_unique_terms" in vars(owner)
+            for owner in (system, *type(system).__mro__)
+            if owner is not System
+        )
         self.reports_version = type(system).server_version is not System.server_version
         self.clock_exit_message = system.clock_exit_message
         self.faults = faults_of(system)

@@ -40,10 +40,11 @@ from hypothesis import strategies as st
 
 from splitbrain.checkers import Op
 from splitbrain.harness import plan as plans_
-from splitbrain.harness.config import Config
+from splitbrain.harness.config import Config, located
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.subjects.fitting import adapted
 from splitbrain.nemesis.plan.faults import Fault
 from splitbrain.nemesis.plan.kinds import FAULTS, kind
 from splitbrain.nemesis.plan.schedule import FaultEvent, with_shared_victims
@@ -143,6 +144,7 @@ def plans(draw: st.DrawFn, /, **settings: Any) -> Plan:
     )
     if "concurrency" not in settings:
         config = msgspec.structs.replace(config, concurrency=draw(st.integers(1, 6)))
+    config = adapted(located(config), settings, lambda _note: None)
     base = plans_.draw(config, settings.get("seed", draw(st.integers(0, SEEDS_MAX))))
     kinds = [*base.config.faults]
     events = draw(fault_plans(base.nodes, kinds=kinds, duration_ms=round(config.time_limit_s * 1000)))

@@ -24,6 +24,10 @@ CHECK = "exercised"
 #: Faults of unknown fit may all be shorter than a failover by chance; this many are not.
 LEADER_HITS_MIN = 10
 NODES_SHOWN = 9
+FIXED_PRIMARY_NOTE = (
+    "FAILOVER WAS NOT TESTED: no node took over from a paused leader, so the primary is assumed to be fixed. If it "
+    "is, set failover_s = 0 in the adapter or give --failover 0; if it should fail over, give --require-failover"
+)
 
 
 class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -40,6 +44,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         load_s: the time under load.
         outage_s: the part of it in outages of two seconds or more.
         excused_exits: how often a node exited by itself because of a fault.
+        has_unexpected_election: the leader or its term changed, although the primary was assumed to be fixed.
     """
 
     failover_s: float | None = None
@@ -53,6 +58,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     outage_s: float = 0.0
     longest_outage_s: float = 0.0
     excused_exits: int = 0
+    has_unexpected_election: bool = False
 
     def __add__(self, other: Exercise) -> Exercise:
         changes = [count for count in (self.leader_changes, other.leader_changes) if count is not None]
@@ -61,6 +67,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             leader_changes=sum(changes) if changes else None,
             leader_hits=self.leader_hits + other.leader_hits,
             excused_exits=self.excused_exits + other.excused_exits,
+            has_unexpected_election=self.has_unexpected_election or other.has_unexpected_election,
             restarts=self.restarts + other.restarts,
             answers={
                 node: self.answers.get(node, 0) + other.answers.get(node, 0)
@@ -75,6 +82,11 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
 
     def gap(self) -> str:
         """Return why the faults missed their point, or ""."""
+        if self.has_unexpected_election:
+            return (
+                "the system holds elections, but no node took over from a paused leader when its failover time was "
+                "measured. Give the time that a failover should take as --failover, or --failover 0 if it has none"
+            )
         failover_s = self.failover_s
         hits_min = LEADER_HITS_MIN if failover_s is None else 1
         if failover_s == 0 or self.leader_changes != 0 or self.leader_hits < hits_min:

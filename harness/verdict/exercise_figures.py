@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from splitbrain.checkers import Op
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.operations import keys_of
 from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.record.node_events import has_election
 from splitbrain.harness.verdict.availability import Availability
-from splitbrain.harness.verdict.exercise import Exercise
+from splitbrain.harness.verdict.exercise import FIXED_PRIMARY_NOTE, Exercise
 from splitbrain.nemesis.node_exits import count_excused
 
 
@@ -27,6 +28,9 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         leader_changes=None if record.facts.get("is_leaderless") else record.leader_changes,
         leader_hits=sum(fault.hit_leader for fault in record.faults),
         excused_exits=count_excused(record.exits).total(),
+        has_unexpected_election=config.assume_fixed_primary
+        and config.failover_s == 0
+        and has_election(record.facts.get("first_leaders", {}), record.events),
         restarts=sum(len(fault.killed) for fault in record.faults),
         answers=dict.fromkeys(record.nodes, 0) | answers,
         concurrent_pairs=concurrent,
@@ -35,6 +39,25 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         outage_s=round(availability.share_out_in_all * load_ns / 1e9, 3),
         longest_outage_s=round(availability.longest_outage_s, 3),
     )
+
+
+def untested(figures: Exercise, config: Config, record: RunRecord) -> Iterator[str]:
+    """Yield a line on each part of leadership that a run did not test."""
+    if gap := figures.gap():
+        yield gap
+    elif config.failover_s == 0 and config.assume_fixed_primary:
+        yield FIXED_PRIMARY_NOTE
+    elif config.failover_s == 0 and figures.leader_changes:
+        yield (
+            "the leader changed, but the faults were timed for a system without failover; give the "
+            "system's failover time with --failover"
+        )
+    if record.facts.get("assumes_shards"):
+        yield (
+            f"election safety was not checked: {', '.join(record.facts['first_leaders'])} each led before any load "
+            "or fault, so they are assumed to lead different shards. If they do, set has_unique_terms = False in "
+            "the adapter; if only one node may lead, set it to True"
+        )
 
 
 def _pairs(ops: Sequence[Op], load_ns: int) -> tuple[int, int]:

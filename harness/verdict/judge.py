@@ -51,7 +51,7 @@ from splitbrain.harness.verdict import availability, effect, exercise
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.disk import check_disk
 from splitbrain.harness.verdict.effect import Span
-from splitbrain.harness.verdict.exercise_figures import exercise_of
+from splitbrain.harness.verdict.exercise_figures import exercise_of, untested
 from splitbrain.harness.verdict.findings import FaultWithoutEffect, IncompleteLog, NoProgress, ReplicasDiffer
 from splitbrain.harness.verdict.linearizable import check_model, crashed, details
 from splitbrain.harness.verdict.recovery import check_recovery
@@ -258,15 +258,9 @@ def check_exercise(
     figures = exercise_of(ops, config, record, available)
     gap = figures.gap()
     valid: Valid = "unknown" if gap and Requirements.of_run(config).failover else "valid"
-    lines = (gap,) if gap else ()
-    if config.failover_s == 0 and figures.leader_changes:
-        lines = (
-            (
-                "the leader changed, but the faults were timed for a system without failover; give the "
-                "system's failover time with --failover"
-            ),
-        )
-    return Check(exercise.CHECK, valid, lines, msgspec.to_builtins(figures))
+    return Check(
+        exercise.CHECK, valid, tuple(untested(figures, config, record)), msgspec.to_builtins(figures)
+    )
 
 
 def check_effect(spans: Sequence[Span], config: Config, record: RunRecord) -> Check:

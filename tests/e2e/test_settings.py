@@ -15,6 +15,7 @@ from splitbrain.harness.commands import run
 from splitbrain.harness.config import Config, ScenarioConfig, flags
 from splitbrain.harness.config.table import GROUPS, SCENARIO_SETTINGS, SETTINGS
 from splitbrain.harness.errors import ConfigError
+from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.subjects import settings, single_run, subject_of
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.fitting import fitted
@@ -30,6 +31,9 @@ class Db(splitbrain.System):
     def read(self, db, key): ...
     def write(self, db, key, value): ...
     def cas(self, db, key, old, new): ...
+
+class Single(Db):
+    node_count, restart_s, cas = 1, 50.0, None
 
 @splitbrain.simulate(system="raft", cluster="sim", keys=2, unique_values=True, faults=["kill"], require_effect=True)
 async def on_cluster(sim): ...
@@ -192,6 +196,52 @@ def test_the_help_of_sweep_omits_what_it_rejects_and_groups_the_flags_of_the_raf
     assert {"--bug", "--with-log", "--session-ttl"} <= set(re.findall(r"--[\w-]+", raft))
 
 
+def test_a_file_takes_the_names_of_flags_and_durations_with_units():
+    given = {
+        "rate": 5, "time-limit": "1m", "op_timeout": "2s", "fault": "kill", "workload": "lease", "option": "ttl_ms=2s",
+    }  # fmt: skip
+    Path("a.toml").write_text("".join(f"{name} = {json.dumps(value)}\n" for name, value in given.items()))
+    words = " ".join(f"--{name.replace('_', '-')} {value}" for name, value in given.items())
+    plan, _ = run.plan_of(parse("splitbrain run --seed 1 --config a.toml"))
+    assert plan == run.plan_of(parse(f"splitbrain run --seed 1 {words}"))[0]
+    assert (plan.config.op_timeout_ms, resolve(plan.config).settings["ttl_ms"]) == (2000, 2000)
+    assert splitbrain.draw_plan(Config(time_limit_s="500ms")).config.time_limit_s == 0.5
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        ("rate = 1\nrate_hz = 2", "rate and rate_hz are the same"),
+        ("\ntime-limit = '3 weeks'", r"duration.*line 2"),
+    ],
+)
+def test_a_mistake_under_the_name_of_a_flag_is_located(text, message):
+    Path("a.toml").write_text(text)
+    with pytest.raises(ConfigError, match=message):
+        settings.load(Path("a.toml"), {})
+
+
+@pytest.mark.parametrize("command", ["verify db", "workloads --measure"])
+def test_each_command_that_starts_a_cluster_takes_the_settings_of_system_and_machine(command):
+    args = parse(f"splitbrain {command} --system-option a=1 --ssh-key k --binaries b --node-memory 64")
+    assert flags.options_of(args).keys() >= {"system_options", "ssh_key", "binaries", "node_memory_mb"}
+
+
+@pytest.mark.parametrize("system", ["subjects.py:Db", "subjects.py:Single"])
+def test_draw_plan_draws_the_operations_and_faults_of_run(system):
+    given = {"system": system, "cluster": "local", "rate_hz": 1, "seed": 1}
+    drawn, planned = splitbrain.draw_plan(Config(**given)), single_run.draw(*settings.load(None, given))
+    assert (drawn.nodes, drawn.ops, drawn.faults) == (planned.nodes, planned.ops, planned.faults)
+
+
+@pytest.mark.parametrize("name", ["nodes", "faults", "time_limit_s", "liveness_bound_s"])
+def test_a_keyword_that_repeats_an_unworkable_default_is_fitted(name):
+    given = {"system": "subjects.py:Single", "cluster": "local", "rate_hz": 1, "seed": 1, "liveness": True}
+    with pytest.warns(DeprecationWarning, match=name):
+        plan = splitbrain.draw_plan(Config(**given, **{name: SETTINGS[name].default}))
+    assert plan == splitbrain.draw_plan(Config(**given))
+
+
 def test_each_field_has_a_row():
     assert {*Config.__struct_fields__, *ScenarioConfig.__struct_fields__} - {"test", "on_cluster"} == set(
         SETTINGS
@@ -204,7 +254,7 @@ def test_the_reference_page_is_the_table(golden):
     )
     lines = [
         "# Settings\n\n<!-- Generated from harness/config/table.py; see CONTRIBUTING.md. -->\n",
-        "Files, nightly suites and `splitbrain.Config` use the names; [commands](commands.md#settings) use the flags.",
+        "`splitbrain.Config` uses the names, [commands](commands.md#settings) use the flags, and files take either.",
         f"A [scenario](simulator.md) takes only the last group and {shared}.",
         "For a run on a cluster, `--fault-plan` exists only as a flag.",
     ]

@@ -133,6 +133,32 @@ class Undeclared(Store):
     failover_s, ready_timeout_s = None, 3.0
 
 
+class Elects(Undeclared):
+    """The term of its leader rises, but no other node ever takes over."""
+
+    term = 0
+
+    def leads(self, node):
+        self.term += 1
+        return self.ask(node, "term") and self.term
+
+
+class TermsOfShards(Store):
+    """Each node leads a shard in term 1; the second is elected a moment later."""
+
+    elected_s = None
+
+    def leads(self, node):
+        if self.ask(node, "term"):
+            return 1
+        self.elected_s = self.elected_s or time.monotonic() + 0.5
+        return time.monotonic() > self.elected_s and 1
+
+
+class TwoLeaders(TermsOfShards):
+    has_unique_terms, elected_s = True, -1
+
+
 class Sharded(Undeclared):
     """The first node has one key of the workload, and the second all others; neither takes over from the other."""
 

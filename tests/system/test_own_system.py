@@ -94,9 +94,9 @@ def test_each_kind_of_failure_is_replayed_and_shrunk(run, cli, tmp_path, defect)
     assert "logs: recovered" in (run_dir / "story.txt").read_text()
 
 
-@pytest.mark.parametrize("adapter", ["Sharded", pytest.param("Undeclared", marks=pytest.mark.long)])
-def test_a_cluster_that_does_not_fail_over_is_reported_and_kept(run, tmp_path, adapter):
-    done, results = run("none", adapter=adapter)
+@pytest.mark.parametrize(("adapter", "options"), [("Sharded", ["--require-failover"]), ("Elects", [])])
+def test_a_cluster_that_does_not_fail_over_is_reported_and_kept(run, tmp_path, adapter, options):
+    done, results = run("none", *options, adapter=adapter)
     assert (done.returncode, results["valid"]) == (2, "unknown")
     assert "waiting for the other nodes to serve every key" in done.stderr
     assert "--failover 0" in done.stderr
@@ -125,3 +125,20 @@ def test_redis_cluster_loses_writes_only_under_faults(cli, tmp_path, options, co
         "run", "--system", "redis_cluster", "--cluster", "local", "--seed", "1", *options, cwd=tmp_path
     )
     assert (done.returncode, "not linearizable" in done.stdout) == (code, bool(code))
+
+
+@pytest.mark.parametrize(
+    ("adapter", "options", "code", "text"),
+    [
+        ("Undeclared", "--fault kill", 0, "FAILOVER WAS NOT TESTED"),
+        ("Elects", "--fault none --failover 0 --assume-fixed-primary", 2, "holds elections"),
+        ("TermsOfShards", "--fault none", 0, "election safety was not checked"),
+        ("TwoLeaders", "--fault none", 1, "term 1 had 2 leaders"),
+    ],
+)
+def test_what_an_adapter_does_not_declare_is_assumed_and_reported(
+    run, tmp_path, adapter, options, code, text
+):
+    done, _ = run("none", *options.split(), "--time-limit", "3", "--recovery", "0", adapter=adapter)
+    assert (done.returncode, text in done.stdout) == (code, True), done.stdout
+    assert text in (tmp_path / "store/latest/report.html").read_text()

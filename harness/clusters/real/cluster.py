@@ -72,6 +72,7 @@ class RealCluster(RealTarget):
             (machines.directory / "nodes").mkdir(exist_ok=True)
             await machines.open(self.supervisor.launch)
             await self._get_ready()
+            await self.monitor.find_first_leaders()
             self._server_version = await self.access.server_version()
         except BaseException as error:
             await self._close_after_failure()
@@ -141,7 +142,7 @@ class RealCluster(RealTarget):
         return "the replicas hold different data" if replicas and replicas.difference else ""
 
     def role_changes(self) -> Sequence[NodeEvent]:
-        return self.events.role_changes
+        return () if self.monitor.assumes_shards else self.events.role_changes
 
     def keep_data(self, *, has_failed: bool) -> None:
         if not masking.known():  # a secret cannot be masked in data that is compressed or encoded
@@ -210,6 +211,8 @@ class RealCluster(RealTarget):
             "node_versions": self.monitor.versions.changes,
             "roles": dict(zip(self.nodes, machines.service.roles, strict=False)),
             "is_leaderless": self.monitor.claims.is_leaderless,
+            "first_leaders": self.monitor.first_leaders,
+            "assumes_shards": self.monitor.assumes_shards,
             "network_backend": msgspec.to_builtins(machines.backend),
             "disk_backend": "fuse"
             if machines.fuse.is_used

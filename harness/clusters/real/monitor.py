@@ -34,6 +34,7 @@ from splitbrain.nemesis.node_exits import unexcused
 READY_POLL_S = 0.05
 RECENT_S = 0.01  # a status is reused for so long
 SAMPLE_INTERVAL_S = 1.0
+SHARD_ELECTION_S = 1.0  # by which the first election of one shard may follow that of another
 
 
 class Monitor:
@@ -41,6 +42,7 @@ class Monitor:
 
     Attributes:
         replicas: compares the nodes' data; None if the system reports none.
+        first_leaders: the nodes that led before any load or fault, each with its term if it has one.
     """
 
     def __init__(
@@ -56,6 +58,7 @@ class Monitor:
         self.claims = leaders.Claims(self._service.leader_term)
         self.versions = Versions(access.version, now_ns)
         self.replicas: ReplicaWatch | None = None
+        self.first_leaders: dict[str, int | None] = {}
         self._polled: dict[str, Any] = {}  # the latest status from each node's own polls
         self._polled_claims = leaders.Claims(self._service.leader_term)
         self._leader: str | None = None  # as it was last published
@@ -63,6 +66,36 @@ class Monitor:
         self._log: LogFollower | None = None
         self._tasks: dict[str, asyncio.Task[None]] = {}
         self._latest: tuple[float, dict[str, Any]] = -math.inf, {}  # the time and the result of the last poll
+
+    @property
+    def assumes_shards(self) -> bool:
+        """Whether several nodes led a term from the start, and the adapter does not say what that means."""
+        return (
+            self._service.may_have_shards
+            and sum(term is not None for term in self.first_leaders.values()) > 1
+        )
+
+    async def find_first_leaders(self) -> None:
+        """Record the leaders of a cluster that is ready. If it may have shards, wait until no further one appears."""
+        for _ in self._nodes:
+            terms = {
+                name: self._service.leader_term(status)
+                for name, status in self._latest[1].items()
+                if status is not None
+            }
+            leading = {
+                name: None if term is True else term for name, term in terms.items() if term is not None
+            }
+            is_settled = leading.keys() in (self.first_leaders.keys(), self._nodes.keys())
+            self.first_leaders = leading
+            if (
+                is_settled
+                or not self._service.may_have_shards
+                or all(term is None for term in leading.values())
+            ):
+                return
+            await asyncio.sleep(SHARD_ELECTION_S)
+            await self.wait_until_ready()
 
     def start(self) -> None:
         """Begin to poll a cluster that is ready."""

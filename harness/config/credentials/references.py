@@ -16,6 +16,7 @@ from typing import Any
 from splitbrain.checkers.plugins import user_state
 from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.config.credentials.detection import is_secret, is_secret_name
+from splitbrain.harness.config.durations import in_unit_of
 from splitbrain.harness.errors import ConfigError
 
 _REFERENCE = re.compile(r"env:([A-Za-z_][A-Za-z0-9_]*)(?:@([0-9a-f]{12}))?")
@@ -60,18 +61,20 @@ def resolve(name: str, value: Any, default: Any = "") -> Any:
     Args:
         name: the name of the setting.
         value: a reference, or the value itself.
-        default: the setting's default. Unless it is a string, the variable is read as JSON.
+        default: the setting's default. Unless it is a string, the variable is read as JSON, and a duration may have
+            a unit.
 
     Raises:
         ConfigError: the variable is not set, and this machine has no private copy.
     """
     if not is_reference(value):
         masking.register_secrets({name: value})
-        return value
+        return value if isinstance(default, str) else in_unit_of(name, value)
     value = look_up(name, value)
     if not isinstance(default, str):
         with contextlib.suppress(ValueError, RecursionError):  # the caller reports the wrong type
             value = json.loads(value)
+        value = in_unit_of(name, value)
     if isinstance(value, str) or is_secret_name(name):
         masking.register(value)
     return value

@@ -29,6 +29,7 @@ class Consul(OverHttp, Leases, OneKey, System):
     """
 
     port = 8500
+    has_unique_terms = True
     calls_kernel = True
     workload_defaults = {"lease": {"ttl_ms": TTL_MS_MIN}}  # noqa: RUF012 - a constant
     reads = "consistent"

@@ -10,6 +10,7 @@ class HashiCorpRaft(Registers, System):
     """Reads go through the log."""
 
     programs = built("raftkv")
+    has_unique_terms = True
     calls_kernel = True
     reads = "log"
 

@@ -34,6 +34,7 @@ class MongoDB(System):
     """
 
     port = 27017
+    has_unique_terms = True
     log_patterns = (*PANICS, r"Invariant failure", r"Fatal [aA]ssertion")
     refusals = (ServerSelectionTimeoutError,)  # the node was not reached, so nothing was sent
     workload_defaults = {  # noqa: RUF012 - a constant

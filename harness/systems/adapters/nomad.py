@@ -37,6 +37,7 @@ class Nomad(OverHttp, OneKey, System):
     """
 
     port = 4646
+    has_unique_terms = True
     calls_kernel = True
     environment = {"CHECKPOINT_DISABLE": "1"}  # noqa: RUF012 - a constant
 

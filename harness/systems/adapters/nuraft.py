@@ -10,6 +10,7 @@ class NuRaft(Registers, System):
     """Reads go through the log, which is synced for each entry."""
 
     programs = built("nuraftkv")
+    has_unique_terms = True
 
     def start(self, node: Node) -> list[str]:
         return ["nuraftkv", str(node.number), *node.nodes.values()]

@@ -8,6 +8,7 @@ import sys
 import pytest
 from hypothesis import HealthCheck, Phase, find, given, settings
 
+import splitbrain
 from splitbrain.checkers import check_linearizable
 from splitbrain.harness import plan as plans
 from splitbrain.harness.shrink.attempt import attempt
@@ -119,3 +120,16 @@ def test_a_failure_in_a_users_own_test_shrinks_and_is_kept_for_the_next_time(tmp
     again = [line.split()[3] for line in second.stdout.splitlines() if line.startswith("RAN")]
     assert again[0] == "True", "what failed the last time is tried first"
     assert len(again) < len(ran)
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ({"bug": "stale-raed"}, "stale-raed"),
+        ({"cluster": "virtual"}, "use splitbrain.run"),
+        ({"system": "maelstrom:./missing", "workload": "maelstrom:lin-kv"}, "missing"),
+    ],
+)
+def test_an_attempt_that_cannot_start_raises_its_error(setting, message):
+    with pytest.raises(splitbrain.SplitbrainError, match=message):
+        splitbrain.strategies.attempt(splitbrain.draw_plan(splitbrain.Config(time_limit_s=1, **setting)))

@@ -1,0 +1,58 @@
+"""Settings in a file may be spelled as their flags are.
+
+>>> canonical({"rate": 50, "time-limit": "2m", "fault": "kill", "option": ["cas=false"]})
+{'rate_hz': 50, 'time_limit_s': '2m', 'faults': ['kill'], 'workload_options': {'cas': False}}
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from splitbrain.harness.config.credentials.masking import register_arguments
+from splitbrain.harness.config.table import SETTINGS
+from splitbrain.harness.errors import ConfigError
+
+#: The settings that are tables of options, each with the place that lists them.
+OPTION_LISTS = {"workload_options": "splitbrain workloads", "system_options": "docs/raft.md"}
+_NAMES = {
+    spelling: name
+    for name, row in SETTINGS.items()
+    for spelling in (name, row.flag.removeprefix("--").replace("-", "_"))
+}
+
+
+def name_of(key: str) -> str:
+    """Return the name of the setting that a key stands for, or the key itself if there is none."""
+    return _NAMES.get(key.replace("-", "_"), key)
+
+
+def canonical(values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings by their names in `Config`; raise `ConfigError` if two keys mean the same one."""
+    keys: dict[str, str] = {}
+    for key in values:
+        if (other := keys.setdefault(name_of(key), key)) != key:
+            raise ConfigError(f"{other} and {key} are the same setting; remove one", setting=name_of(key))
+    return {name: values[key] if key == name else _of_flag(name, values[key]) for name, key in keys.items()}
+
+
+def _of_flag(name: str, value: Any) -> Any:
+    """Convert one argument of a repeatable flag, or a list of them, to the value of its setting."""
+    if SETTINGS[name].type in (tuple, dict) and isinstance(value, str):
+        value = [value]
+    if name in OPTION_LISTS and isinstance(value, list) and all(isinstance(word, str) for word in value):
+        return option_table(name, value)
+    return value
+
+
+def option_table(name: str, words: Sequence[str]) -> dict[str, Any]:
+    """Parse the NAME=VALUE arguments of one of `OPTION_LISTS`, or raise `ConfigError`."""
+    from splitbrain.checkers.check import setting  # noqa: PLC0415 - slow to load
+
+    try:
+        return dict(map(setting, words))
+    except ValueError as error:
+        register_arguments(words)
+        raise ConfigError(
+            f"{SETTINGS[name].flag} {error}; see `{OPTION_LISTS[name]}`", setting=name
+        ) from None
