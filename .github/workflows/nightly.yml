@@ -25,6 +25,7 @@ jobs:
         with: { python-version: "3.11" }
       - uses: mamba-org/setup-micromamba@v2
       - run: |
+          sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0 # some tests give up root
           sudo apt-get update
           sudo apt-get install -y etcd-server fuse3 haproxy postgresql redis-server zookeeper
           PATH="$HOME/micromamba-bin:$PATH" .ci/prepare servers consul

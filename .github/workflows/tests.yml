@@ -17,6 +17,8 @@ jobs:
         with: { persist-credentials: false }
       - uses: actions/setup-python@v7
         with: { python-version: "3.11", cache: pip, cache-dependency-path: constraints.txt }
+      # Ubuntu 24.04 restricts user namespaces, which the tests of the virtual cluster need.
+      - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: make run ARGS="--seed 1"
       - run: make check cover
       - run: make test
@@ -27,4 +29,5 @@ jobs:
       - uses: actions/checkout@v7
         with: { persist-credentials: false }
       - uses: mamba-org/setup-micromamba@v2
+      - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: PATH="$HOME/micromamba-bin:$PATH" .ci/newest-python

@@ -64,6 +64,7 @@ def _pack(file: Path) -> int:
     beside = file.with_name(f".{packed.name}.{os.getpid()}")
     times = file.stat()
     try:
+        beside.unlink(missing_ok=True)  # it may be a link
         with file.open("rb") as plain, beside.open("wb") as raw:
             with gzip.GzipFile(file.name, "wb", LEVEL, raw, times.st_mtime) as out:
                 shutil.copyfileobj(plain, out, 1 << 20)

@@ -9,6 +9,7 @@ from rich import console
 from rich.segment import Segment
 
 from splitbrain.checkers.verdict.text import printable
+from splitbrain.harness.process.workflow_commands import disarmed
 
 
 class Console(console.Console):
@@ -32,4 +33,4 @@ class Console(console.Console):
     ) -> Iterable[Segment]:
         """Render as rich does, and escape every segment that is not rich's own cursor control."""
         for segment in super().render(renderable, options):
-            yield segment if segment.control else Segment(printable(segment.text), segment.style)
+            yield segment if segment.control else Segment(disarmed(printable(segment.text)), segment.style)

@@ -18,7 +18,7 @@ from splitbrain.harness.commands.recording import kept, new_run
 from splitbrain.harness.config import durations
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import files, store
+from splitbrain.harness.record import files, links, store
 from splitbrain.harness.report.artifacts import present
 from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import QuietProgress
@@ -94,6 +94,7 @@ def _read_plan(run_dir: Path) -> Plan:
         raise ConfigError(
             f"the directory {str(run_dir)!r} does not exist; give the directory of a stored run"
         )
+    links.require_contained(run_dir)
     plan = plans.read(run_dir / store.PLAN, allow_code=True)
     # For a test that drove a cluster, the operations that it made are shrunk.
     return plan if plan.config.is_scenario else replace(plan, config=replace(plan.config, scenario=None))

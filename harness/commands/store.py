@@ -14,7 +14,7 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.archive import listing
 from splitbrain.harness.archive.listing import STATES, Row
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_VALID, ConfigError
-from splitbrain.harness.record import files
+from splitbrain.harness.record import files, links
 from splitbrain.harness.verdict.signature import describe
 
 LISTED = 50
@@ -112,6 +112,7 @@ def _add_run(parser: argparse.ArgumentParser) -> None:
 
 def _show(args: argparse.Namespace) -> int:
     run_dir = listing.find(args.store, args.run)
+    links.require_contained(run_dir)
     try:
         text = (run_dir / files.REPORT).read_text(encoding="utf-8", errors="replace")
     except FileNotFoundError:

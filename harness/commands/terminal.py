@@ -17,9 +17,11 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any, TextIO
 
+from splitbrain.harness.process.workflow_commands import disarmed
+
 
 class EscapingStream:
-    """A text stream that escapes control characters other than newlines and tabs."""
+    """A text stream that escapes control characters other than newlines and tabs, and workflow commands."""
 
     def __init__(self, stream: TextIO) -> None:
         self.unescaped = stream
@@ -27,10 +29,11 @@ class EscapingStream:
     def write(self, text: str) -> int:
         """Write the text, escaped."""
         if text.replace("\n", "").isprintable():
-            return self.unescaped.write(text)
+            self.unescaped.write(disarmed(text))
+            return len(text)
         from splitbrain.checkers.verdict.text import printable  # noqa: PLC0415 - importing the checkers delays every command
 
-        self.unescaped.write(printable(text))
+        self.unescaped.write(disarmed(printable(text)))
         return len(text)
 
     def writelines(self, lines: Iterable[str]) -> None:
@@ -48,7 +51,7 @@ def write_error(message: str) -> None:
         from splitbrain.checkers.verdict.text import one_message  # noqa: PLC0415 - as above
 
         message = one_message(message)
-    sys.stderr.write(f"{message}\n")
+    sys.stderr.write(f"{disarmed(message)}\n")
 
 
 @contextmanager

@@ -28,6 +28,7 @@ from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.nightly.evidence import Evidence
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.record import links
 from splitbrain.harness.record.files import FAILURE, ORIGINAL, PLAN, STORY, write_whole
 from splitbrain.harness.subjects.base import Result
 
@@ -144,6 +145,7 @@ def read(directory: Path) -> Saved:
     Raises:
         ConfigError: a file is missing or damaged.
     """
+    links.require_contained(directory)
     file = directory / FAILURE
     try:
         failure = msgspec.json.decode(file.read_bytes(), type=Failure)

@@ -24,7 +24,7 @@ from splitbrain.harness.errors import ConfigError, Valid
 from splitbrain.harness.nightly import corpus, trials
 from splitbrain.harness.nightly.corpus import Failure, Saved
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import files, store
+from splitbrain.harness.record import files, links, store
 from splitbrain.harness.record.divergence import has_diverged
 from splitbrain.harness.record.performed import performed
 from splitbrain.harness.record.results import read_results
@@ -197,6 +197,7 @@ def _moved(plan: Plan, cluster: str) -> Plan:
 
 
 def _read_run(run_dir: Path, cluster: str | None) -> tuple[Plan, Saved | None]:
+    links.require_contained(run_dir)
     plan = plans.read(run_dir / files.PLAN, allow_code=True)
     plan = (
         trials.reproduction_of(plan, run_dir)

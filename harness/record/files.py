@@ -45,6 +45,16 @@ def command(name: str, run_dir: str | Path) -> str:
     return shell_command("splitbrain", name, str(run_dir))
 
 
+def portable_name(name: str, *, is_pattern: bool = False) -> str:
+    """Percent-encode the characters that Windows, and so GitHub's upload of artifacts, rejects in a file's name.
+
+    >>> portable_name("10.0.0.2:7000.state"), portable_name("*:7000", is_pattern=True)
+    ('10.0.0.2%3A7000.state', '*%3A7000')
+    """
+    rejected = '":<>|\r\n' if is_pattern else '":<>|\r\n*?'
+    return "".join(f"%{ord(char):02X}" if char in rejected else char for char in name)
+
+
 def write_whole(file: Path, data: bytes) -> None:
     """Replace a file at once: who reads it has the old one or the new one, also after a kill and on a full disk.
 
@@ -53,6 +63,7 @@ def write_whole(file: Path, data: bytes) -> None:
     """
     beside = file.with_name(f".{file.name}.{os.getpid()}")
     try:
+        beside.unlink(missing_ok=True)  # it may be a link
         with beside.open("wb") as out:
             out.write(data)
             out.flush()

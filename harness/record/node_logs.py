@@ -17,6 +17,7 @@ import msgspec
 
 from splitbrain.checkers.formats.unpack import open_lines
 from splitbrain.harness.record import files
+from splitbrain.harness.record.log_limit import GAP
 
 #: For each node, ascending pairs of a number of lines and the millisecond at which its log had that many.
 LogTimes = dict[str, list[tuple[int, int]]]
@@ -60,7 +61,7 @@ def _lines(log: Path, node: str, steps: Sequence[tuple[int, int]]) -> Iterator[L
                 step += 1
             if text := _COLOURS.sub("", raw.decode(errors="replace")).rstrip():
                 yield LogLine(steps[step][1] / 1000, node, number, text[:LINE_CHARS])
-            number += raw.endswith(b"\n")
+            number = int(gap[1]) if (gap := GAP.fullmatch(raw)) else number + raw.endswith(b"\n")
 
 
 def nearest(lines: Iterable[LogLine], at_s: float, count: int) -> list[LogLine]:

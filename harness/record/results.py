@@ -16,7 +16,7 @@ from splitbrain.checkers.formats.unpack import read_document, stored
 from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.interpret.files import read_history
 from splitbrain.harness.errors import VALID_OF_JSON, ConfigError, Valid
-from splitbrain.harness.record import files
+from splitbrain.harness.record import files, links
 from splitbrain.harness.systems.invariants import InvariantViolation
 
 if TYPE_CHECKING:
@@ -170,6 +170,7 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
 
 def read_results(run_dir: Path) -> Results:
     """Read the results of a run, or raise `ConfigError` if they are missing or damaged."""
+    links.require_contained(run_dir)
     file = run_dir / files.RESULTS
     try:
         results = msgspec.json.decode(read_document(stored(file), str(file), _FILE_BYTES_MAX), type=Results)
@@ -185,7 +186,10 @@ def read_results(run_dir: Path) -> Results:
 
 def find_results(run_dir: Path) -> Results | None:
     """Like `read_results`, but return None for a run that was killed or is still running."""
-    return read_results(run_dir) if stored(run_dir / files.RESULTS).exists() else None
+    if stored(run_dir / files.RESULTS).exists():
+        return read_results(run_dir)
+    links.require_contained(run_dir)
+    return None
 
 
 class Run(msgspec.Struct, frozen=True, kw_only=True):

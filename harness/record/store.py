@@ -37,7 +37,7 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import node_events, version
+from splitbrain.harness.record import links, node_events, version
 from splitbrain.harness.record.files import (
     EVENTS,
     HISTORY,
@@ -49,6 +49,7 @@ from splitbrain.harness.record.files import (
     RESULTS,
     VERSION,
     is_under_way,
+    portable_name,
     under_way,
 )
 from splitbrain.harness.record.results import Results
@@ -90,7 +91,7 @@ def create(store: Path, plan: Plan, *, digest: str | None = None) -> Path:
     """
     config = plan.config
     now = dt.datetime.now(tz=dt.UTC)
-    name = f"{short(config.system)}-{short(config.workload)}-seed{plan.seed}"
+    name = portable_name(f"{short(config.system)}-{short(config.workload)}-seed{plan.seed}")
     try:
         store.mkdir(parents=True, exist_ok=True)
         run_dir = (
@@ -154,6 +155,7 @@ def save(run_dir: Path, name: str, content: bytes | str) -> None:
     """
     try:
         (run_dir / name).parent.mkdir(exist_ok=True)
+        links.detach(run_dir / name)
         (run_dir / name).write_bytes(
             content.encode("utf-8", "replace") if isinstance(content, str) else content
         )

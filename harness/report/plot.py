@@ -17,7 +17,7 @@ from pathlib import Path
 from splitbrain.checkers.interpret.files import read_history
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.record import store
+from splitbrain.harness.record import links, store
 from splitbrain.harness.record.results import Results, StoredFault
 from splitbrain.harness.report.axes import (
     FAIL_COLOUR,
@@ -175,6 +175,8 @@ def save(run_dir: Path, result: Results, file: Path) -> None:
     """
     picture = of_run(run_dir / store.HISTORY, result)
     try:
+        if file.name == store.PLOT:  # any other name is the user's choice, such as /dev/stdout
+            links.detach(file)
         file.write_text(picture, encoding="utf-8")
     except OSError as error:
         raise SetupError(f"plot {file}: cannot be written ({error.strerror}); choose another place") from None

@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
-from splitbrain.harness.clusters.log_masking import masked_afterwards
+from splitbrain.harness.clusters.node_files import finished_afterwards
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.config.requirements import waives_failover
 from splitbrain.harness.errors import EXIT_UNKNOWN, CutShort, Interrupted, SetupError
@@ -124,7 +124,11 @@ class _Calibration:
         """Return the failover time, None if it could not be measured, and the restart time."""
         run_dir, cluster = self.run_dir, self._cluster
         try:
-            with store.under_way(run_dir), masked_afterwards(run_dir), interruptible(cluster.interrupt):
+            with (
+                store.under_way(run_dir),
+                finished_afterwards(run_dir, cluster),
+                interruptible(cluster.interrupt),
+            ):
                 return cluster.run(self._main)
         except CutShort as error:
             raise SetupError(f"{error}; see the logs in {run_dir / 'nodes'}") from None

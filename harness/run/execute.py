@@ -19,7 +19,7 @@ from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.clusters.base import Cluster, Observable
-from splitbrain.harness.clusters.log_masking import masked_afterwards
+from splitbrain.harness.clusters.node_files import finished_afterwards
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, DisagreementError, SetupError
 from splitbrain.harness.plan import Plan
@@ -90,7 +90,7 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execut
     )
     try:
         with (
-            masked_afterwards(run_dir),
+            finished_afterwards(run_dir, cluster, keeps_names=plan.until_s is not None),
             interruptible(cluster.interrupt),
             _prefix_checks(plan, components, run_dir) as poll_history,
         ):

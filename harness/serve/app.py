@@ -25,7 +25,7 @@ from splitbrain.harness.archive import listing
 from splitbrain.harness.archive.listing import STATES, shown_size
 from splitbrain.harness.errors import ConfigError, SplitbrainError
 from splitbrain.harness.nightly import reports
-from splitbrain.harness.record import files
+from splitbrain.harness.record import files, links
 from splitbrain.harness.record.legacy import upgraded
 from splitbrain.harness.record.results import Results, read_results
 from splitbrain.harness.report.page import POLICY as REPORT_POLICY
@@ -211,7 +211,7 @@ class _Pages:
         run = self.site.run(request.path_params["store"], request.path_params["name"])
         if run is None:
             raise HTTPException(404, "there is no such run; it may have been removed")
-        return run
+        return _contained(run)
 
     def run(self, request: Request) -> Response:
         """The verdict and all figures; of a run that goes on, how far it is."""
@@ -277,7 +277,7 @@ class _Pages:
         runs = [run for path in chosen for run in self.site.runs() if run.path == path][:2]
         if len(runs) != 2:
             raise HTTPException(400, "choose two runs in the list")
-        sides = [_facts(run) for run in runs]
+        sides = [_facts(_contained(run)) for run in runs]
         names = dict.fromkeys(name for side in sides for name in side)
         rows = [(name, *(side.get(name, "") for side in sides)) for name in names]
         plots = [unpack.stored(run.directory / files.PLOT).is_file() for run in runs]
@@ -301,6 +301,14 @@ _FIGURES = {
     "ops": "operations", "ok": "ok", "fail": "fail", "info": "info", "sim_seconds": "cluster time (s)",
     "wall_seconds": "wall time (s)", "faults": "faults injected",
 }  # fmt: skip
+
+
+def _contained(run: Run) -> Run:
+    try:
+        links.require_contained(run.directory)
+    except SplitbrainError as error:
+        raise HTTPException(403, str(error)) from None
+    return run
 
 
 def _arrow(sort: str, name: str) -> str:

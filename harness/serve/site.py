@@ -14,7 +14,7 @@ from splitbrain.harness.archive.listing import Row
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.nightly import reports
 from splitbrain.harness.nightly.corpus import Failure
-from splitbrain.harness.record import files
+from splitbrain.harness.record import files, links
 
 DEFAULTS = ("store", "nightly", "failures")
 STORY_BYTES = 100_000
@@ -160,8 +160,10 @@ class Site:
         for folder in self.folders:
             for file in sorted(folder.glob(f"*/{files.FAILURE}")):
                 try:
+                    links.require_contained(file.parent)
                     failure = _read_failure(file.read_bytes())
                 except (
+                    ConfigError,
                     OSError,
                     ValueError,
                     RecursionError,

@@ -18,6 +18,8 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from splitbrain.harness.process.workflow_commands import disarmed
+
 if TYPE_CHECKING:
     from splitbrain.harness.testing.simulate import Session
 
@@ -121,7 +123,9 @@ class _Progress:
 def _report(item: Any, asked: Session, failed: int) -> None:
     item.user_properties.append(("splitbrain_seed", failed))
     again = f"to rerun this seed: pytest '{item.nodeid}' --splitbrain-seed={failed}"
-    item.add_report_section("call", "splitbrain", "\n".join([f"seed {failed}", *(asked.story or ()), again]))
+    item.add_report_section(
+        "call", "splitbrain", disarmed("\n".join([f"seed {failed}", *(asked.story or ()), again]))
+    )
     if failed not in asked.first and asked.seed is None:
         _save(item, failed)
 

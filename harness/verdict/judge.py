@@ -218,7 +218,8 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
     first, *others = findings
     lines = (
         f"{first.node} logged a panic or a failed assertion, in line {first.line_number} of nodes/{first.node}.log:",
-        *first.lines,
+        *first.lines[:1],
+        *(f"| {line}" for line in first.lines[1:]),
         *(
             f"{other.node} also logged one, in line {other.line_number}: {other.message}"
             for other in others[:PROBLEMS_SHOWN]

@@ -16,6 +16,7 @@ from splitbrain.harness.config import paths
 from splitbrain.harness.config.credentials.settings import concealed_system
 from splitbrain.harness.errors import JSON_VALID, Valid
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.process.workflow_commands import disarmed
 from splitbrain.harness.record import files
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.record.recorder import Recorder
@@ -141,7 +142,7 @@ def told(check: Check) -> list[str]:
     >>> told(Check("faults", "valid", ("fault loss had no effect",)))
     ['note: fault loss had no effect']
     """
-    lines = [one_message(line) for line in explanation(check)]
+    lines = [disarmed(one_message(line)) for line in explanation(check)]
     if not lines or lines[0].startswith(f"{check.valid}: "):
         return lines
     if check.valid == "valid":

@@ -8,8 +8,11 @@ The image may hold nothing but the server, so this runs on the Python of `nemesi
 
 from __future__ import annotations
 
+import contextlib
+import ctypes
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -26,6 +29,14 @@ IMAGE_CONFIG = ROOT / "image.json"  # the `Config` of `docker image inspect`
 #: An entry point stands for a server, and never for one of these.
 INTERPRETERS = ("sh", "bash", "env", "python3", "java")
 LOADER_TIMEOUT_S = 30
+#: If the launcher's working directory has this file, the programs run as the user and group `ORDINARY_ID`.
+NOT_AS_ROOT = "not-as-root"
+ORDINARY_ID = 10001
+PR_SET_DUMPABLE = 4
+_PASSWD = Path("/etc/passwd")
+_SCRIPT_BYTES_MAX = 1 << 20
+#: python3 as an interpreter or as a command of the shell.
+_CALLS_PYTHON = re.compile(r"(?:^|[;&|(]|\bexec |\benv |^#!) *(?:/usr/bin/)?python3(?:\s|$)", re.MULTILINE)
 
 
 def tool(name: str) -> list[str]:
@@ -68,7 +79,7 @@ def _absolute(word: str, directory: str) -> str:
 
 
 def inspect(orders: Sequence[Order]) -> dict[str, Any]:
-    """Return the programs that are missing, whether one bypasses libc, and why each shim cannot be loaded."""
+    """Return the image's users, the missing programs, whether one bypasses libc, and why each shim cannot be loaded."""
     found = {
         line[0]: shutil.which(line[0], path=order.search_path())
         for order in orders
@@ -76,7 +87,13 @@ def inspect(orders: Sequence[Order]) -> dict[str, Any]:
         if "/" not in line[0]
         or not Path(order.directory, line[0]).is_relative_to(order.directory)  # else made later
     }
+    texts = [word for order in orders for line in (*order.prepare, *order.commands) for word in line]
+    texts += map(_script_in, {*texts, *filter(None, found.values())})
+    texts += (text for order in orders for text in order.files.values())
     return {
+        "lacks_python": any(map(_CALLS_PYTHON.search, texts))
+        and not shutil.which("python3", path=orders[0].search_path()),
+        "users": [line.partition(":")[0] for line in _accounts().splitlines()],
         "missing": [name for name, path in found.items() if path is None],
         "bypasses_libc": any(programs.bypasses_libc(Path(path)) for path in found.values() if path),
         "shims": {
@@ -84,6 +101,34 @@ def inspect(orders: Sequence[Order]) -> dict[str, Any]:
             for library in ROOT.parent.glob("shims/*.so")
         },
     }
+
+
+def _script_in(name: str) -> str:
+    """Return the text of a script; "" if the name is not that of one."""
+    with contextlib.suppress(OSError, ValueError):
+        if Path(name).is_file():
+            with Path(name).open(encoding="utf-8", errors="replace") as file:
+                return f"#!{file.read(_SCRIPT_BYTES_MAX)}" if file.read(2) == "#!" else ""
+    return ""
+
+
+def _accounts() -> str:
+    return _PASSWD.read_text(encoding="utf-8", errors="replace") if os.access(_PASSWD, os.R_OK) else ""
+
+
+def _give_up_root(home: str) -> None:
+    """Become an ordinary user, who has a name and owns the data and the output."""
+    if f":{ORDINARY_ID}:" not in (accounts := _accounts()):
+        _PASSWD.write_text(
+            f"splitbrain:x:{ORDINARY_ID}:{ORDINARY_ID}::{home}:/bin/sh\n{accounts}", encoding="utf-8"
+        )
+    for owned in (home, sys.stdout.fileno(), sys.stderr.fileno()):
+        os.chown(owned, ORDINARY_ID, ORDINARY_ID)
+    os.setgroups([])
+    os.setgid(ORDINARY_ID)
+    os.setuid(ORDINARY_ID)
+    ctypes.CDLL(None).prctl(PR_SET_DUMPABLE, 1)  # or the clock's tracer could not attach
+    os.environ["HOME"] = home
 
 
 def _load_error(library: Path) -> str:
@@ -103,7 +148,10 @@ def main() -> int:
     """Run or inspect the orders of the command line."""
     image = json.loads(IMAGE_CONFIG.read_bytes())
     if sys.argv[1] != "--inspect":
-        return programs.run(in_image(programs.order_of(sys.argv[-1]), image))
+        order = in_image(programs.order_of(sys.argv[-1]), image)
+        if Path(NOT_AS_ROOT).exists():
+            _give_up_root(order.directory)
+        return programs.run(order)
     json.dump(inspect([in_image(programs.order_of(word), image) for word in sys.argv[2:]]), sys.stdout)
     return 0
 

@@ -6,6 +6,8 @@ Rules of this module
     2. One program takes the place of this process. Several live and die together: the end of one ends all, and is
        told.
     3. A program that refuses to be root sees itself as somebody else, in a user namespace; files stay ours.
+    4. Programs start with no signal ignored or blocked. Python ignores SIGPIPE, and a shell ignores SIGINT for its
+       background jobs; a server that inherited this would survive what kills it in production.
 
 >>> order_of(Order("/tmp/x", [["true"]]).encode()).commands
 [['true']]
@@ -38,6 +40,7 @@ ENTRY_POINT = "<entry point>"  # in place of a program; `nemesis.linux.launcher`
 PREPARED = ".splitbrain-prepared"
 PREPARE_TIMEOUT_S = 120.0
 RETRY_PAUSE_S = 0.3
+RETRYING = "has failed, and is tried again"
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 CLONE_NEWUSER = 0x10000000
@@ -88,6 +91,7 @@ def order_of(text: str) -> Order:
 
 def run(order: Order) -> int:
     """Start everything; returns only where there are several programs, with the exit code of the one that ended."""
+    _reset_signals()
     directory = Path(order.directory)
     directory.mkdir(parents=True, exist_ok=True)
     os.chdir(directory)
@@ -104,6 +108,13 @@ def run(order: Order) -> int:
     if len(order.commands) == 1:
         os.execvp(order.commands[0][0], order.commands[0])  # noqa: S606 - the system's own command line
     return _together(order.commands)
+
+
+def _reset_signals() -> None:
+    for number in signal.valid_signals():
+        if signal.getsignal(number) is signal.SIG_IGN:
+            signal.signal(number, signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
 def bypasses_libc(program: Path) -> bool:
@@ -137,6 +148,7 @@ def _prepare(order: Order) -> None:
                 sys.exit(
                     f"{' '.join(command)} still fails after {PREPARE_TIMEOUT_S:g} s, with exit code {code}"
                 )
+            sys.stderr.write(f"{command[0]} {RETRYING}\n")
             time.sleep(RETRY_PAUSE_S)
     if DISK_VARIABLE in os.environ:
         _sync([Path(), *Path().rglob("*")])

@@ -72,7 +72,7 @@ def test_no_packet_passes_a_partition(engine, tmp_path):
         return {f"{phase}:{path}" for path in paths}
 
     def received(node):
-        return set(cluster.machines._there.logs(node).decode().split())
+        return set(cluster.machines.log_file(node).read_text().split())
 
     def all_arrive(phase, source, target):
         for _ in range(50):

@@ -28,7 +28,6 @@ from splitbrain.nemesis.target import ProcessState
 
 GONE_S = 10.0
 POLL_S = 0.005
-LOG_LINES_MAX = 200_000
 
 
 class Deployed:
@@ -50,7 +49,6 @@ class Deployed:
     def __init__(self, client: Any, containers: Mapping[str, Any], box: Box) -> None:
         self._client, self._box = client, box
         self._containers = dict(containers)
-        self._since = int(time.time())
         for node, container in containers.items():
             _check(node, container)
         self._started = {
@@ -160,10 +158,9 @@ class Deployed:
         """Of the containers."""
         return [container.id for container in self._containers.values()]
 
-    def logs(self, node: str) -> bytes:
-        """What a container said since we are here."""
-        said: bytes = self._containers[node].logs(since=self._since, tail=LOG_LINES_MAX)
-        return said
+    def container(self, node: str) -> Any:
+        """Return the SDK's object for a node's container."""
+        return self._containers[node]
 
     def network_by(self, backend: Backend) -> Network:
         """Return their network, whose rules the helpers write."""

@@ -21,6 +21,7 @@ from splitbrain.harness.clusters.compose.project import (
 )
 from splitbrain.harness.clusters.docker.client_container import ClientContainer, has_route
 from splitbrain.harness.clusters.docker.containers import Box, engine, in_thread
+from splitbrain.harness.clusters.docker.output import Outputs
 from splitbrain.harness.clusters.real import scratch
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import Launch, Machines
@@ -45,6 +46,7 @@ class ComposeMachines(Machines):
         super().__init__(plan, service, directory, backend)
         self._client = engine()
         self._box = Box(self._client)
+        self._outputs = Outputs(self)
         self._clients: ClientContainer | None = None
         file = plan.config.compose_file
         self._project = Project(Path(file)) if file else None
@@ -64,14 +66,17 @@ class ComposeMachines(Machines):
         if self._project is not None:
             await self._compose(self._project, "up", "--no-start")
             await self._call("the volumes could not be inspected", self._refuse_shared_data)
-            await self._compose(self._project, "up", "--detach")
+            await self._call("cannot read the output of the nodes", self._attach_all)
+            await self._compose(self._project, "up", "--detach", "--no-recreate")
         self._deployed = await self._call(
-            "no containers", lambda: Deployed(self._client, self._found(), self._box)
+            "no containers", lambda: Deployed(self._client, self._running(), self._box)
         )
         if self._project is None:
             (self._scratch / IDS).write_text("\n".join(self._deployed.ids), encoding="utf-8")
         self._write_hosts()
         await self._call("a helper container was not started", self._there.start_helpers)
+        if self._project is None:  # only now, because a paused container refuses it
+            await self._call("cannot read the output of the nodes", self._attach_all)
         if not await self._can_run_clients_here():
             self._clients = ClientContainer(self._client, self._box, self)
             await self._clients.open(self._there.networks)
@@ -154,10 +159,21 @@ class ComposeMachines(Machines):
                 raise ConfigError(
                     f"the service {node} has {len(containers)} containers; write one service for each node"
                 )
-            if containers[0].attrs["State"]["Status"] != "running":
-                said = last_words(containers[0].logs(tail=3).decode(errors="replace"))
-                raise SetupError(f"the service {node} exited at startup, last output: {said}")
         return {node: containers[0] for node, containers in by_service.items()}
+
+    def _running(self) -> dict[str, Any]:
+        found = self._found()
+        for node, container in found.items() if self._project is not None else ():
+            if container.status != "running":
+                self._outputs.drain(node)
+                raise SetupError(
+                    f"the service {node} exited at startup, last output: {self.nodes[node].log_tail()}"
+                )
+        return found
+
+    def _attach_all(self) -> None:
+        for node, container in self._found().items():
+            self._outputs.attach(node, container)
 
     async def _call(self, what: str, call: Callable[[], T]) -> T:
         return await in_thread("compose", what, call)
@@ -180,8 +196,7 @@ class ComposeMachines(Machines):
     def remove(self) -> None:
         with contextlib.closing(self._client):
             try:
-                if self._deployed is not None:
-                    self._save_logs(self._deployed)
+                self._outputs.close()
                 self._box.remove()
             finally:
                 if self._project is not None:
@@ -189,11 +204,6 @@ class ComposeMachines(Machines):
                 elif self._deployed is not None:
                     leave_whole(self._client, self._deployed.ids, self.backend)
                 shutil.rmtree(self._scratch, ignore_errors=True)  # until now, a sweep needs the ids in it
-
-    def _save_logs(self, deployed: Deployed) -> None:
-        for node in self._names:
-            with contextlib.suppress(Exception):  # a log that cannot be had must not keep anything broken
-                self.log_file(node).write_bytes(deployed.logs(node))
 
     async def dial(self, node: str) -> Connection:
         if self._clients is not None:
@@ -208,9 +218,7 @@ class ComposeMachines(Machines):
         if await self.state(node) != "down":
             return None
         how = await self._call(f"{node} could not be inspected", lambda: self._there.how_it_ended(node))
-        self.log_file(node).write_bytes(
-            await self._call(f"cannot read the log of {node}", lambda: self._there.logs(node))
-        )
+        await asyncio.to_thread(self._outputs.drain, node)
         if self.network is not None:
             await self.network.leave(node)
         return how
@@ -223,7 +231,13 @@ class ComposeMachines(Machines):
         self._changes_done += 1
 
     async def start(self, node: str) -> None:
-        if await self.state(node) != "down":
+        is_down = await self.state(node) == "down"
+        if is_down or not self._outputs.is_attached(node):  # a restart policy may have applied during `up`
+            await self._call(
+                f"cannot read the output of {node}",
+                lambda: self._outputs.attach(node, self._there.container(node)),
+            )
+        if not is_down:
             return
         before = self._there.addresses[node]
         self._changes_begun += 1

@@ -49,7 +49,6 @@ CALL_TIMEOUT_S = 60
 VISIBLE_TIMEOUT_S = 1.0
 PING_TIMEOUT_S = 10.0
 OUR_NUMBER = 253  # of our own container in the network of a run
-FOLLOW_PAUSE_S = 0.2
 CONNECTIONS_MAX = 64  # a log that is followed holds one
 LOG_LIMITS = {"max-size": "64m", "max-file": "2"}
 IDLE = ("sleep", "infinity")
@@ -299,8 +298,6 @@ class Box:
         self._containers: dict[str, Any] = {}
         self._helpers: dict[str, Any] = {}
         self._pids: dict[str, int] = {}
-        self._followers: list[threading.Thread] = []
-        self._is_removed = threading.Event()
         self._is_used = False  # something may have been made
         self._subnet = ""
         self._has_joined = False
@@ -512,31 +509,6 @@ class Box:
         """The container's first process, as this machine numbers it."""
         return self._pids[node]
 
-    def logs(self, node: str) -> bytes:
-        """All that a container said."""
-        said: bytes = self._containers[node].logs()
-        return said
-
-    def follow(self, node: str, file: Path) -> None:
-        """Copy what a container says into a file, as it says it; a thread of its own does it until it is removed."""
-        file.touch()
-        thread = threading.Thread(target=self._follow, args=(node, file), daemon=True)
-        self._followers.append(thread)
-        thread.start()
-
-    def _follow(self, node: str, file: Path) -> None:
-        # From the start each time: what is there already is written over itself.
-        while not self._is_removed.is_set():
-            with contextlib.suppress(Exception), file.open("r+b") as copy:  # a quiet minute, or it is gone
-                said = self._containers[node].logs(stream=True, follow=True)
-                try:
-                    for part in _parts(said):
-                        copy.write(part)
-                        copy.flush()
-                finally:
-                    said.close()
-            self._is_removed.wait(FOLLOW_PAUSE_S)
-
     def put(self, node: str, path: PurePosixPath, data: bytes) -> None:
         """Write a file into a container, running or not."""
         self._containers[node].put_archive("/", archive_of(path, data))
@@ -544,7 +516,7 @@ class Box:
     def get(self, node: str, path: PurePosixPath, size_max_bytes: int = 64 << 20) -> bytes:
         """A file or a directory of a container, running or not, as a tar archive."""
         packed = bytearray()
-        for part in _parts(self._tools(node).get_archive(str(path))[0]):
+        for part in self._tools(node).get_archive(str(path))[0]:
             packed += part
             if len(packed) > size_max_bytes:
                 raise SetupError(
@@ -587,7 +559,6 @@ class Box:
         Raises:
             SetupError: something is left; it says what.
         """
-        self._is_removed.set()
         mine = {"label": f"{RUN_LABEL}={self.name}"}
         try:
             found = self._client.containers.list(all=True, filters=mine, ignore_removed=True)
@@ -600,8 +571,6 @@ class Box:
             ]
         except Exception as error:  # noqa: BLE001 - the SDK's own kinds
             left = [f"all that is named {self.name} ({short(error)})"] if self._is_used else []
-        for thread in self._followers:
-            thread.join(VISIBLE_TIMEOUT_S)
         if left:
             raise SetupError(
                 f"cluster 'docker': the engine did not remove {', '.join(left)}; `splitbrain doctor --heal` removes it "
@@ -630,10 +599,6 @@ def _remove_network(network: Any) -> None:
         with contextlib.suppress(Exception):  # it is gone, or never was in it
             network.disconnect(container, force=True)
     network.remove()
-
-
-def _parts(stream: Any) -> Iterator[bytes]:
-    yield from stream
 
 
 def _environ(pid: int) -> bytes:

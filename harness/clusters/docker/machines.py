@@ -18,6 +18,7 @@ from splitbrain.harness.clusters.docker import client_container, images, system_
 from splitbrain.harness.clusters.docker import node as docker_node
 from splitbrain.harness.clusters.docker.containers import Box, engine, in_thread
 from splitbrain.harness.clusters.docker.node import DATA, SHIM_FILES
+from splitbrain.harness.clusters.docker.output import Outputs
 from splitbrain.harness.clusters.docker.user_image import UserImage
 from splitbrain.harness.clusters.real import (
     balancer,
@@ -26,7 +27,7 @@ from splitbrain.harness.clusters.real import (
     shims,
 )
 from splitbrain.harness.clusters.real.http import Connection
-from splitbrain.harness.clusters.real.machines import Launch, Machines
+from splitbrain.harness.clusters.real.machines import Launch, Machines, Restart
 from splitbrain.harness.clusters.real.process import CLOCK_SCRIPT, ahead_ms, state_of
 from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.errors import SetupError
@@ -58,6 +59,7 @@ class DockerMachines(Machines):
         super().__init__(plan, service, directory, backend)
         self._client = engine()
         self._box = Box(self._client)
+        self._outputs = Outputs(self)
         self._box.shared = installations(plan)
         self._scratch: Path | None = None
         self._image: UserImage | None = None
@@ -77,7 +79,7 @@ class DockerMachines(Machines):
         self._first_argv = {node: self._argv("python3", node, DATA) for node in self._names}
         if self.service.image is not None:
             self._image = await self._call(
-                "the image cannot be read", lambda: UserImage(self._client, self.service)
+                "the image cannot be read", lambda: UserImage(self._client, self.service, self.plan)
             )
         await asyncio.gather(
             *(
@@ -86,8 +88,6 @@ class DockerMachines(Machines):
             )
         )
         await asyncio.gather(*(launch(node) for node in self._names))
-        for node in self._names:
-            box.follow(node, self.log_file(node))
         if self.plan.config.via == "lb":
             await self._call("the load balancer was not started", lambda: self._start_balancer(lb_address))
             self._addresses[LOAD_BALANCER] = lb_address
@@ -97,6 +97,22 @@ class DockerMachines(Machines):
             await self._clients.open(address=self._addresses[client_container.NAME])
         nodes = {node: self._addresses[node] for node in self._names}
         self.network = Network(box.reach(), nodes, self.backend, python=box.python)
+
+    async def repair_start(self, restart: Restart) -> bool:
+        image = self._image
+        refusal = next(filter(image.refuses_root, self.nodes.values()), None) if image else None
+        if image is None or refusal is None:
+            return False
+        image.give_up_root(f"{refusal.name} did not start as root ({refusal.log_tail()})")
+
+        async def reset(node: str) -> None:
+            await self.wipe(node)
+            await asyncio.to_thread(self._outputs.drain, node)
+            self.log_file(node).write_bytes(b"")  # the refusal may have been a panic
+            await self._call(f"the user of {node} was not changed", lambda: image.hand_over(self._box, node))
+
+        await restart(reset)
+        return True
 
     def _create(self, node: str) -> None:
         argv = self._first_argv[node]
@@ -126,7 +142,11 @@ class DockerMachines(Machines):
         argv = ["haproxy", "-W", "-db", "-f", str(file)]
         self._box.create(LOAD_BALANCER, images.LB_IMAGE, argv, address=address)
         self._box.put(LOAD_BALANCER, file, config)
-        self._box.start(LOAD_BALANCER)
+        self._start_container(LOAD_BALANCER)
+
+    def _start_container(self, name: str) -> None:
+        self._outputs.attach(name, self._box.container(name))
+        self._box.start(name)
 
     async def _call(self, what: str, call: Callable[[], T]) -> T:
         return await in_thread(self.plan.config.cluster, what, call)
@@ -146,8 +166,9 @@ class DockerMachines(Machines):
 
     def remove(self) -> None:
         try:
+            self._outputs.close()
             if self._box.answers():
-                self._save_logs()
+                self._fetch_kept_files()
         finally:
             self.fuse.close()
             if self._scratch is not None:
@@ -157,13 +178,10 @@ class DockerMachines(Machines):
             finally:
                 self._client.close()
 
-    def _save_logs(self) -> None:
-        for node in set(self._box.nodes) - {client_container.NAME}:
-            with contextlib.suppress(Exception):  # a log that cannot be had must not keep anything alive
-                self.log_file(node).write_bytes(self._box.logs(node))
+    def _fetch_kept_files(self) -> None:
         keep = self.service.keep or ()
         for node in self._names if keep or self.fetches_data else ():
-            with contextlib.suppress(Exception):  # likewise
+            with contextlib.suppress(Exception):  # no verdict depends on them, and the cleanup must go on
                 script = kept.packing(PurePosixPath(DATA), keep, with_data=self.fetches_data)
                 self._box.run(node, f"{script} >{KEPT}")
                 kept.unpack(self._box.get(node, KEPT), self.directory / "nodes")
@@ -188,9 +206,7 @@ class DockerMachines(Machines):
     async def exit_status(self, node: str) -> str | None:
         how = await self._call(f"{node} could not be inspected", lambda: docker_node.ended(self._box, node))
         if how is not None:
-            with contextlib.suppress(SetupError):  # of a container that is gone: what was followed is there
-                said = await self._call(f"cannot read the log of {node}", lambda: self._box.logs(node))
-                self.log_file(node).write_bytes(said)
+            await asyncio.to_thread(self._outputs.drain, node)
             if self.network is not None and not await asyncio.to_thread(self._box.is_running, node):
                 await self.network.leave(node)
         return how
@@ -216,7 +232,7 @@ class DockerMachines(Machines):
             await self._update_command_line(node)
             await self._call(f"{node} was not started", lambda: docker_node.start(self._box, node))
             return
-        await self._call(f"{node} was not started", lambda: self._box.start(node))
+        await self._call(f"{node} was not started", lambda: self._start_container(node))
         if image := self._image:
             await self._call(
                 f"the helper of {node} was not started",

@@ -101,7 +101,7 @@ def check(plan: Plan) -> None:
         images.ensure(client, _log, balancer=plan.config.via == "lb")
         if service is not None and service.image is not None:
             images.pulled(client, service.image, _log)
-            unusable = UserImage(client, service).check(plan)
+            unusable = UserImage(client, service, plan).check()
         system_image.ensure(client, service, _log)
         system_image.check_programs(client, system_of(plan.config), plan.nodes)
         for prefix in installations(plan):

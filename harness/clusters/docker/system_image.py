@@ -3,7 +3,7 @@
 Rules of this module
     1. It is tagged by what it is made of, so that it is built once, and again when the adapter or splitbrain changes.
     2. The user that nodes run as has a name in it: some programs want to know it.
-    3. With `--image` nothing is built; see `user_image`.
+    3. With `--image` nothing is built, unless it lacks a Python that the nodes need; see `user_image`.
 """
 
 from __future__ import annotations
@@ -95,6 +95,19 @@ def ensure(client: Any, service: Service | None, say: images.Say) -> None:
     except builder.BuildError as error:
         remedy = "fix `packages` or `install` of the system"
         raise SetupError(f"cluster 'docker': no image for {service.name}: {error}; {remedy}") from None
+
+
+def with_python(client: Any, image_id: str) -> str:
+    """Return a copy of a Debian image with Python, which is built once; or raise `builder.BuildError`."""
+    tag = f"{NAME}:python-{image_id[-images.TAG_LENGTH :]}"
+    if images.problem(client, tag) is not None:
+        install = "apt-get update && apt-get install -y --no-install-recommends python3"
+        with scratch.passing("image") as context:
+            Path(context, "Dockerfile").write_text(
+                f"FROM {image_id}\nUSER root\nRUN {install}\n", encoding="utf-8"
+            )
+            builder.build(client, Path(context), tag, {}, {images.NAME_LABEL: NAME})
+    return tag
 
 
 def check_programs(client: Any, system: Driver, nodes: Sequence[str]) -> None:

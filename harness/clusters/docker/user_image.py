@@ -2,39 +2,89 @@
 
 Each container gets a copy of the launcher (`nemesis.linux.launcher`), which only starts the server. Everything else
 happens in the helper container. Besides the network, that shares the node's processes for signals, and its volumes.
+
+Release 0.3.0 added Python to the image, and ran it as an ordinary user. Each still happens, with a warning, where the
+nodes cannot start without it.
 """
 
 from __future__ import annotations
 
+import functools
 import importlib
 import json
+import re
+import sys
 from collections.abc import Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import Any
 
-from splitbrain.harness.clusters.docker import images
+from splitbrain.harness.clusters.docker import builder, images, system_image
 from splitbrain.harness.clusters.docker.containers import Box, archive_of, output_of, short, temporary
 from splitbrain.harness.clusters.docker.node import CONTROL, DATA, SHIM_FILES, keeper
 from splitbrain.harness.clusters.real import bundle
+from splitbrain.harness.clusters.real.node import TAIL_BYTES, RealNode
+from splitbrain.harness.config.credentials.masking import read_tail
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import Service
 from splitbrain.nemesis.linux import launcher
+from splitbrain.nemesis.linux.programs import RETRYING
 from splitbrain.nemesis.plan.faults import Custom
 
 ROOT_USERS = ("", "0", "root")
+_ABOUT_ROOT = re.compile(r"(?<!/)\broot\b|super-?user|privilege|\be?uid\b", re.IGNORECASE)
+#: What the launcher found, by image and orders.
+_inspections: dict[tuple[str, ...], dict[str, Any]] = {}
 
 
 class UserImage:
     """The image that a service names, which the engine has."""
 
-    def __init__(self, client: Any, service: Service) -> None:
+    def __init__(self, client: Any, service: Service, plan: Plan) -> None:
         self._client, self._service = client, service
         image = client.images.get(service.image)
         self._id, self._config = image.id, image.attrs["Config"] or {}
         with temporary(client, images.node_image(), ["true"]) as ours:
             folders = (launcher.ROOT, images.ROOT / bundle.SHIMS)
             self._archives = [b"".join(ours.get_archive(str(folder))[0]) for folder in folders]
+        self._found = self._inspect(plan)
+        if self._found["lacks_python"]:
+            self._add_python(plan)
+        self._user = self._config.get("User") or ""
+        self._may_give_up_root = self._gives_up_root = False
+        if self._user.partition(":")[0] in ROOT_USERS:
+            name = service.user.partition(":")[0]
+            if not name:
+                self._may_give_up_root = True
+            elif name.isdecimal() or name in self._found["users"]:
+                self._user = service.user
+            elif name != "root":
+                self.give_up_root(f"the image has no user {name}")
+
+    def _add_python(self, plan: Plan) -> None:
+        try:
+            self._id = system_image.with_python(self._client, self._id)
+        except builder.BuildError as error:  # a script may only mention it; `check` reports a missing program
+            _warn(f"the image {self._service.image} has no python3, and it cannot be added: {error}")
+            return
+        _warn(
+            f"python3 was added to a copy of the image {self._service.image}. This is deprecated; install it there"
+        )
+        self._found = self._inspect(plan)
+
+    def refuses_root(self, node: RealNode) -> bool:
+        """Return whether a node that is not ready has failed, and that may be because it runs as root."""
+        if not self._may_give_up_root:
+            return False
+        output = "\n".join(read_tail(node.log, 4 * TAIL_BYTES))
+        return (not node.is_up or RETRYING in output) and (not output or bool(_ABOUT_ROOT.search(output)))
+
+    def give_up_root(self, reason: str) -> None:
+        """Let the nodes run as an ordinary user from their next `hand_over` on."""
+        self._may_give_up_root, self._gives_up_root = False, True
+        _warn(
+            f"{reason}, so the nodes run as user {launcher.ORDINARY_ID}. This is deprecated; set the adapter's `user`"
+        )
 
     def _add_launcher(self, container: Any) -> None:
         container.put_archive(
@@ -43,8 +93,7 @@ class UserImage:
         for archive in self._archives:
             container.put_archive(str(images.ROOT), archive)
 
-    def check(self, plan: Plan) -> dict[str, str]:
-        """Raise `ConfigError` if a program is missing; return the kinds of shim that cannot work, with the reasons."""
+    def _inspect(self, plan: Plan) -> dict[str, Any]:
         service, addresses = self._service, dict.fromkeys(plan.nodes, "10.0.0.1")
         faults = (event.fault for event in plan.faults)
         wipes = any(isinstance(fault, Custom) and service.faults[fault.name].traits.wipes for fault in faults)
@@ -53,14 +102,21 @@ class UserImage:
             for node in plan.nodes
             for is_wiped in (False, wipes)
         ]
+        if (key := (self._id, *orders)) in _inspections:
+            return _inspections[key]
         try:
             with temporary(self._client, self._id, [*launcher.COMMAND, "--inspect", *orders]) as container:
                 self._add_launcher(container)
-                found = json.loads(output_of(container))
+                _inspections[key] = json.loads(output_of(container))
         except Exception as error:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
             raise SetupError(
                 f"a container of the image {service.image} did not start: {short(error)}"
             ) from None
+        return _inspections[key]
+
+    def check(self) -> dict[str, str]:
+        """Raise `ConfigError` if a program is missing; return the kinds of shim that cannot work, with the reasons."""
+        service, found = self._service, self._found
         if found["missing"] and not service.binaries:
             raise ConfigError(
                 f"the system {service.name} needs the program {found['missing'][0]}, which the image {service.image} "
@@ -82,13 +138,12 @@ class UserImage:
     ) -> None:
         """Create the container of a node, which waits for `node.start`; `argv` is that of `Service.argv`."""
         mount = importlib.import_module("docker").types.Mount
-        is_root = (self._config.get("User") or "").partition(":")[0] in ROOT_USERS
         box.create(
             node,
             self._id,
             keeper([*launcher.COMMAND, argv[-1]], waits=True, has_launcher=True),
             environment={"LD_PRELOAD": "", **environment},  # the image's libraries are not for the launcher
-            user=self._service.user if is_root else "",
+            user=self._user,
             mounts=[mount(str(path), None) for path in (DATA, CONTROL)],
             healthcheck={"test": ["NONE"]},
             cap_add=[],
@@ -97,7 +152,7 @@ class UserImage:
         self._add_launcher(box.container(node))
 
     def start_helper(self, box: Box, node: str, environment: Mapping[str, str]) -> None:
-        """Start the helper of a container that has just started, and give the volumes to the image's user."""
+        """Start the helper of a container that has just started, and hand over its volumes."""
         target = box.container(node)
         volumes = [
             f"{mount.get('Name') or mount['Source']}:{mount['Destination']}"
@@ -112,4 +167,15 @@ class UserImage:
             volumes=volumes,
             environment=dict(environment),
         )
+        self.hand_over(box, node)
+
+    def hand_over(self, box: Box, node: str) -> None:
+        """Give the volumes to the user as whom the node runs."""
         box.run(node, f"chown --reference=/proc/1 {DATA} {CONTROL}")
+        if self._gives_up_root:
+            box.run(node, f"touch {CONTROL / launcher.NOT_AS_ROOT}")
+
+
+@functools.lru_cache(maxsize=16)  # once for a series of runs
+def _warn(message: str) -> None:
+    sys.stderr.write(f"warning: {message}\n")

@@ -22,6 +22,7 @@ from splitbrain.harness.clusters.real.target import RealTarget
 from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.record.facts import DiskLoss, LogMatch, Recovery
+from splitbrain.harness.record.files import portable_name
 from splitbrain.harness.record.node_events import NodeEvent, merge
 from splitbrain.harness.record.node_logs import LogTimes
 from splitbrain.harness.record.replicas import Replicas
@@ -150,6 +151,7 @@ class RealCluster(RealTarget):
 
     def discard_data(self) -> None:
         if (patterns := self.machines.service.keep) is not None:
+            patterns = (*patterns, *(portable_name(pattern, is_pattern=True) for pattern in patterns))
             for node in self.nodes:
                 kept.tidy(self.machines.directory / "nodes" / node, patterns)
 
@@ -190,10 +192,7 @@ class RealCluster(RealTarget):
 
     @functools.cached_property
     def _log_matches(self) -> list[LogMatch] | str | None:
-        try:
-            return self._patterns.search()
-        except OSError as error:
-            return f"{error.filename} cannot be searched: {error.strerror}"
+        return self._patterns.search()
 
     async def committed(self, leader: str | None) -> CommittedRequests | str:
         return await self.monitor.committed(leader)

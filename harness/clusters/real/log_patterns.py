@@ -47,15 +47,23 @@ class LogPatterns:
                 found += self._matches(name, io.BytesIO(data), base)
         return found
 
-    def search(self) -> list[LogMatch] | None:
-        """Return the first matches of each node, or None without patterns; raise `OSError` if a log is unreadable."""
+    def search(self) -> list[LogMatch] | str | None:
+        """Return the first matches of each node; None without patterns; or the reason why a panic may be missing."""
         if not self._patterns:
             return None
         found: list[LogMatch] = []
+        gaps = [
+            f"the log of {name} is incomplete: {node.log_error}"
+            for name, node in self._nodes.items()
+            if node.log_error
+        ]
         for name, node in self._nodes.items():
-            with node.log.open("rb") as file:
-                found += self._matches(name, file)
-        return found
+            try:
+                with node.log.open("rb") as file:
+                    found += self._matches(name, file)
+            except OSError as error:
+                gaps.append(f"{node.log} cannot be searched: {error.strerror}")
+        return gaps[0] if gaps and all(match.is_excused for match in found) else found
 
     def _matches(self, node: str, file: BinaryIO, base: int = 0) -> Iterator[LogMatch]:
         counts = {True: 0, False: 0}

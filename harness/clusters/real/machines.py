@@ -31,6 +31,8 @@ from splitbrain.nemesis.target import (
 PROBE_TIMEOUT_MS = 400.0
 
 Launch = Callable[[str], Awaitable[None]]
+#: Kills all nodes, calls a function for each, and starts them as if for the first time.
+Restart = Callable[[Callable[[str], Awaitable[None]]], Awaitable[None]]
 
 LINE_BYTES_MAX = 64 << 20  # from the clients' process
 
@@ -95,6 +97,11 @@ class Machines(ABC):
     @abstractmethod
     async def open(self, launch: Launch) -> None:
         """Create the machines, and start each node with `launch`."""
+
+    async def repair_start(self, restart: Restart) -> bool:
+        """Start the nodes in another way if they fail to start for a known reason; return whether that was done."""
+        del restart
+        return False
 
     async def close(self) -> None:  # noqa: B027 - optional
         """Do the part of the cleanup that needs the event loop."""

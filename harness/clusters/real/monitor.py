@@ -198,6 +198,8 @@ class Monitor:
                 return
             for name in self._nodes:
                 await self._supervisor.is_up(name)
+            if await self._machines.repair_start(self._supervisor.start_afresh):
+                deadline_s = asyncio.get_running_loop().time() + timeout_s
             if crashes := unexcused(self._supervisor.exits):
                 raise SetupError(f"cluster {config.cluster!r}: {crashes[0]}; see its log in {logs}")
             await asyncio.sleep(max(READY_POLL_S, self._machines.poll_s_min))

@@ -40,6 +40,7 @@ class RealNode:
         is_upgraded: its next start takes the programs of `Config.upgrade_to`.
         ahead_ns: how far the monotonic clock of its machine is ahead of ours.
         damaged_from: the offset in the log from which on it may lack synced data.
+        log_error: why some of its output may be missing from the log.
     """
 
     name: str
@@ -51,6 +52,7 @@ class RealNode:
     ahead_ns: int = 0
     damaged_from: int | None = None
     incarnations: list[Incarnation] = field(default_factory=list)
+    log_error: str = ""
 
     @property
     def can_respond(self) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 from splitbrain.harness.clusters.real.disks import Disk
 from splitbrain.harness.clusters.real.events import EventStream
@@ -83,6 +83,13 @@ class Supervisor:
         self._events.starting(name)
         await self._machines.start(name)
         node.is_up = True
+
+    async def start_afresh(self, reset: Callable[[str], Awaitable[None]]) -> None:
+        """Before the cluster is ready: kill, reset and start all nodes, and forget their exits."""
+        await asyncio.gather(*map(self.kill, self._nodes))
+        await asyncio.gather(*map(reset, self._nodes))
+        self.exits.clear()
+        await asyncio.gather(*map(self.launch, self._nodes))
 
     async def kill(self, name: str) -> None:
         """Send SIGKILL. Unsynced writes survive in the kernel, unless a power loss is active."""

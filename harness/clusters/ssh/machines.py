@@ -128,8 +128,12 @@ class SshMachines(Machines):
                 kept.unpack(archive, self.directory / "nodes" / node)
 
     async def _fetch_log(self, node: str) -> None:
-        with contextlib.suppress(Exception):  # a log that cannot be had must not keep anything alive
+        try:
             await self._site.pool.call(self._site.log, node, self.log_file(node))
+        except Exception as error:  # noqa: BLE001 - the cleanup must go on
+            self.nodes[node].log_error = str(error) or type(error).__name__
+        else:
+            self.nodes[node].log_error = ""
 
     def remove(self) -> None:
         if self._balancer is not None:

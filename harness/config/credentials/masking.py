@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import functools
-import json
 import os
 import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +15,8 @@ MASK = "***"
 #: A shorter secret is not masked: it occurs by chance, and its masks would spell it out.
 SECRET_CHARS_MIN = 4
 _CHUNK_BYTES = 1 << 20
+_ESCAPED_BYTES_MAX = 18  # of one character: a surrogate pair in JSON that is nested three times
+_SHORT_ESCAPES = {'"': '"', "/": "/", "'": "'", "\b": "b", "\f": "f", "\n": "n", "\r": "r", "\t": "t"}
 
 _known: set[str] = set()
 
@@ -47,17 +48,28 @@ def known() -> frozenset[str]:
 
 def mask(text: str) -> str:
     """Replace the registered secrets in a text."""
-    for spelling in _spellings(known()) if _known else ():
-        text = text.replace(spelling, MASK)
-    return text
+    if not _known:
+        return text
+    return _replace(_encoded(text), known(), lambda _found: MASK.encode()).decode(errors="surrogatepass")
 
 
 def mask_bytes(data: bytes, secrets: Iterable[str] | None = None) -> bytes:
     """Overwrite secrets, by default the registered ones, with as many asterisks, so that lengths and offsets hold."""
-    for spelling in _spellings(frozenset(_known if secrets is None else secrets)):
-        encoded = spelling.encode(errors="replace")
-        data = data.replace(encoded, b"*" * len(encoded))
+    return _replace(data, frozenset(_known if secrets is None else secrets), lambda found: b"*" * len(found))
+
+
+def _replace(data: bytes, secrets: frozenset[str], mask_of: Callable[[bytes], bytes]) -> bytes:
+    has_escapes = b"\\" in data
+    for spelling in _spellings(secrets):
+        if has_escapes:
+            data = _in_json(spelling).sub(lambda match: mask_of(match[0]), data)
+        else:
+            data = data.replace(encoded := _encoded(spelling), mask_of(encoded))
     return data
+
+
+def _encoded(text: str) -> bytes:
+    return text.encode(errors="surrogatepass")
 
 
 def mask_value(name: str, value: Any) -> Any:
@@ -76,7 +88,7 @@ def mask_value(name: str, value: Any) -> Any:
 
 def read_tail(path: Path, size: int) -> list[str]:
     """Return the lines in the last bytes of a log, masked before they are cut; none if it cannot be read."""
-    margin = max(map(len, _spellings(known())), default=0)
+    margin = _longest_bytes(known())
     try:
         with path.open("rb") as file:
             file.seek(max(0, file.seek(0, os.SEEK_END) - size - margin))
@@ -97,7 +109,7 @@ def mask_file(path: Path, secrets: Iterable[str]) -> None:
         OSError: the file cannot be read, or it holds a secret and cannot be written.
     """
     secrets = frozenset(secrets)
-    overlap = max(map(len, _spellings(secrets)), default=0)  # the longest is escaped, and so is ASCII
+    overlap = _longest_bytes(secrets)
     with path.open("rb", buffering=0) as file:
         for offset in range(0, path.stat().st_size, _CHUNK_BYTES):
             file.seek(offset)
@@ -108,9 +120,34 @@ def mask_file(path: Path, secrets: Iterable[str]) -> None:
                     out.write(masked)
 
 
+def _longest_bytes(secrets: frozenset[str]) -> int:
+    return _ESCAPED_BYTES_MAX * max(map(len, _spellings(secrets)), default=0)
+
+
+@functools.lru_cache(maxsize=4096)
+def _in_json(text: str) -> re.Pattern[bytes]:
+    """Match a text with any of its characters escaped, in up to three levels of JSON.
+
+    Each level doubles all backslashes. One alternative for each level keeps the search from backtracking over them.
+    """
+    widths = (8, 4, 2, 1) if "\\" in text else (1,)
+    return re.compile(
+        _encoded("|".join("".join(_char_pattern(char, width) for char in text) for width in widths))
+    )
+
+
+def _char_pattern(char: str, backslash_width: int) -> str:
+    units = char.encode("utf-16-be", "surrogatepass").hex(" ", 2).split()
+    forms = ["".join(rf"\\\\{{0,3}}u(?i:{unit})" for unit in units)]
+    if char in _SHORT_ESCAPES:
+        forms.append(rf"\\\\{{0,6}}{_SHORT_ESCAPES[char]}")
+    forms.append(re.escape(char * backslash_width if char == "\\" else char))
+    return f"(?:{'|'.join(forms)})"
+
+
 @functools.lru_cache(maxsize=1)
 def _spellings(secrets: frozenset[str]) -> list[str]:
-    """Return the ways in which programs print these secrets, the longest first."""
+    """Return the ways in which programs print these secrets, apart from JSON's escapes; the longest first."""
     found = {one for secret in secrets for one in _spellings_of(secret) if len(one) >= SECRET_CHARS_MIN}
     return sorted(found, key=lambda one: (-len(one), one))
 
@@ -119,7 +156,12 @@ def _spellings_of(secret: str) -> Iterator[str]:
     from urllib.parse import quote, quote_plus, unquote  # noqa: PLC0415 - most commands have no secret
 
     for text in (secret, unquote(secret), *re.split(r"\s*\n\s*", secret)):
-        in_json, data = json.dumps(text)[1:-1], text.encode(errors="replace")
-        yield from (text, in_json, json.dumps(text, ensure_ascii=False)[1:-1], json.dumps(in_json)[1:-1])
-        yield from (repr(text)[1:-1], repr(data)[2:-1], text.replace("'", "'\"'\"'"), text.replace("'", "''"))
+        data = text.encode(errors="replace")
+        yield from (
+            text,
+            repr(text)[1:-1],
+            repr(data)[2:-1],
+            text.replace("'", "'\"'\"'"),
+            text.replace("'", "''"),
+        )
         yield from (quote(data), quote(data, safe=""), quote_plus(data))

@@ -12,7 +12,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.record import files
+from splitbrain.harness.record import files, links
 from splitbrain.harness.report.page.document import POLICY, document
 from splitbrain.harness.report.page.source import Source, read
 
@@ -49,6 +49,8 @@ def write(source: Source, file: Path) -> Path:
     """
     text = document(source)
     try:
+        if file.name.endswith(files.PAGE):  # any other name is the user's choice, such as /dev/stdout
+            links.detach(file)
         file.write_text(text, encoding="utf-8")
     except OSError as error:
         raise SetupError(f"page {file}: cannot be written ({error.strerror}); choose another place") from None

@@ -242,8 +242,8 @@ def read(run_dir: Path) -> Source:
     Raises:
         ConfigError: the directory holds no run.
     """
-    plan = _decoded(run_dir / files.PLAN, _Plan)
     results = find_results(run_dir)
+    plan = _decoded(run_dir / files.PLAN, _Plan)
     trace = _decoded(run_dir / files.TRACE, Trace) if stored(run_dir / files.TRACE).exists() else Trace()
     if results is not None:
         results = upgraded(replace(results, details=results.details | trace.checks), run_dir)

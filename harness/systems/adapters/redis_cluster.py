@@ -11,6 +11,11 @@ from splitbrain.harness.systems.contract import Node, Refused
 
 SHARDS = 3
 SLOTS = 16_384
+#: The plain client of redis-py 5.2 raises `ResponseError` for these.
+_CLUSTER_ERRORS: dict[str, type[Exception]] = {
+    "MOVED": redis.exceptions.MovedError,
+    "CLUSTERDOWN": redis.exceptions.ClusterDownError,
+}
 
 
 class _Router(redis.Redis):
@@ -22,9 +27,18 @@ class _Router(redis.Redis):
 
     def execute_command(self, *command: Any, **options: Any) -> Any:
         try:
-            return self._link(self._home).execute_command(*command, **options)
+            return self._send(self._home, command, options)
         except redis.exceptions.MovedError as moved:
-            return self._link(moved.host).execute_command(*command, **options)
+            return self._send(moved.host, command, options)
+
+    def _send(self, address: str, command: tuple[Any, ...], options: dict[str, Any]) -> Any:
+        try:
+            return self._link(address).execute_command(*command, **options)
+        except redis.ResponseError as error:
+            code, _, detail = str(error).partition(" ")
+            if code in _CLUSTER_ERRORS:
+                raise _CLUSTER_ERRORS[code](detail) from error
+            raise
 
     def _link(self, address: str) -> Any:
         if address not in self._links:

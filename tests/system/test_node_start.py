@@ -1,0 +1,108 @@
+"""How a server is started on each cluster, and that none of its output is lost."""
+
+import json
+import os
+import shutil
+
+import pytest
+
+from splitbrain.harness.clusters.docker import images
+from splitbrain.harness.record.log_limit import LOG_BYTES_MAX
+from tests.support import defective_store
+
+pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]
+
+SERVE = "exec python3 {} 0.0.0.0 1 none"
+ADAPTER = f"""
+import pathlib, store
+
+class Db(store.Store):
+    node_count, ready_timeout_s = 1, 60
+    before = setup = "true"
+
+    def files(self, node):
+        return {{"store.py": pathlib.Path(store.__file__).read_text()}}
+
+    def prepare(self, node):
+        return [["sh", "-c", self.setup]]
+
+    def start(self, node):
+        return ["sh", "-c", self.before + "; {SERVE.format("store.py")}"]
+
+class AsStranger(Db):
+    user = "stranger"
+"""
+#: The panic is followed by more lines than the engine keeps.
+FLOOD = (
+    "yes `printf %0999d 0` | head -9000; echo 'panic: early'; yes `printf %0599d 0` | head -230000; echo last"
+)
+REFUSAL = "[ `whoami` = splitbrain ] || { echo 'panic: not as root' > /dev/stderr; exit 1; }"
+
+
+@pytest.fixture
+def run(cli, tmp_path):
+    shutil.copy(defective_store.__file__, tmp_path / "store.py")
+    (tmp_path / "db.py").write_text(ADAPTER)
+
+    def run(cluster, *options):
+        load = ("--fault", "none", "--time-limit", "1", "--recovery", "0", "--store", "runs")
+        done = cli("run", "--system", "db.py:Db", "--cluster", cluster, *load, *options, cwd=tmp_path)
+        assert done.returncode in (0, 1), done
+        return done, (tmp_path / "runs/latest/nodes/n1.log").read_text()
+
+    return run
+
+
+@pytest.mark.usefixtures("engine")
+@pytest.mark.parametrize("cluster", ["local", "virtual", "docker"])
+def test_a_server_inherits_no_ignored_signal(run, cluster):
+    _, log = run(cluster, "--system-option", "before=grep SigIgn /proc/self/status")
+    assert int(log.partition("SigIgn:")[2].split()[0], 16) & 0x7FFFFFFF == 0
+
+
+@pytest.mark.usefixtures("engine")
+@pytest.mark.parametrize("cluster", ["docker", "compose", "compose with a terminal"])
+def test_an_early_panic_is_found_and_kept(run, tmp_path, cluster):
+    has_terminal = cluster.endswith("terminal")
+    script = "echo 'panic: early'; echo last" if has_terminal else FLOOD
+    service = {
+        "image": images.node_image(),
+        "command": ["sh", "-c", f"cd /data; {script}; {SERVE.format('/store.py')}"],
+        "volumes": [f"{tmp_path}/store.py:/store.py:ro"],
+        "logging": {"driver": "none"},
+        "tty": has_terminal,
+    }
+    (tmp_path / "compose.yaml").write_text(json.dumps({"version": "2.4", "services": {"n1": service}}))
+    options = ("--system-option", f"before={script}") if cluster == "docker" else ("--file", "compose.yaml")
+    done, log = run(cluster.split()[0], *options)
+    assert (done.returncode, "panic: early\n  | " in done.stdout) == (1, True)
+    assert {"panic: early", "last"} <= set(log.splitlines())
+    assert len(log) <= LOG_BYTES_MAX
+
+
+@pytest.mark.usefixtures("engine")
+@pytest.mark.parametrize(
+    ("options", "is_root"),
+    [
+        (("--system-option", "before=echo running as root; touch /etc/mine || exit 1"), True),
+        (("--system-option", f"before={REFUSAL}"), False),
+        (("--system-option", f"setup={REFUSAL}"), False),
+        (("--system", "db.py:AsStranger", "--system-option", f"before={REFUSAL}"), False),
+    ],
+)
+def test_an_image_runs_as_root_unless_the_server_refuses(run, options, is_root):
+    done, _ = run("docker", "--image", images.BASE, *options)
+    assert (done.returncode, "run as user 10001" in done.stderr) == (0, not is_root)
+
+
+@pytest.mark.long
+def test_an_image_gets_the_python_that_its_adapter_needs(run, engine, tmp_path):
+    (tmp_path / "Dockerfile").write_text(f"FROM {images.BASE}\nRUN apt-get remove -y python3-minimal\n")
+    name = f"splitbrain-test-no-python:{os.getpid()}"
+    image, _ = engine.images.build(path=str(tmp_path), tag=name, rm=True)
+    try:
+        done, _ = run("docker", "--image", name)
+        engine.images.remove(f"splitbrain-system:python-{image.id[-images.TAG_LENGTH :]}")
+    finally:
+        engine.images.remove(name)
+    assert (done.returncode, "python3 was added" in done.stderr) == (0, True)
