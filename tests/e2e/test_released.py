@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shutil
 import subprocess
 import sys
 import tarfile
@@ -16,7 +17,7 @@ import pytest
 from splitbrain.harness.nightly import recheck
 
 RELEASED = Path(__file__).parents[1] / "released"
-PROGRAMS = RELEASED / "programs"
+PROGRAMS = RELEASED / "5c7fc1b/programs"
 WARNING = "the old name keeps working"
 
 
@@ -191,3 +192,21 @@ def test_runs_of_15cecb8b_keep_their_verdicts(cli, stored, pattern, code):
     for command, expected in (("check", code), ("report", 0), ("replay", code)):
         done = cli(command, run, cwd=place)
         assert done.returncode == expected, (command, done)
+
+
+@pytest.mark.parametrize(("pattern", "code"), [("store/*register*", 0), ("store/*redis*", 1)])
+def test_runs_of_2334bb2f_keep_their_verdicts(cli, stored, pattern, code):
+    place = stored("2334bb2f/project")
+    (run,) = place.glob(pattern)
+    for command, expected in (("check", code), ("report", 0), ("plot", 0), ("store verify", 0)):
+        done = cli(*command.split(), run, cwd=place)
+        assert done.returncode == expected, (command, done)
+
+
+@pytest.mark.system
+def test_the_virtual_failure_of_2334bb2f_is_found_again(cli, stored):
+    if shutil.which("redis-server") is None:
+        pytest.skip("no redis-server; on Debian: apt-get install redis-server")
+    place = stored("2334bb2f/project")
+    done = cli("replay", *(place / "failures").iterdir(), "--json", cwd=place)
+    assert (done.returncode, done.json["reproduced"]) == (1, 1)

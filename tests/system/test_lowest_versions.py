@@ -12,6 +12,8 @@ from pathlib import Path
 import pytest
 from uv import find_uv_bin
 
+from tests.system.test_systems_databases import server_options
+
 pytestmark = [pytest.mark.system, pytest.mark.long, pytest.mark.timeout(1800)]
 
 ROOT = Path(__file__).parents[2]
@@ -257,6 +259,26 @@ def python(install):
 @pytest.mark.parametrize("extra", USES)
 def test_the_lowest_versions_work(python, extra, tmp_path):
     call(python, "-c", PROLOGUE + USES[extra], cwd=tmp_path)
+
+
+@pytest.fixture(scope="module")
+def drivers(install):
+    return install(["databases"])
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        "redis register", "redis_cluster register", "postgresql append", "mysql append", "galera append",
+        "mongodb append", "nats register", "nats log", "rabbitmq total-queue", "zookeeper register",
+        "pysyncobj register",
+    ],
+)  # fmt: skip
+def test_an_adapter_is_valid_with_its_lowest_driver(drivers, case, tmp_path):
+    system, workload = case.split()
+    load = ("--workload", workload, "--fault", "none", "--time-limit", "3", "--rate", "30", "--recovery", "0")
+    server = ("--system", system, "--cluster", "local", *server_options(tmp_path, system))
+    call(drivers, "-m", "splitbrain", "run", *server, *load, cwd=tmp_path)
 
 
 def test_the_lowest_versions_show_a_bug_of_another_program(install, tmp_path):

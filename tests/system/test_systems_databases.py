@@ -30,10 +30,11 @@ def results(summary):
     return json.loads((Path(summary["run_dir"]) / "results.json").read_text())
 
 
-def judged(tmp_path, system, *options):
-    """What one run gave, of which nothing is left; skipped where the server is missing."""
+def server_options(tmp_path, system):
+    """Return the flags that start a system here; the test is skipped where the server is missing."""
     found = by_name(system)
     nodes = [f"n{number + 1}" for number in range(found.node_count or 3)]
+    options = ("--nodes", str(len(nodes)))
     if server := FROM_CONDA.get(system.partition(":")[0]):
         if not (SERVERS / server / "bin").is_dir():
             pytest.skip(f"no {server}; install it with: .ci/prepare servers {server}")
@@ -49,8 +50,13 @@ def judged(tmp_path, system, *options):
         Netns(("n1",)).close()
     except NetnsError as error:
         pytest.skip(str(error))
+    return options
+
+
+def judged(tmp_path, system, *options):
+    """What one run gave, of which nothing is left."""
     code, summary, said, pid = run(
-        tmp_path / "store", *LOAD, "--nodes", str(len(nodes)), *options, system=system
+        tmp_path / "store", *LOAD, *server_options(tmp_path, system), *options, system=system
     )
     assert code in (0, 1, 2), said
     assert left_by(pid) == []
