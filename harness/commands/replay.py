@@ -9,19 +9,20 @@ import argparse
 import json
 import math
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from rich.markup import escape
 
 from splitbrain.checkers.formats import unpack
-from splitbrain.checkers.verdict.text import one_line
+from splitbrain.checkers.verdict.text import one_line, one_message
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
-from splitbrain.harness.config import durations
+from splitbrain.harness.config import durations, flags
 from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.config.paths import from_here
+from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.config.validation import mistakes
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, ConfigError
 from splitbrain.harness.nightly.replay import Replay
@@ -65,6 +66,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="where the new run is stored (default: next to the original run; if FOLDER is not a run, the "
         "directory given in its plan.json)",
     )  # fmt: skip
+    flags.add_flags(parser, [SETTINGS["system_options"]], {})
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
@@ -72,7 +74,9 @@ def main(args: argparse.Namespace) -> int:
     """Replay and compare; the exit code is the verdict's, or 255 for nondeterminism within one version."""
     source: Path = unpack.stored(args.run_dir)
     _check_arguments(source, args)
-    replay = Replay(source, args.tries, args.cluster, args.until)
+    replay = Replay(
+        source, args.tries, args.cluster, args.until, **flags.options_of(args, ["system_options"])
+    )
     plan, saved, is_run = replay.plan, replay.saved, replay.is_run
     original = source.resolve()  # the new run moves the link `latest`
     recorded = divergence.history_bytes(source) if is_run else None
@@ -88,14 +92,21 @@ def main(args: argparse.Namespace) -> int:
         _print(console, one_line(f"warning: {mistake}"))
     results = find_results(original) if is_run and plan.config.cluster_kind.is_traced else None
     subject = ClusterSubject(None, results.history_sha256) if results and not plan.config.scenario else None
-    execution = _run(replay, Path(args.store) if args.store else beside, console, subject)
+    identical: bool | None = None
+    notes = ["--system-option has changed the system, so the history may differ"] * bool(args.system_options)
+
+    def compare(first: Execution) -> None:
+        nonlocal identical
+        if recorded is not None and not replay.is_moved:
+            identical, sentence = _compare(first, recorded)
+            notes.append(sentence)
+        is_unexplained = identical is False and not args.system_options
+        notes.extend(_virtual_notes(first, original, results, has_diverged=is_unexplained))
+
+    execution = _run(replay, Path(args.store) if args.store else beside, console, subject, compare)
     print_summary(execution, console)
-    is_comparable = not replay.is_moved and (
-        execution.plan.seed == plan.seed or not plan.config.cluster_kind.is_traced
-    )
-    identical = _compare(execution, recorded, console) if recorded is not None and is_comparable else None
-    for line in _virtual_notes(execution, original, results, has_diverged=identical is False):
-        _print(console, one_line(f"replay: {line}"))
+    for line in notes:
+        _print(console, f"replay: {one_message(line)}")
     is_same_version = recorded_by == version.current()
     if is_run and not is_same_version:
         _print(console, _other_version(recorded_by))
@@ -109,7 +120,8 @@ def main(args: argparse.Namespace) -> int:
         summary |= {"valid": JSON_VALID[replay.valid], "tries": replay.tries, "reproduced": replay.reproduced}
         sys.stdout.write(json.dumps(summary) + "\n")
     # A scenario is the user's code, which may have changed since.
-    if identical is False and plan.config.repeats_itself and is_same_version and not plan.config.scenario:
+    is_unchanged = is_same_version and not plan.config.scenario and not args.system_options
+    if identical is False and plan.config.repeats_itself and is_unchanged:
         return EXIT_INTERNAL
     return EXIT_CODES[replay.valid]
 
@@ -125,12 +137,21 @@ def _check_arguments(source: Path, args: argparse.Namespace) -> None:
         raise ConfigError(f"until is {args.until:g}; give a time of the run, such as 4.5s")
 
 
-def _run(replay: Replay, directory: Path, console: Console, subject: Subject | None) -> Execution:
-    """Make the tries, with a line for each on real nodes; return the run to show."""
+def _run(
+    replay: Replay,
+    directory: Path,
+    console: Console,
+    subject: Subject | None,
+    on_first: Callable[[Execution], None],
+) -> Execution:
+    """Make the tries, with a line for each on real nodes; return the run to show. Later tries may remove the first."""
 
     def execute(plan: Plan) -> Execution:
         with new_run(directory, plan) as run_dir:
-            return run_with_progress(plan, run_dir, console, subject)
+            execution = run_with_progress(plan, run_dir, console, subject)
+        if replay.tries == 1:
+            on_first(execution)
+        return execution
 
     for result in replay.run(execute):
         if replay.tries_max > 1 and not replay.plan.config.repeats_itself:
@@ -165,8 +186,8 @@ def _virtual_notes(
         yield f"stopped at {execution.results.sim_seconds:g} s; the nodes' {kept} are in {execution.run_dir / 'nodes'}"
 
 
-def _compare(execution: Execution, recorded: bytes, console: Console) -> bool:
-    """Report whether the history is the same; a real cluster repeats the plan, not the history."""
+def _compare(execution: Execution, recorded: bytes) -> tuple[bool, str]:
+    """Return whether the history is the same, also in words; a real cluster repeats the plan, not the history."""
     plan, replayed = execution.plan, divergence.history_bytes(execution.run_dir)
     extent = ""
     if plan.until_s is not None:
@@ -185,5 +206,4 @@ def _compare(execution: Execution, recorded: bytes, console: Console) -> bool:
             "the same operations and faults were repeated, but the history differs because timing varies "
             "on real nodes"
         )
-    _print(console, f"replay: {sentence}")
-    return identical
+    return identical, sentence

@@ -57,6 +57,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
         next_trial: the number of the first trial that has not been run.
         version: of the format; 1 until the signature has been migrated, which takes a run that fails.
         last_seen: when a recheck last showed it, in ISO 8601 and UTC; "" if none has.
+        real_cluster: for a failure of the virtual cluster, the result of its tries on a real one; "" before those.
     """
 
     suite: str
@@ -71,6 +72,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     next_trial: int = 0
     version: int = 1
     last_seen: str = ""
+    real_cluster: str = ""
 
     @property
     def is_failing(self) -> bool:

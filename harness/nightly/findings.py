@@ -39,6 +39,7 @@ class Finding:
         accepted: the user's reason why it does not fail the night.
         is_crash: a node crashed, which leaves a run unknown rather than invalid.
         server_version: as tonight's last recheck reported it.
+        real_cluster: for a failure of the virtual cluster, whether a real one agrees, or why that is not known.
     """
 
     suite: str
@@ -56,6 +57,7 @@ class Finding:
     accepted: str | None = None
     is_crash: bool = False
     server_version: str | None = None
+    real_cluster: str = ""
 
     @property
     def valid(self) -> Valid:
@@ -103,6 +105,7 @@ class Finding:
             "fixed": f"fixed (0 of {evidence.clean} trials failed, {CONFIDENCE:.0%} confidence)",
             "passes": "stays fixed",
         }[self.state]
+        words += f"; {self.real_cluster}" if self.real_cluster else ""
         return words if self.accepted is None else f"{words}; accepted: {self.accepted}"
 
 

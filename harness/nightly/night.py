@@ -24,7 +24,7 @@ from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import run_tasks
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError, SplitbrainError
-from splitbrain.harness.nightly import corpus, schedule, trials
+from splitbrain.harness.nightly import corpus, real_cluster, schedule, trials
 from splitbrain.harness.nightly.corpus import Failure
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
 from splitbrain.harness.nightly.recheck import Recheck
@@ -39,6 +39,7 @@ from splitbrain.harness.verdict.signature import describe
 
 #: The shares of the budget by which the rechecks, the fresh seeds and the shrinking end. The rest measures rates.
 RECHECKS_END, FRESH_END, SHRINKING_END = 0.5, 0.8, 0.95
+REAL_TRIES_END = 0.88  # but the first try of each failure may start until the budget ends
 SHRINK_S_MAX = 60.0
 SHRINK_S_MIN, SHRUNK_LATE_MAX = 10.0, 3  # even after the budget: readers come for the timeline
 RUNS_KEPT = 3  # run directories of one finding
@@ -104,6 +105,7 @@ class _NightRunner:
             if recheck.other is not None and recheck.finding.state not in FAILING:
                 self._add_failure(recheck.finding.suite, *recheck.other)
         self._run_fresh_seeds(self._time_at(FRESH_END))
+        self._try_on_real_cluster()
         self._shrink(self._time_at(SHRINKING_END))
         self._explain()
         failing = [recheck for recheck in self._rechecks if recheck.finding.state in FAILING]
@@ -312,6 +314,25 @@ class _NightRunner:
             store.discard(Path(result.run_dir))
         else:
             finding.run_dir = finding.run_dir or result.run_dir
+
+    def _try_on_real_cluster(self) -> None:
+        """Try the virtual failures in turn. This precedes shrinking, which leaves a plan that needs exact timing."""
+        tries: dict[Recheck, list[Result]] = {
+            one: []
+            for one in self._rechecks
+            if one.finding.state in FAILING and one.saved.plan.config.cluster_kind.is_traced
+        }
+        untried = [one for one in tries if not one.failure.real_cluster]
+        for recheck in untried * real_cluster.TRIES_MAX:
+            results = tries[recheck]
+            until_s = self._time_at(REAL_TRIES_END if results else 1.0)
+            if time.monotonic() >= until_s or real_cluster.is_settled(recheck.failure, results):
+                continue
+            task = real_cluster.task_of(recheck.saved, recheck.finding.run_dir)
+            results += [result for _, _, result in self._run([(recheck, task)], is_parallel=False)]
+        for recheck, results in tries.items():
+            recheck.add_real_tries(results)
+            self._log(f"saved failure {recheck.saved.name}: {recheck.finding.real_cluster}")
 
     # -- shrinking and explaining ---------------------------------------------------------------------------------
 

@@ -8,10 +8,11 @@ the end of the night, because a fresh seed may still show it.
 from __future__ import annotations
 
 import datetime as dt
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from splitbrain.harness.nightly import trials
+from splitbrain.harness.nightly import real_cluster, trials
 from splitbrain.harness.nightly.corpus import VERSION, Failure, Saved
 from splitbrain.harness.nightly.evidence import Evidence
 from splitbrain.harness.nightly.findings import FAILING, Finding
@@ -132,6 +133,11 @@ class Recheck:
         finding.signature = signature
         evidence = evidence.after_sighting(is_trial=is_trial)
         self._change(state="open", fixed=None, signature=signature, version=VERSION, evidence=evidence)
+
+    def add_real_tries(self, results: Sequence[Result]) -> None:
+        """Record what a real cluster made of this virtual failure. Without a conclusion, a later night tries again."""
+        self._change(real_cluster=self.failure.real_cluster or real_cluster.conclusion(self.failure, results))
+        self.finding.real_cluster = self.failure.real_cluster or real_cluster.why_inconclusive(results)
 
     def conclude(self, day: str) -> None:
         """At the end of the night: mark the failure as fixed if the evidence is sufficient."""

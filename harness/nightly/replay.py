@@ -4,28 +4,27 @@ A failure on real nodes is tried until it shows. So is a saved deterministic fai
 with its original plan and then with trials (`harness.nightly.trials`). Unlike a night, a replay stores no evidence.
 
 On a virtual cluster the same plan would pass again, so each try after a miss has another seed and nearby timings.
+Any change of a server shifts its timing, so there a failure passes only after `TRIES_REAL` tries.
 """
 
 from __future__ import annotations
 
 import contextlib
 import enum
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
+from typing import Any
 
 from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import plan as plans
-from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
 from splitbrain.harness.config.seeds import Streams, below
-from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError, Valid
 from splitbrain.harness.nightly import corpus, trials
 from splitbrain.harness.nightly.corpus import Failure, Saved
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, links, store
-from splitbrain.harness.record.divergence import has_diverged
 from splitbrain.harness.record.performed import performed
 from splitbrain.harness.record.results import read_results
 from splitbrain.harness.run.execute import Execution
@@ -54,10 +53,10 @@ class Replay:
     Args:
         cluster: another kind of cluster on which to look for the same failure.
         until_s: the time at which to stop.
+        system_options: options to set in addition to the plan's, or in their place.
 
     Attributes:
         is_moved: it runs on another kind of cluster than the source did.
-        is_exact: the source's history is expected again.
         is_run: the source is a run directory.
         saved: the failure to look for; with None any failure counts.
         tries_max: the requested number of tries, or else the default for this source.
@@ -68,13 +67,22 @@ class Replay:
     """
 
     def __init__(
-        self, source: Path, tries: int | None = None, cluster: str | None = None, until_s: float | None = None
+        self,
+        source: Path,
+        tries: int | None = None,
+        cluster: str | None = None,
+        until_s: float | None = None,
+        system_options: Mapping[str, Any] | None = None,
     ) -> None:
         self.is_run = source.is_dir() and not (source / files.FAILURE).exists()
         plan, self.saved = _read_run(source, cluster) if self.is_run else _read_plan(source)
+        plan = _with_options(plan, system_options)
+        if (saved := self.saved) is not None:
+            original = saved.original and _with_options(saved.original, system_options)
+            self.saved = saved._replace(plan=_with_options(saved.plan, system_options), original=original)
         self.is_moved = cluster not in (None, plan.config.cluster)
         if cluster is not None and self.is_moved:
-            plan = _moved(plan, cluster)
+            plan = trials.moved(plan, cluster)
         is_traced = plan.config.cluster_kind.is_traced
         if until_s is not None and not is_traced:
             raise ConfigError(
@@ -83,11 +91,9 @@ class Replay:
             )
         self.plan = self._next_plan = single_run.prepare(replace(plan, until_s=until_s))
         self._is_deterministic = plan.config.repeats_itself
-        self.is_exact = self.is_run and (
-            self._is_deterministic or (is_traced and not self.is_moved and not has_diverged(source))
-        )
+        is_exact = self.is_run and self._is_deterministic and not system_options
         self._stops_early = tries is None
-        if self.saved is None or self.is_exact or until_s is not None:
+        if self.saved is None or is_exact or until_s is not None:
             self.tries_max = tries or 1
         else:
             self.tries_max = tries or (TRIES_SIMULATED if self._is_deterministic else TRIES_REAL)
@@ -154,8 +160,14 @@ class Replay:
     def valid(self) -> Valid:
         """The verdict of the run that is shown. A shrunk run counts as valid if the check that had failed passes."""
         verdict = self.shown.results.verdict
+        if self._needs_more_tries and verdict != "invalid":
+            return "unknown"
         is_saved = self.saved is not None and not self.is_run
         return "valid" if verdict == "unknown" and is_saved and self.clean == self.tries else verdict
+
+    @property
+    def _needs_more_tries(self) -> bool:
+        return self.saved is not None and self.plan.config.cluster_kind.is_traced and self.tries < TRIES_REAL
 
     @property
     def conclusion(self) -> str:
@@ -166,7 +178,23 @@ class Replay:
         if self.reproduced:
             return f"the failure was reproduced in {self.reproduced} of {tries}"
         remark = f"; {others} of them had no verdict, or failed in a different way" if others else ""
+        if self._needs_more_tries and self.valid == "unknown":
+            remark += (
+                f"; the verdict is unknown: any change shifts the timing, so a pass takes {TRIES_REAL} tries"
+            )
         return f"the failure was not reproduced in {tries}{remark}"
+
+
+def _with_options(plan: Plan, options: Mapping[str, Any] | None) -> Plan:
+    if not options:
+        return plan
+    if plan.config.is_scenario:
+        raise ConfigError(
+            "a scenario starts its own nodes, and has no system options; remove --system-option"
+        )
+    return replace(
+        plan, config=replace(plan.config, system_options={**plan.config.system_options, **options})
+    )
 
 
 def _read_plan(source: Path) -> tuple[Plan, Saved | None]:
@@ -178,22 +206,6 @@ def _read_plan(source: Path) -> tuple[Plan, Saved | None]:
     if not source.is_dir() and plan.config.repeats_itself:  # that very plan was asked for
         return plan, None
     return trials.for_replay(plan), saved
-
-
-def _moved(plan: Plan, cluster: str) -> Plan:
-    """Return the plan for another kind of cluster, without the settings that only its own kind has."""
-    old, new = plan.config.cluster_kind, cluster_kind(cluster)
-    if plan.config.is_scenario or new.is_simulated or "hosts" in new.settings:
-        choices = [
-            name
-            for name, kind in CLUSTER_KINDS.items()
-            if not kind.is_simulated and "hosts" not in kind.settings
-        ]
-        remedy = "remove --cluster" if plan.config.is_scenario else f"give one of {', '.join(choices)}"
-        raise ConfigError(f"this run cannot be moved to cluster {cluster!r}; {remedy}")
-    defaults = {name: SETTINGS[name].default for name in old.settings if name not in new.settings}
-    config = replace(plan.config, cluster=cluster, shuffled_wakeups=False, random_commands=False, **defaults)
-    return replace(plan, config=config, is_replay=True)
 
 
 def _read_run(run_dir: Path, cluster: str | None) -> tuple[Plan, Saved | None]:

@@ -364,6 +364,7 @@ def to_json(night: Night) -> dict[str, Any]:
                 "status": finding.status,
                 "server_version": finding.server_version,
                 "versions": finding.versions,
+                "real_cluster": finding.real_cluster or None,
                 "accepted": finding.accepted,
                 "evidence": msgspec.to_builtins(finding.evidence) | {"needed": finding.needed},
                 "command": finding.command,

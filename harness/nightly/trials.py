@@ -15,8 +15,11 @@ from random import Random
 
 from msgspec.structs import replace
 
+from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
 from splitbrain.harness.config.requirements import waived
 from splitbrain.harness.config.seeds import Streams
+from splitbrain.harness.config.table import SETTINGS
+from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.nightly.corpus import Saved
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.divergence import has_diverged
@@ -70,6 +73,22 @@ def reproduction_of(plan: Plan, run_dir: Path) -> Plan:
     """Return the plan that is most likely to repeat a stored run."""
     is_exact = plan.config.cluster_kind.is_traced and not has_diverged(run_dir)
     return plan if is_exact else performed(plan, run_dir)
+
+
+def moved(plan: Plan, cluster: str) -> Plan:
+    """Return the plan for another kind of cluster, without the settings that only its own kind has."""
+    old, new = plan.config.cluster_kind, cluster_kind(cluster)
+    if plan.config.is_scenario or new.is_simulated or "hosts" in new.settings:
+        choices = [
+            name
+            for name, kind in CLUSTER_KINDS.items()
+            if not kind.is_simulated and "hosts" not in kind.settings
+        ]
+        remedy = "remove --cluster" if plan.config.is_scenario else f"give one of {', '.join(choices)}"
+        raise ConfigError(f"this run cannot be moved to cluster {cluster!r}; {remedy}")
+    defaults = {name: SETTINGS[name].default for name in old.settings if name not in new.settings}
+    config = replace(plan.config, cluster=cluster, shuffled_wakeups=False, random_commands=False, **defaults)
+    return replace(plan, config=config, is_replay=True)
 
 
 def nearby(plan: Plan, seed: int, rng: Random) -> Plan:

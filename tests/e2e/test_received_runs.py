@@ -112,6 +112,6 @@ def test_a_long_log_keeps_its_start_end_panics_and_line_numbers(tmp_path):
 
 def test_an_incomplete_log_is_no_pass_and_hides_no_panic(tmp_path):
     node = RealNode("n1", tmp_path / "n1.log", log_error="connection lost")
-    node.log.write_text("panic: a\n")
+    node.log.write_text("fine\n" * 50_000 + "panic: a\n")
     assert LogPatterns(["fatal"], {"n1": node}).search() == "the log of n1 is incomplete: connection lost"
-    assert [match.message for match in LogPatterns(["panic"], {"n1": node}).search()] == ["panic: a"]
+    assert [match.line_number for match in LogPatterns(["^panic"], {"n1": node}).search()] == [50_001]

@@ -67,8 +67,7 @@ class LogPatterns:
 
     def _matches(self, node: str, file: BinaryIO, base: int = 0) -> Iterator[LogMatch]:
         counts = {True: 0, False: 0}
-        number = 1
-        while counts[False] < MATCHES_MAX and (raw := file.readline(LINE_BYTES_MAX)):
+        for number, raw in self._candidates(file):
             line = raw.decode(errors="replace").rstrip("\r\n")
             match = next(filter(None, (pattern.search(line) for pattern in self._patterns)), None)
             offset = base + file.tell() - len(raw)
@@ -79,7 +78,22 @@ class LogPatterns:
                 shown = masked[max(0, start - SHOWN_CHARS // 2) :][:SHOWN_CHARS]
                 message = masked[start:][:SHOWN_CHARS]
                 yield LogMatch(node, number, message, (shown, *_peek(file)), is_excused, offset)
-            number += raw.endswith(b"\n")
+            if counts[False] == MATCHES_MAX:
+                return
+
+    def _candidates(self, file: BinaryIO) -> Iterator[tuple[int, bytes]]:
+        """Read and yield the numbered lines of each block that has a match. Skipping the others is much faster."""
+        number = 1
+        while block := file.read(LINE_BYTES_MAX) + file.readline(LINE_BYTES_MAX):
+            lines = [line.rstrip("\r") for line in set(block.decode(errors="replace").split("\n"))]
+            if not any(any(map(pattern.search, lines)) for pattern in self._patterns):
+                number += block.count(b"\n")
+                continue
+            end = file.tell()
+            file.seek(end - len(block))
+            while file.tell() < end and (raw := file.readline(LINE_BYTES_MAX)):
+                yield number, raw
+                number += raw.endswith(b"\n")
 
     def is_excused(self, node: str, offset: int) -> bool:
         """Return whether a fault excuses a panic at this offset of a node's log."""

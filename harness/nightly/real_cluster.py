@@ -1,0 +1,47 @@
+"""Tries a failure of the virtual cluster on a real one, to tell whether Linux agrees.
+
+The result never changes the failure's state: a real cluster may need thousands of runs to meet the same timing.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.nightly import trials
+from splitbrain.harness.nightly.corpus import Failure, Saved
+from splitbrain.harness.record.performed import performed
+from splitbrain.harness.subjects.base import Result, Task
+
+CLUSTER = "local"  # it runs the same programs of this machine
+TRIES_MAX = 5
+OUT_OF_TIME = "not tried on a real cluster: the budget ran out"
+
+
+def task_of(saved: Saved, run_dir: str | None) -> Task:
+    """Return the task of a try. With the virtual run, its faults hit the nodes that have the same roles."""
+    plan = saved.plan if run_dir is None else performed(saved.plan, Path(run_dir))
+    return trials.task_of(trials.moved(plan, CLUSTER))
+
+
+def is_settled(failure: Failure, results: Sequence[Result]) -> bool:
+    """Return whether no further try is needed."""
+    return len(results) >= TRIES_MAX or any(one.broken or failure.signature_in(one) for one in results)
+
+
+def conclusion(failure: Failure, results: Sequence[Result]) -> str:
+    """Describe the result of the tries; "" if none had a verdict."""
+    if any(map(failure.signature_in, results)):
+        return f"also fails on the real cluster {CLUSTER}, at try {len(results)}"
+    if other := next((one for one in results if one.is_failure), None):
+        return f"fails in a different way on the real cluster {CLUSTER}: {other.signature}"
+    if clean := sum(trials.is_clean(one, failure.check) for one in results):
+        tries = counted(clean, "try", "tries")
+        return f"not reproduced in {tries} on the real cluster {CLUSTER}, which does not rule it out"
+    return ""
+
+
+def why_inconclusive(results: Sequence[Result]) -> str:
+    """Describe tries without a `conclusion`."""
+    return f"no verdict on the real cluster {CLUSTER}: {results[-1].reason}" if results else OUT_OF_TIME

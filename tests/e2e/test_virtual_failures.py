@@ -1,0 +1,77 @@
+"""A failure of the virtual cluster is not dismissed by a replay that diverges, or by a real cluster."""
+
+import json
+import shutil
+
+import pytest
+
+from splitbrain.harness.nightly import real_cluster, replay
+from splitbrain.harness.nightly.corpus import VERSION, Failure
+from splitbrain.harness.subjects.base import Result
+from tests.support import defective_store
+
+KILL = {
+    "id": "a",
+    "start_ms": 400,
+    "stop_ms": 600,
+    "fault": {"fault": "kill", "aim": "named", "nodes": ["n1"]},
+}
+SETTINGS = """
+cluster = "virtual"
+system = "db.py:Store"
+system-option = "defect=panics"
+rate = 20
+recovery = 0
+"""
+
+
+@pytest.fixture
+def project(tmp_path, monkeypatch, host_tracer):
+    del host_tracer
+    shutil.copy(defective_store.__file__, tmp_path / "db.py")
+    monkeypatch.chdir(tmp_path)
+    return tmp_path
+
+
+def test_a_replay_that_diverges_passes_only_after_a_search(cli, project, monkeypatch):
+    monkeypatch.setattr(replay, "TRIES_REAL", 2)
+    (project / "kill.json").write_text(json.dumps([KILL]))
+    (project / "db.toml").write_text(SETTINGS)
+    found = cli(
+        "run", "--config", "db.toml", "--fault-plan", "kill.json", "--time-limit", 2, "--seed", 1, "--json"
+    )
+    assert found.returncode == 1
+    fixed = ("replay", found.json["run_dir"], "--system-option", "defect=none", "--json")
+    assert cli(*fixed, "--tries", 1).returncode == 2
+    searched = cli(*fixed)
+    assert (searched.returncode, searched.json["tries"]) == (0, 2)
+    assert searched.json["seed"] != 1
+
+
+def test_a_simulated_run_may_differ_with_another_option(cli, tmp_path):
+    cli("run", "--time-limit", 1, "--fault", "none", "--seed", 1, cwd=tmp_path)
+    done = cli("replay", "latest", "--system-option", "pre_vote=false", "--json", cwd=tmp_path)
+    assert (done.returncode, done.json["identical"]) == (0, False)
+    assert cli("replay", "latest", "--system-option", "absent=1", cwd=tmp_path).returncode == 254
+
+
+def test_tries_without_a_verdict_say_nothing_about_a_failure():
+    failure = Failure(suite="s", signature="logs: x (db)", since="", found_by="", version=VERSION)
+    unknown, valid = Result(seed=1, valid="unknown"), Result(seed=1, valid="valid")
+    assert real_cluster.conclusion(failure, [unknown]) == ""
+    assert "not reproduced in 1 try" in real_cluster.conclusion(failure, [unknown, valid])
+
+
+@pytest.mark.system
+def test_a_night_says_whether_a_real_cluster_agrees(cli, project):
+    (project / "splitbrain.toml").write_text(
+        f'budget = "30s"\nruns = 1\n[suites.db]\nfault = "kill"\ntime-limit = 4{SETTINGS}'
+    )
+    night = cli("nightly", "--seed", 1, "--jobs", 1, "--json")
+    (finding,) = night.json["findings"]
+    assert (night.returncode, finding["real_cluster"].partition(",")[0]) == (
+        1,
+        "also fails on the real cluster local",
+    )
+    for file in (project / "nightly/summary.md", *project.glob("failures/*/failure.json")):
+        assert finding["real_cluster"] in file.read_text()
