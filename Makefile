@@ -20,6 +20,9 @@ unexport PYTHONDONTWRITEBYTECODE
 # Once these have changed, checks run interpreted until make has compiled them again.
 KERNELS := $(wildcard checkers/compiled/*.py)
 
+TRACER := $(wildcard nemesis/linux/tracer/*.[ch])
+CLANG_FORMAT ?= clang-format-14
+
 CORE_TESTS := $(foreach part,elections log membership options progress quorum reads replication snapshots stability \
   scenarios,$(wildcard tests/unit/raft/test_$(part).py)) splitbrain/raft/core
 
@@ -69,6 +72,8 @@ cover: $(VENV)/.dev     ## the protocol core's own tests reach every branch of i
 check: $(VENV)/.dev     ## static checks: style, types, architecture
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
+	$(CLANG_FORMAT) --dry-run --Werror $(TRACER)
+	$(CC) -fsyntax-only -Wall -Wextra -Werror $(filter %.c,$(TRACER))
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 
@@ -78,6 +83,7 @@ site: $(VENV)/.dev      ## the manual as a site, in build/site
 format: $(VENV)/.dev
 	$(BIN)/ruff check --fix .
 	$(BIN)/ruff format .
+	$(CLANG_FORMAT) -i $(TRACER)
 
 constraints: | $(BIN)/python  ## pin what pyproject.toml has gained; ARGS=--upgrade moves every pin to the newest version
 	$(INSTALL) uv

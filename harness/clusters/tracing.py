@@ -7,20 +7,30 @@ timeout. So a pause is the absence of steps, and a clock fault is a change of th
 from __future__ import annotations
 
 import functools
+import os
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Sequence
-from contextlib import closing
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, contextmanager
 from pathlib import Path
+from types import SimpleNamespace
 
 from splitbrain.harness.clusters.real.remembered import cache_directory
-from splitbrain.harness.config.seeds import HasRandom, below, pick
+from splitbrain.harness.config.seeds import HasRandom, Streams, below, pick
 from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.loop import NEVER_US, US_PER_S
 from splitbrain.nemesis.linux import tracer
 from splitbrain.nemesis.linux.shim import ShimError
-from splitbrain.nemesis.linux.tracer.control import NEVER_NS, RUNNING, Control, Reply, SocketHandler
+from splitbrain.nemesis.linux.tracer.control import (
+    NEVER_NS,
+    RUNNING,
+    Control,
+    Reply,
+    SocketCall,
+    SocketResult,
+    Sockets,
+)
 
 #: Of a machine at the start of a run: programs take a monotonic time near 0 for "never".
 UPTIME_US = 1_000 * US_PER_S
@@ -29,6 +39,7 @@ WALL_OFFSET_NS_MAX = 500_000
 #: The most that timers fire late; each process draws one. Exact timers would hide races between them.
 TIMER_LATENCIES_NS = (50_000, 1_000_000, 1_000_000, 10_000_000)
 PROBE_TIMEOUT_S = 60
+CALL_LOG_VARIABLE = "SPLITBRAIN_LOG_CALLS"
 
 
 @functools.cache
@@ -41,6 +52,17 @@ def find_tracer(*options: str) -> Path | str:
         return str(error)
 
 
+class _IdleSockets:
+    """Sockets on which every call succeeds and nothing happens."""
+
+    def perform(self, call: SocketCall) -> SocketResult:
+        del call
+        return SocketResult()
+
+    def take_changes(self) -> list[bytes]:
+        return []
+
+
 def _probe(program: Path, options: Sequence[str]) -> str:
     """Trace a program that creates a socket; return what went wrong, or ""."""
     command = [sys.executable, "-ISc", "import _socket; _socket.socket()"]
@@ -50,40 +72,64 @@ def _probe(program: Path, options: Sequence[str]) -> str:
         if time.monotonic() > deadline_s:
             raise subprocess.TimeoutExpired(str(program), PROBE_TIMEOUT_S)
 
-    with closing(Control(lambda _call: None)) as control:
-        with control.tracer_end as end:
+    true_time = SimpleNamespace(now_us=0)
+    traced = TracedProcess(program, SimClock(true_time), Streams(0).stream("probe"), _IdleSockets())
+    with closing(traced.control):
+        with traced.starting(options) as (wrapper, descriptor):
             process = subprocess.Popen(  # noqa: S603 - our own program
-                [program, str(end.fileno()), "0", "0", *options, "--", *command],
-                pass_fds=[end.fileno()], stdin=subprocess.DEVNULL, stderr=subprocess.PIPE,
-            )  # fmt: skip
-        reply = control.step(UPTIME_US * 1000, 0, check_deadline)
-        while reply is not None and reply.exit_status == RUNNING and reply.deadline_ns < NEVER_NS:
+                [*wrapper, *command], pass_fds=[descriptor], stdin=subprocess.DEVNULL, stderr=subprocess.PIPE
+            )
+        while (
+            (reply := traced.step(check_deadline))
+            and reply.exit_status == RUNNING
+            and traced.due_us() < NEVER_US
+        ):
             check_deadline()
-            reply = control.step(reply.deadline_ns, 0, check_deadline)
+            true_time.now_us = traced.due_us()
     errors = process.communicate(timeout=PROBE_TIMEOUT_S)[1].decode(errors="replace").strip()
     if reply is not None and reply.exit_status == 0:
         return ""
     return errors or f"the tracer ended with code {process.returncode}"
 
 
-class Tracee:
-    """The simulator's side of one traced program.
+class TracedProcess:
+    """The simulator's side of one traced program: a Maelstrom node, or a host of a virtual cluster.
 
     Attributes:
-        wrapper: the start of the tracer's command line. Options follow, then `--` and the program.
         preemptions: how often a spinning thread was interrupted, at a point that the seed does not determine.
     """
 
     def __init__(
-        self, program: Path, clock: SimClock, rng: HasRandom, on_socket_call: SocketHandler | None = None
+        self, program: Path, clock: SimClock, rng: HasRandom, sockets: Sockets | None = None
     ) -> None:
-        self.control = Control(on_socket_call)
-        settings = (self.control.tracer_end.fileno(), below(rng, 1 << 53), pick(rng, TIMER_LATENCIES_NS))
-        self.wrapper = (str(program), *map(str, settings))
+        self.control = Control(sockets)
         self.preemptions = 0
-        self._clock = clock
+        self._program, self._clock = program, clock
+        self._settings = below(rng, 1 << 53), pick(rng, TIMER_LATENCIES_NS)
         self._wall_offset_ns = below(rng, WALL_OFFSET_NS_MAX)
         self._deadline_ns = NEVER_NS
+
+    @contextmanager
+    def starting(
+        self, options: Sequence[str] = (), *, log: Path | None = None, preload: Path | None = None
+    ) -> Iterator[tuple[list[str], int]]:
+        """Yield the words to put before the program's command line, and a descriptor that it must inherit.
+
+        Args:
+            options: for the tracer.
+            log: the program's log, beside which the optional log of calls is written.
+            preload: the path at which the program sees the tracer's library, if the options mount it elsewhere.
+        """
+        with self.control.tracer_end as end:
+            words = [self._program, end.fileno(), *self._settings]
+            if log is not None and os.environ.get(CALL_LOG_VARIABLE):
+                words += ["--log", log.with_suffix(".calls")]
+            words += [*options, "--preload", preload or tracer.preload_of(self._program), "--"]
+            try:
+                yield list(map(str, words)), end.fileno()
+            except BaseException:
+                self.control.close()
+                raise
 
     def step(self, on_wait: Callable[[], object], signal: int = 0) -> Reply | None:
         """Run the program at the present time; see `Control.step`."""

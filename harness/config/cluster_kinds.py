@@ -59,7 +59,11 @@ CLUSTER_KINDS = {
         ClusterKind("ssh", (*_PROGRAMS, "hosts"), programs="remote", needs_hosts=True),
         ClusterKind("compose", ("hosts", "compose_file"), names_nodes=True),
         ClusterKind(
-            "virtual", ("binaries", "upgrade_to"), programs="machine", is_traced=True, is_parallel=True
+            "virtual",
+            ("binaries", "upgrade_to", "date"),
+            programs="machine",
+            is_traced=True,
+            is_parallel=True,
         ),
     )
 }

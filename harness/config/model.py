@@ -110,6 +110,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         crash_model: `strict` or `ordered`; see `nemesis.crash_model`. A stored plan that lacks it has `ordered`.
         damaged_nodes: the total number of nodes hit by faults that destroy synced data; None for at most a minority.
         upgrade_to: a directory with the programs of another version, for the faults `upgrade` and `upgrade-downgrade`.
+        date: on `virtual`, the wall clock at the start (`harness.config.dates`); None for 2023-11-14.
         node_cpus, node_memory_mb: the resource limits of each node, on `local` and `docker`; None for no limit.
         hosts: for the cluster `ssh`, one `[user@]host[:port][=address]` for each node; for `compose`, the service or
             container of each node.
@@ -171,6 +172,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     keep_going: bool = False
     crash_model: str = "strict"
     assume_fixed_primary: bool = False
+    date: str | None = None
 
     @property
     def is_scenario(self) -> bool:

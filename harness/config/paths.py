@@ -152,6 +152,18 @@ def _projects_of(folder: Path) -> list[Path]:
     ]
 
 
+def project_of(spec: str) -> Path | None:
+    """Return the root of the project that has the file of `FILE.py:NAME`; None for any other name."""
+    file, colon, _ = spec.partition(".py:")
+    if not colon:
+        return None
+    folder = Path(file).parent.resolve()
+    roots = (
+        one for one in (folder, *folder.parents[:-1]) if any((one / mark).exists() for mark in _PROJECT_MARKS)
+    )
+    return next(roots, folder)
+
+
 def _tails(path: Path) -> list[Path]:
     parts = [part for part in path.parts if part not in ("..", path.anchor)]
     return [Path(*parts[start:]) for start in range(len(parts))]

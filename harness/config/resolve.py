@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 
 from msgspec.structs import asdict, replace
 
+from splitbrain.harness.config import dates
 from splitbrain.harness.config.model import Config, ScenarioConfig, explicit_settings
 from splitbrain.harness.config.own_code import MAELSTROM, absolute, short
 from splitbrain.harness.config.paths import anchored, with_absolute_paths
@@ -174,5 +175,9 @@ def located(config: Config, beside: Path | None = None) -> Config:
     if beside is not None:
         config = replace(config, **anchored(asdict(config), (beside, Path()), config.cluster))
     return with_absolute_paths(
-        replace(config, faults=tuple(kind for kind in config.faults if kind != "none"))
+        replace(
+            config,
+            faults=tuple(kind for kind in config.faults if kind != "none"),
+            date=dates.fixed(config.date),
+        )
     )

@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from datetime import date
 from typing import Any
 
 from splitbrain.harness.config.credentials.masking import register_arguments
@@ -33,6 +34,8 @@ def canonical(values: Mapping[str, Any]) -> dict[str, Any]:
     for key in values:
         if (other := keys.setdefault(name_of(key), key)) != key:
             raise ConfigError(f"{other} and {key} are the same setting; remove one", setting=name_of(key))
+    if "date" in keys and isinstance(values[keys["date"]], date):  # TOML needs no quotes around one
+        values = {**values, keys["date"]: values[keys["date"]].isoformat()}
     return {name: values[key] if key == name else _of_flag(name, values[key]) for name, key in keys.items()}
 
 

@@ -161,6 +161,10 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             help="number of nodes",
         ),
         Setting(
+            "date", "--date", "DATE", owner="system",
+            help="the date in UTC on which a virtual run starts, such as 2031-05-06 or `today` (default: 2023-11-14)",
+        ),
+        Setting(
             "node_cpus", "--node-cpus", "N", limits=(0.01, 1024), owner="machine",
             help="CPU limit of each node",
         ),

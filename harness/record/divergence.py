@@ -13,7 +13,7 @@ from splitbrain.harness.record import files
 from splitbrain.harness.record.legacy import same_values
 from splitbrain.harness.record.results import Results, find_results
 
-_UNCONTROLLED = "the RDRAND instruction, file times, /proc, or a file outside its directory"
+_UNCONTROLLED = "the RDRAND instruction, inode numbers, /proc, or a file outside its directory"
 
 
 class _Segment(msgspec.Struct, array_like=True):
@@ -91,6 +91,14 @@ def changed_programs(before: Results, after: Results) -> list[str]:
     return changes
 
 
+def _changed_environment(before: Results, after: Results) -> list[str]:
+    """Name what the nodes of a virtual cluster saw of their machine, if it differs in two runs."""
+    old, new = before.facts.get("environment"), after.facts.get("environment") or {}
+    if old is None:  # release 0.4.0 recorded none, and had another tracer
+        return ["the version of splitbrain"] if new else []
+    return [name for name in old if new.get(name, old[name]) != old[name]]
+
+
 def explain(first: Path, second: Path) -> list[str]:
     """Describe the first divergence in the traffic of two virtual runs, and its likely source."""
     lines, source = (
@@ -109,6 +117,8 @@ def explain(first: Path, second: Path) -> list[str]:
     results = [one for one in map(find_results, (first, second)) if one is not None]
     if preempted := sorted({host for one in results for host in one.facts.get("preempted_hosts", ())}):
         source = f"a thread of {', '.join(preempted)} made no system call for 3 s, and was preempted"
+    if len(results) == 2 and (changes := _changed_environment(*results)):
+        source = f"a change of {', '.join(changes)}"
     if len(results) == 2 and changed_programs(*results):
         source = "the changed program"
     return [*lines, f"likely source: {source}"]

@@ -1,6 +1,7 @@
 """A user's server on `--cluster virtual`: caught, replayed exactly, shrunk, and reported if it is not exact."""
 
 import json
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -66,10 +67,10 @@ def test_a_failure_replays_exactly_until_its_program_changes(cli, run, tmp_path)
 
 
 def test_a_failure_that_does_not_repeat_names_the_node(run):
-    by_file_time = (
-        "import random; random.seed(os.stat('.').st_mtime_ns); Server.recovered = lambda _, entries: "
+    by_real_state = (
+        "import random; random.seed(os.fstat(os.pipe()[0]).st_ino); Server.recovered = lambda _, entries: "
     )
-    done, _ = run(on_start=by_file_time + "[(key, random.getrandbits(40)) for key, _ in entries]")
+    done, _ = run(on_start=by_real_state + "[(key, random.getrandbits(40)) for key, _ in entries]")
     assert done.returncode == 1
     assert "not exact: a second run" in done.stdout
     assert "n1 sent different bytes, to clients (tcp 7000)" in done.stdout
@@ -78,9 +79,38 @@ def test_a_failure_that_does_not_repeat_names_the_node(run):
 
 @pytest.mark.parametrize("when", ["True", "Path('journal').exists()"], ids=["first start", "restart"])
 def test_a_call_that_cannot_be_simulated_gives_unknown(run, when):
-    done, _ = run(on_start=f"if {when}: socket.socket(proto=socket.IPPROTO_SCTP)")
+    done, _ = run(on_start=f"if {when}: socket.socket(type=socket.SOCK_RAW)")
     assert done.returncode == 2
-    assert "n1 called socket other than TCP and UDP" in done.stdout
+    assert " called socket other than TCP and UDP" in done.stdout
+
+
+def stamped(expression):
+    """Return code that puts the value of an expression into the history."""
+    return f"Server.recovered = lambda _, entries, stamp={expression}: [(key, stamp) for key, _ in entries]"
+
+
+def test_a_replay_depends_only_on_the_paths_and_variables_that_a_node_uses(
+    cli, run, tmp_path, tmp_path_factory, monkeypatch
+):
+    monkeypatch.delenv("JAVA_HOME", raising=False)
+    _, run_dir = run(
+        on_start=stamped("sum(map(id, list(map(bytes, range(600))))) + ('CLASSPATH' in os.environ)")
+    )
+    moved = shutil.copytree(tmp_path, tmp_path_factory.mktemp("moved") / ("long" * 20), symlinks=True)
+    with monkeypatch.context() as patch:
+        patch.setenv("JAVA_HOME", "/usr/lib/jvm/other")
+        assert IDENTICAL in cli("replay", "latest", cwd=moved).stdout
+    monkeypatch.setenv("CLASSPATH", "other.jar")
+    assert "a change of the variable CLASSPATH" in cli("replay", run_dir, "--tries", 1, cwd=tmp_path).stdout
+
+
+def test_the_date_is_a_setting_that_a_certificate_error_names(run):
+    check = "import time; assert time.gmtime().tm_year > 2023, 'certificate is not yet valid'"
+    assert "give --date today" in run(on_start=check)[0].stderr
+    done, run_dir = run("--date", "today", on_start=check)
+    assert done.returncode == 0
+    assert json.loads((run_dir / "plan.json").read_text())["config"]["date"].endswith(":00:00Z")
+    assert run("--date", "31.12.")[0].returncode == 254
 
 
 def test_what_it_cannot_do_is_rejected_before_the_run(cli, tmp_path):

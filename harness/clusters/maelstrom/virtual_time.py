@@ -17,19 +17,19 @@ from typing import Any
 
 from splitbrain.harness.clusters.maelstrom.node import NodeProcess, why_not_started
 from splitbrain.harness.clusters.maelstrom.pace import INIT_S, Machine, Pace
-from splitbrain.harness.clusters.tracing import Tracee, current_cpu
+from splitbrain.harness.clusters.tracing import TracedProcess, current_cpu
 from splitbrain.harness.config.seeds import HasRandom, Streams
-from splitbrain.harness.errors import ConfigError, NodeCrash, SetupError
+from splitbrain.harness.errors import ConfigError, CutShort, NodeCrash, SetupError
 from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.loop import NEVER_US, US_PER_S, SimLoop
-from splitbrain.nemesis.linux.tracer.control import RUNNING
+from splitbrain.nemesis.linux.tracer.control import RUNNING, call_name
 
 EXTERNAL_STEP_US = 1_000
 #: A node that wrote this much in one step may be blocked on its full pipe.
 FULL_PIPE_BYTES = 16_384
 
 
-class _Tracee(Tracee):
+class _Tracee(TracedProcess):
     """A traced Maelstrom node."""
 
     def __init__(
@@ -62,12 +62,8 @@ class VirtualTimePace(Pace):
         number = self._starts[machine.name] = self._starts.get(machine.name, 0) + 1
         rng = self._streams.stream(f"maelstrom/process/{machine.name}/{number}")
         tracee = _Tracee(self._program, machine.clock, rng, command, self._loop.now_us)
-        with tracee.control.tracer_end as end:
-            try:
-                process = NodeProcess(machine.name, command, log, (*tracee.wrapper, "--"), end.fileno())
-            except BaseException:
-                tracee.control.close()
-                raise
+        with tracee.starting(log=log) as (wrapper, descriptor):
+            process = NodeProcess(machine.name, command, log, wrapper, descriptor)
         with contextlib.suppress(OSError):
             os.sched_setaffinity(process.pid, [self._cpu])
         self._tracees[machine.name] = tracee
@@ -139,6 +135,10 @@ class VirtualTimePace(Pace):
                 raise ConfigError(why_not_started(machine.name, tracee.command, error))
             if reply is None or reply.exit_status != RUNNING:
                 raise machine.crash()
+            if name := call_name(reply.unsupported):
+                raise CutShort(
+                    f"{machine.name} called {name}, which virtual time cannot simulate; give --clock real"
+                )
             process.flush()
             if process.read_output() < FULL_PIPE_BYTES and process.input_bytes == sent:
                 break

@@ -9,11 +9,7 @@ cluster      the event loop, and the faults that the simulator injects
 machines     the nodes and the clients' process, as `Machines`
 streams      asyncio streams to a node and to the clients' process
 host         one traced program at a time, and its steps
-environment  the files and variables that a host sees
-sockets      a host's table of sockets
-tcp, udp     the calls on one socket
-connection   the handshake and the ends of a TCP connection
-ip_socket    what TCP and UDP sockets share: addresses and options
-internet     addresses and routes
-traffic      the journal of what the hosts send
+environment  the variables that a host sees
+file_view    the files that a host sees
+net          TCP and UDP
 """

@@ -5,20 +5,31 @@ from __future__ import annotations
 import asyncio
 import functools
 import hashlib
+import re
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, TypeVar
 
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.run_loop import RunLoop
+from splitbrain.harness.clusters.virtual.environment import fingerprints
 from splitbrain.harness.clusters.virtual.machines import VirtualMachines
-from splitbrain.harness.errors import CutShort, Interrupted
+from splitbrain.harness.config.credentials.masking import read_tail
+from splitbrain.harness.errors import CutShort, Interrupted, SetupError
 from splitbrain.harness.record.facts import LogMatch
+from splitbrain.harness.record.files import HISTORY
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.nemesis.target import ClockRule, Ruleset
 
 T = TypeVar("T")
+TAIL_BYTES = 16_384
+#: In the words of OpenSSL, Go, Java, rustls and GnuTLS.
+CERTIFICATE_ERROR = re.compile(
+    r"not.?(yet.?(valid|activated)|valid.?yet)|cert(ificate)?(.has)?.{0,2}expired|validity check failed",
+    re.IGNORECASE,
+)
 
 
 class _VirtualRunLoop(RunLoop):
@@ -54,6 +65,7 @@ class VirtualCluster(RealCluster):
     def __init__(self, machines: VirtualMachines, programs: Sequence[Path] = ()) -> None:
         super().__init__(machines, _VirtualRunLoop(machines.loop))
         self._digests = {program.name: _digest(program, program.stat().st_mtime_ns) for program in programs}
+        self._environment = fingerprints(programs, machines.project)
         self._is_cut_short = False
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
@@ -69,16 +81,38 @@ class VirtualCluster(RealCluster):
             )
 
     async def open(self) -> None:
-        await super().open()
+        try:
+            await super().open()
+        except SetupError as error:
+            if advice := self._advice_on_date(str(error)):
+                raise SetupError(f"{error}\n{advice}") from None
+            raise
         if (until_s := self.machines.plan.until_s) is not None:
             self.machines.loop.call_later(until_s, self.interrupt)
+
+    def _advice_on_date(self, message: str = "") -> str:
+        """Name the setting `date` if a message, the end of a log or a client's error rejects a certificate's dates."""
+        machines = self.machines
+        files = [*map(machines.log_file, machines.hosts), machines.directory / HISTORY]
+        lines = (line for file in files if file.exists() for line in read_tail(file, TAIL_BYTES))
+        if not any(map(CERTIFICATE_ERROR.search, (message, *lines))):
+            return ""
+        date = datetime.fromtimestamp(machines.epoch_s, UTC)
+        return (
+            f"a certificate is not valid on the virtual cluster's date, {date:%Y-%m-%d %H:%M} UTC; "
+            "give --date today, or a date on which it is valid"
+        )
 
     def discard_data(self) -> None:
         if not self.machines.keeps_all_data:
             super().discard_data()
 
     def facts(self) -> dict[str, Any]:
-        return super().facts() | {"programs": self._digests}
+        return super().facts() | {
+            "programs": self._digests,
+            "environment": self._environment,
+            "date_advice": self._advice_on_date(),
+        }
 
     def log_matches(self) -> Sequence[LogMatch] | str | None:
         """Return the panics in the logs, unless a call that cannot be simulated may have caused them."""

@@ -1,38 +1,30 @@
-"""The files and variables that a host of a virtual cluster sees, which must be the same in every run.
+"""The command line and the variables of a host in a virtual cluster.
 
-Even the length of a path moves what a program allocates after it, and with that the times of its garbage collections.
+A program copies its variables, so their sizes move what it allocates later. Those that come from the user's shell are
+therefore padded to a fixed size, and one that is not set has a placeholder.
 """
 
 from __future__ import annotations
 
+import dataclasses
+import hashlib
 import os
 import site
-from collections.abc import Mapping
+import sys
+from collections.abc import Sequence
 from pathlib import Path
 
-#: Every machine has this directory, and a host must have its own anyway. So it holds all private files.
-PRIVATE = Path("/dev/shm")  # noqa: S108
-DATA, TEMPORARY = PRIVATE / "node", PRIVATE / "tmp"
-PRELOAD = PRIVATE / "random.so"
-#: The variables that a node inherits. Its adapter sets any others.
-INHERITED = ("PYTHONPATH", "PYTHONHOME", "LD_LIBRARY_PATH", "JAVA_HOME", "CLASSPATH")
-PATH_CHARS = 2048
-NAME_CACHE = Path("/run/nscd")
+import splitbrain
+from splitbrain.harness.clusters.virtual.file_view import DATA, PRIVATE, TEMPORARY, FileView
+from splitbrain.nemesis.linux import programs
 
-_FILES = {
-    "/etc/nsswitch.conf": "passwd: files\ngroup: files\nhosts: files\n",
-    "/etc/resolv.conf": "nameserver 127.0.0.1\noptions timeout:1 attempts:1\n",
-    "/proc/loadavg": "0.00 0.00 0.00 1/1 1\n",
-    "/proc/uptime": "1000.00 1000.00\n",
-    "/proc/stat": "".join(f"cpu{name} 1000 0 1000 98000 0 0 0 0 0 0\n" for name in " 01")
-    + "ctxt 0\nbtime 1699999000\n",
-    "/proc/meminfo": "MemTotal: 8388608 kB\nMemFree: 4194304 kB\nMemAvailable: 4194304 kB\nBuffers: 0 kB\n"
-    "Cached: 0 kB\nSwapTotal: 0 kB\nSwapFree: 0 kB\n",
-    "/sys/devices/system/cpu/online": "0-1\n",
-}
+#: The variables that a node inherits, with their sizes. Its adapter sets any others.
+SEARCH_PATHS = {"PATH": 3072, "PYTHONPATH": 1024, "LD_LIBRARY_PATH": 1024, "CLASSPATH": 1024}
+DIRECTORIES = {"PYTHONHOME": 256, "PYTHONUSERBASE": 256, "JAVA_HOME": 256}
+UNUSED_ENTRY = PRIVATE / "none"
+
 _VARIABLES = {
     "TMPDIR": str(TEMPORARY),
-    "ASAN_OPTIONS": "verify_asan_link_order=0:detect_leaks=0",  # these checks reject a preload and a tracer
     "LANG": "C.UTF-8",
     "TZ": "UTC",
     "PYTHONHASHSEED": "random",  # which the tracer makes depend on the seed
@@ -40,41 +32,66 @@ _VARIABLES = {
 }
 
 
-def mount_options(scratch: Path, addresses: Mapping[str, str], preload: Path, data: Path | None) -> list[str]:
-    """Create a host's files in a new directory, and return the options that make the tracer mount them."""
-    private = scratch / "private"
-    for directory in (private / DATA.name, private / TEMPORARY.name, scratch / "empty"):
-        directory.mkdir(parents=True)
-    hosts = "127.0.0.1 localhost\n::1 localhost\n" + "".join(
-        f"{address} {name}\n" for name, address in addresses.items()
-    )
-    (private / PRELOAD.name).touch()
-    mounts = [(scratch / "empty", NAME_CACHE), (preload, private / PRELOAD.name)]
-    for name, text in (_FILES | {"/etc/hosts": hosts}).items():
-        file = scratch / Path(name).name
-        file.write_text(text, encoding="utf-8")
-        mounts.append((file, Path(name)))
-    if data is not None:
-        mounts.append((data, private / DATA.name))
-    mounts.append((private, PRIVATE))
-    return ["--preload", str(PRELOAD)] + [
-        word for source, target in mounts if target.exists() for word in ("--mount", str(source), str(target))
-    ]
+def inherited() -> dict[str, str]:
+    """Return the user's values of the variables that nodes inherit; empty for one that is not set."""
+    values = {name: os.environ.get(name, "") for name in (*SEARCH_PATHS, *DIRECTORIES)}
+    # splitbrain may be installed below the real HOME.
+    return values | {"PATH": values["PATH"] or os.defpath, "PYTHONUSERBASE": site.getuserbase()}
 
 
-def node_variables() -> dict[str, str]:
-    """Return the environment of a node. Its PATH is the user's, padded to a round length with an unused entry."""
-    path = os.environ.get("PATH", os.defpath) + f":{TEMPORARY}"
-    inherited = {name: os.environ[name] for name in INHERITED if name in os.environ}
-    return (
-        inherited
-        | _VARIABLES
-        | {
-            "PATH": path + "/" * (-len(path) % PATH_CHARS),
-            "HOME": str(DATA),
-            "PYTHONUSERBASE": site.getuserbase(),  # splitbrain may be installed below the real HOME
-        }
+def fingerprints(files: Sequence[Path], project: Path | None) -> dict[str, str]:
+    """Return a digest of each variable and path that nodes see of this machine, so that a replay can name a change."""
+    values = {f"the variable {name}": value for name, value in inherited().items()}
+    values["the version of splitbrain"] = splitbrain.__version__
+    for file in (*files, Path(sys.executable)):
+        values[f"the path of {file.name}"] = str(
+            file.relative_to(project) if project in file.parents and project else file
+        )
+    return {name: hashlib.sha256(os.fsencode(value)).hexdigest()[:8] for name, value in values.items()}
+
+
+def node_launch(argv: Sequence[str], view: FileView) -> tuple[list[str], dict[str, str]]:
+    """Return the command line and the variables of a node, and add the files that they name to its view."""
+    values = inherited()
+    view.reveal([*argv, *values.values(), *sys.path, sys.base_prefix, programs.__file__])
+    if programs.__name__ in argv:
+        order = programs.order_of(argv[-1])
+        values["PATH"] = order.search_path()
+        argv = [*argv[:-1], _as_seen(order, view).encode()]
+    variables = dict(_padded(name, view.translate(value)) for name, value in values.items())
+    return list(argv), variables | _VARIABLES | {"HOME": str(DATA)}
+
+
+def _as_seen(order: programs.Order, view: FileView) -> programs.Order:
+    """Return an order with the paths that the node sees, and without the parts of its PATH."""
+
+    def seen(text: str) -> str:
+        view.reveal([text])
+        return view.translate(text)
+
+    view.reveal([order.search_path()])
+    return dataclasses.replace(
+        order,
+        commands=[list(map(seen, command)) for command in order.commands],
+        prepare=[list(map(seen, command)) for command in order.prepare],
+        files={name: seen(text) for name, text in order.files.items()},
+        environment={name: seen(value) for name, value in order.environment.items() if name != "PATH"},
+        path=[],
+        last_path=[],
     )
+
+
+def _padded(name: str, value: str) -> tuple[str, str]:
+    """Return a variable of a fixed size with the same meaning.
+
+    >>> [(name, len(value)) for name, value in (_padded("JAVA_HOME", "/opt/java"), _padded("JAVA_HOME", ""))]
+    [('JAVA_HOME', 256), ('_AVA_HOME', 256)]
+    """
+    if not value:
+        return f"_{name[1:]}", "/" * (SEARCH_PATHS | DIRECTORIES)[name]
+    if name in SEARCH_PATHS:
+        value += f"{os.pathsep}{UNUSED_ENTRY}"
+    return name, value + "/" * (-len(os.fsencode(value)) % (SEARCH_PATHS | DIRECTORIES)[name])
 
 
 def client_variables() -> dict[str, str]:

@@ -10,15 +10,15 @@ from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from signal import SIGTERM
 
-from splitbrain.harness.clusters.tracing import Tracee
-from splitbrain.harness.clusters.virtual import udp
-from splitbrain.harness.clusters.virtual.internet import Interface, Internet
-from splitbrain.harness.clusters.virtual.ip_socket import UnsupportedCall
-from splitbrain.harness.clusters.virtual.sockets import SocketTable
+from splitbrain.harness.clusters.tracing import TracedProcess
+from splitbrain.harness.clusters.virtual.file_view import PRELOAD
+from splitbrain.harness.clusters.virtual.net import udp
+from splitbrain.harness.clusters.virtual.net.abi import UnsupportedCall
+from splitbrain.harness.clusters.virtual.net.internet import Interface
+from splitbrain.harness.clusters.virtual.net.sockets import SocketTable
 from splitbrain.harness.config.credentials.masking import read_tail
-from splitbrain.harness.config.seeds import Streams, pick
+from splitbrain.harness.config.seeds import Streams, below, pick
 from splitbrain.harness.errors import CutShort
-from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.loop import NEVER_US
 from splitbrain.nemesis.linux.tracer.control import RUNNING, Reply, call_name
 
@@ -26,6 +26,10 @@ from splitbrain.nemesis.linux.tracer.control import RUNNING, Reply, call_name
 SYNC_LATENCIES_NS = (100_000, 500_000, 500_000, 3_000_000)
 #: A program that exits so soon after a call has failed as unavailable may have needed it.
 SUSPECT_US = 3_000_000
+UNAVAILABLE_MAX = 100
+#: As on a machine that stays up, each incarnation gets later process IDs than the one before.
+PIDS, PID_GAP = range(300, 30_000), 1000
+START_DELAY_US_MAX = 50_000
 STEP_S_MAX = 120.0
 EXIT_TIMEOUT_S = 30.0
 TAIL_BYTES = 1024
@@ -36,52 +40,59 @@ class Host:
     """One machine.
 
     Attributes:
-        options: for the tracer: its mounts and its directory.
         exit_code: of the last program if it ended by itself; negative for a signal.
         preemptions: how often a thread was interrupted at a point that the seed does not determine.
+        after_step: called whenever the program has run, and stands still again.
         on_exit: called when the program has ended by itself.
     """
 
-    def __init__(
-        self, internet: Internet, name: str, address: str, *, tracer: Path, streams: Streams, log: Path
-    ) -> None:
-        self.name = name
-        self.interface = Interface(internet, name, address, self.wake)
-        self.clock = SimClock(internet.loop)
-        self.options: Sequence[str] = ()
+    def __init__(self, interface: Interface, *, tracer: Path, streams: Streams, log: Path) -> None:
+        internet = interface.internet
+        self.interface, self.name, self.clock = interface, interface.name, interface.clock
         self.is_paused = False
         self.exit_code: int | None = None
         self.preemptions = 0
+        self.after_step: Callable[[], None] = lambda: None
         self.on_exit: Callable[[], None] = lambda: None
         self._loop, self._tracer, self._streams, self._log = internet.loop, tracer, streams, log
-        self._sockets = SocketTable(self.interface)
-        self._running: tuple[Tracee, subprocess.Popen[bytes]] | None = None
-        self._incarnation = 0
+        self._sockets = SocketTable(interface, functools.partial(self.wake, 0), self._note_unavailable)
+        self._running: tuple[TracedProcess, subprocess.Popen[bytes]] | None = None
+        self._incarnation = self._pid_index = 0
         self._signal = 0
-        self._unavailable_us = NEVER_US  # when the program first made an unavailable call
+        self._unavailable: dict[str, int] = {}  # when the program first made each unavailable call
         self._due_us = NEVER_US
         self._posted: set[int] = set()  # the times for which the loop has an event
         self._waiting_since_s: float | None = None
-        internet.network.attach(name, functools.partial(udp.deliver, self.interface))
+        internet.network.attach(self.name, functools.partial(udp.deliver, self.interface))
 
     def start(
-        self, argv: Sequence[str], variables: Mapping[str, str], *, has_pipes: bool = False
+        self,
+        argv: Sequence[str],
+        variables: Mapping[str, str],
+        options: Sequence[str],
+        *,
+        has_pipes: bool = False,
     ) -> subprocess.Popen[bytes]:
-        """Start a program, with pipes for its standard input and output if requested."""
+        """Start a program with these options for the tracer, and if requested with pipes for input and output."""
         self._incarnation += 1
-        self._unavailable_us = NEVER_US
+        self._unavailable.clear()
         rng = self._streams.stream(f"virtual/process/{self.name}/{self._incarnation}")
-        tracee = Tracee(self._tracer, self.clock, rng, self._sockets.perform)
-        host = ("--host", self.name, self.interface.address, str(pick(rng, SYNC_LATENCIES_NS)))
-        with tracee.control.tracer_end as end, self._log.open("ab") as log:
+        tracee = TracedProcess(self._tracer, self.clock, rng, self._sockets)
+        self._pid_index += PID_GAP + below(rng, PID_GAP if self._incarnation > 1 else len(PIDS))
+        last_pid = PIDS[self._pid_index % len(PIDS)]
+        host = ("--host", self.name, self.interface.address, str(pick(rng, SYNC_LATENCIES_NS)), str(last_pid))
+        with (
+            tracee.starting([*host, *options], log=self._log, preload=PRELOAD) as (wrapper, descriptor),
+            self._log.open("ab") as log,
+        ):
             process = subprocess.Popen(  # noqa: S603 - the system's own command line, without a shell
-                [*tracee.wrapper, *host, *self.options, "--", *argv],
+                [*wrapper, *argv],
                 stdin=subprocess.PIPE if has_pipes else subprocess.DEVNULL,
                 stdout=subprocess.PIPE if has_pipes else log,
-                stderr=log, env=variables, pass_fds=[end.fileno()], bufsize=0, start_new_session=True,
+                stderr=log, env=variables, pass_fds=[descriptor], bufsize=0, start_new_session=True,
             )  # fmt: skip
-        self._running, self.exit_code = (tracee, process), None
-        self.wake(0)
+        self._running, self.exit_code, self._due_us = (tracee, process), None, NEVER_US
+        self.wake(below(rng, START_DELAY_US_MAX))
         return process
 
     def terminate(self) -> None:
@@ -96,13 +107,15 @@ class Host:
         except subprocess.TimeoutExpired:
             process.kill()
             raise CutShort(f"the tracer of {self.name} did not exit within {EXIT_TIMEOUT_S:g} s") from None
+        finally:
+            for pipe in filter(None, (process.stdin, process.stdout)):
+                pipe.close()
 
     def kill(self) -> None:
         """Kill the program; its peers see its connections end."""
         self.terminate()
         self.is_paused, self._signal = False, 0
-        self.interface.collect()
-        self._sockets.release_all()
+        self._sockets.close_all()
 
     def resume(self) -> None:
         """End a pause."""
@@ -134,7 +147,7 @@ class Host:
             except UnsupportedCall as call:
                 raise CutShort(f"{self.name} called {call}, {REMEDY}") from None
 
-    def _step(self, tracee: Tracee) -> None:
+    def _step(self, tracee: TracedProcess) -> None:
         signal, self._signal, self._waiting_since_s = self._signal, 0, None
         reply = tracee.step(self._check_wait, signal)
         if reply is None:
@@ -142,20 +155,26 @@ class Host:
         if reply.unsupported[0]:
             raise UnsupportedCall(call_name(reply.unsupported))
         if reply.unavailable[0]:
-            self._unavailable_us = min(self._unavailable_us, self._loop.now_us)
+            self._note_unavailable(call_name(reply.unavailable))
+        self.after_step()
         if reply.exit_status != RUNNING:
             self._handle_exit(reply)
-            return
-        self.wake(max(1, tracee.due_us() - self._loop.now_us))
-        self.interface.collect()
+        else:
+            self.wake(max(1, tracee.due_us() - self._loop.now_us))
+
+    def _note_unavailable(self, name: str) -> None:
+        if len(self._unavailable) < UNAVAILABLE_MAX:
+            self._unavailable.setdefault(name, self._loop.now_us)
 
     def _handle_exit(self, reply: Reply) -> None:
         self.kill()
         self.exit_code = os.waitstatus_to_exitcode(reply.exit_status)
-        if 0 <= self._loop.now_us - self._unavailable_us < SUSPECT_US and self.exit_code not in (0, -SIGTERM):
+        suspects = [
+            name for name, at_us in self._unavailable.items() if self._loop.now_us - at_us < SUSPECT_US
+        ]
+        if suspects and self.exit_code not in (0, -SIGTERM):
             raise CutShort(
-                f"{self.name} exited ({self._last_line()}), perhaps because it called "
-                f"{call_name(reply.unavailable)}, {REMEDY}"
+                f"{self.name} exited ({self._last_line()}), perhaps because it called {suspects[-1]}, {REMEDY}"
             )
         self.on_exit()
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
-import resource
 import shutil
 import signal
 import socket
@@ -21,13 +20,18 @@ from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import LINE_BYTES_MAX, Launch, Machines, PipedProcess
 from splitbrain.harness.clusters.real.process import describe_exit
 from splitbrain.harness.clusters.tracing import UPTIME_US, current_cpu
-from splitbrain.harness.clusters.virtual import environment, streams, udp
+from splitbrain.harness.clusters.virtual import environment, streams
+from splitbrain.harness.clusters.virtual.file_view import DATA, FileView
 from splitbrain.harness.clusters.virtual.host import Host
-from splitbrain.harness.clusters.virtual.internet import Internet
-from splitbrain.harness.clusters.virtual.traffic import Traffic
+from splitbrain.harness.clusters.virtual.net import udp
+from splitbrain.harness.clusters.virtual.net.internet import Interface, Internet
+from splitbrain.harness.clusters.virtual.net.traffic import Traffic
 from splitbrain.harness.config.credentials import masking
+from splitbrain.harness.config.dates import start_of
+from splitbrain.harness.config.paths import project_of
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.sim.kernel.clock import EPOCH_S, SimClock
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.systems.base import Service
@@ -54,6 +58,9 @@ class VirtualMachines(Machines):
         self.hosts: dict[str, Host] = {}
         self._addresses = {name: f"10.0.0.{number}" for number, name in enumerate(plan.nodes, start=1)}
         self._tracer = tracer
+        self._views: dict[str, FileView] = {}
+        self.epoch_s = int(start_of(plan.config.date).timestamp()) if plan.config.date else EPOCH_S
+        self.project = project_of(plan.config.system)
         self.keeps_all_data = plan.until_s is not None and not masking.known()
         self._resources = contextlib.ExitStack()
 
@@ -66,37 +73,27 @@ class VirtualMachines(Machines):
     def _create_hosts(self) -> None:
         resources = self._resources
         resources.enter_context(_on_one_cpu())
-        _, files_max = resource.getrlimit(
-            resource.RLIMIT_NOFILE
-        )  # each connection takes two descriptors here
-        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
         directory = scratch.make(self.plan.config.cluster)
         resources.callback(shutil.rmtree, directory, ignore_errors=True)
-        descriptor = os.open(directory, os.O_PATH)
-        resources.callback(os.close, descriptor)
-        internet = Internet(self.loop, self.links, self.traffic, f"/proc/self/fd/{descriptor}")
-        resources.callback(internet.close)
+        self._file_times = directory / "file-times"
+        self._file_times.touch()
+        internet = Internet(self.loop, self.links, self.traffic)
         addresses = self._addresses | {CLIENTS: CLIENTS_ADDRESS}
         for name, address in addresses.items():
-            host = self.hosts[name] = Host(
-                internet,
-                name,
-                address,
-                tracer=self._tracer,
-                streams=Streams(self.plan.seed),
-                log=self.log_file(name),
+            interface = Interface(internet, name, address, SimClock(self.loop, self.epoch_s))
+            self.hosts[name] = Host(
+                interface, tracer=self._tracer, streams=Streams(self.plan.seed), log=self.log_file(name)
             )
-            resources.callback(host.terminate)
-            if name == CLIENTS:
-                host.options = environment.mount_options(
-                    directory / name, addresses, preload_of(self._tracer), None
-                )
-            else:
+            resources.callback(self.hosts[name].terminate)
+            self.log_file(name).touch()
+            view = self._views[name] = FileView(directory / name, preload_of(self._tracer))
+            view.describe_machine(name, addresses, self.epoch_s)
+            if name != CLIENTS:
                 self._data_of(name).mkdir(exist_ok=True)
-                mounts = environment.mount_options(
-                    directory / name, addresses, preload_of(self._tracer), self._data_of(name)
-                )
-                host.options = [*mounts, "--directory", str(environment.DATA)]
+                view.add_node(self._data_of(name), self.project)
+
+    def _options_of(self, host: str) -> list[str]:
+        return ["--file-times", str(self._file_times), *self._views[host].options()]
 
     def remove(self) -> None:
         self._resources.close()
@@ -115,7 +112,9 @@ class VirtualMachines(Machines):
     async def start_clients(self, argv: Sequence[str]) -> streams.HostProcess:
         host = self.hosts[CLIENTS]
         return streams.HostProcess(
-            host, host.start(argv, environment.client_variables(), has_pipes=True), LINE_BYTES_MAX
+            host,
+            host.start(argv, environment.client_variables(), self._options_of(CLIENTS), has_pipes=True),
+            LINE_BYTES_MAX,
         )
 
     def kill_clients(self, process: PipedProcess) -> None:
@@ -133,9 +132,8 @@ class VirtualMachines(Machines):
     # -- processes
 
     async def start(self, node: str) -> None:
-        self.hosts[node].start(
-            self._argv(sys.executable, node, environment.DATA), environment.node_variables()
-        )
+        argv, variables = environment.node_launch(self._argv(sys.executable, node, DATA), self._views[node])
+        self.hosts[node].start(argv, variables, [*self._options_of(node), "--directory", str(DATA)])
 
     async def kill(self, node: str) -> None:
         self.hosts[node].kill()
@@ -161,8 +159,12 @@ class VirtualMachines(Machines):
         return inflict(self._data_of(node), damage)
 
     async def wipe(self, node: str) -> None:
-        shutil.rmtree(self._data_of(node))
-        self._data_of(node).mkdir()
+        """Keep the directory itself: the table of file times knows it by its inode."""
+        for entry in self._data_of(node).iterdir():
+            if entry.is_dir() and not entry.is_symlink():
+                shutil.rmtree(entry)
+            else:
+                entry.unlink()
 
     def _data_of(self, node: str) -> Path:
         return (self.directory / "nodes" / node).resolve()

@@ -49,7 +49,7 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
 
 def require_tracer() -> Path:
     """Return the tracer, or raise `SetupError` if it cannot run a host on this machine."""
-    tracer = find_tracer("--host", "probe", "10.0.0.1", "0")
+    tracer = find_tracer("--host", "probe", "10.0.0.1", "0", "1")
     if isinstance(tracer, str):
         raise SetupError(
             f"cluster 'virtual': {tracer}; it needs x86-64 Linux 5.6, ptrace and user namespaces (see "

@@ -11,9 +11,11 @@ import subprocess
 from typing import Any
 
 from splitbrain.harness.clusters.real.http import Connection
-from splitbrain.harness.clusters.virtual.connection import End
 from splitbrain.harness.clusters.virtual.host import Host
-from splitbrain.harness.clusters.virtual.internet import Interface
+from splitbrain.harness.clusters.virtual.net import connection
+from splitbrain.harness.clusters.virtual.net.internet import Interface
+from splitbrain.harness.clusters.virtual.net.options import INT_MAX, Options
+from splitbrain.harness.sim.kernel.failures import os_error
 
 #: The clients' process must not block on a full pipe, from which it would wake while the harness reads.
 PIPE_BYTES = 1 << 20
@@ -21,50 +23,50 @@ PIPE_BYTES = 1 << 20
 
 async def dial(source: Interface, target: Interface, port: int) -> Connection:
     """Connect to a host, or raise `OSError`."""
-    end = _StreamEnd(source, target, port)
-    end.connect(target)
+    transport = _Transport(source, target, port)
     try:
-        await end.established
+        await transport.established
     except BaseException:
-        end.close()
+        transport.close()
         raise
-    return Connection(end.reader, asyncio.StreamWriter(end, end.protocol, end.reader, source.internet.loop))
+    writer = asyncio.StreamWriter(transport, transport.protocol, transport.reader, source.internet.loop)
+    return Connection(transport.reader, writer)
 
 
-class _StreamEnd(End, asyncio.Transport):
-    """The harness's end of a TCP connection."""
+class _Transport(asyncio.Transport):
+    """The harness's end of a TCP connection. It takes whatever it is given, and reads at once."""
 
     def __init__(self, source: Interface, target: Interface, port: int) -> None:
-        End.__init__(self, source, (source.address, source.free_port()), (target.address, port))
-        asyncio.Transport.__init__(self)
+        super().__init__()
         self.established = source.internet.loop.create_future()
         self.reader = asyncio.StreamReader()
         self.protocol = asyncio.StreamReaderProtocol(self.reader)
+        self._end = connection.Connection(source, Options(no_delay=True, send_buffer=INT_MAX))
+        self._end.on_events = self._on_events
+        remote = target.address, port
+        self._end.connect(target, (source.address, source.tcp_ports.free_port(remote)), remote)
 
-    def on_established(self) -> None:
-        if not self.established.done():
+    def _on_events(self, _events: int) -> None:
+        end = self._end
+        if end.unread:
+            self.reader.feed_data(bytes(end.unread))
+            end.unread.clear()
+        if end.has_peer_finished:
+            self.reader.feed_eof()
+        elif end.error:
+            (self.reader if self.established.done() else self.established).set_exception(os_error(end.error))
+        elif not self.established.done():
             self.established.set_result(None)
 
-    def on_data(self, item: bytes | None) -> None:
-        if item is None:
-            self.reader.feed_eof()
-        else:
-            self.reader.feed_data(item)
-
-    def on_error(self, error: OSError) -> None:
-        (self.reader if self.established.done() else self.established).set_exception(error)
-
     def write(self, data: Any) -> None:
-        if self.is_open:
-            self.send(bytes(data))
+        if self._end.sender is not None and not self.is_closing():
+            self._end.sender.write(bytes(data))
 
     def is_closing(self) -> bool:
-        return not self.is_open
+        return self._end.is_write_shut
 
     def close(self) -> None:
-        if self.is_open and self.is_established:
-            self.send(None)
-        self.mark_closed()
+        self._end.close()
 
     abort = close
 
@@ -82,8 +84,7 @@ class HostProcess:
             os.set_blocking(pipe.fileno(), False)
         with contextlib.suppress(OSError):
             fcntl.fcntl(self._output, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
-        host.interface.watch(self._input, self._flush, select.EPOLLOUT)
-        host.interface.watch(self._output, self._read)
+        host.after_step = self._exchange
         host.on_exit = self.stdout.feed_eof
 
     @property
@@ -102,14 +103,18 @@ class HostProcess:
     def write(self, data: bytes) -> None:
         """Write to its standard input."""
         self._unwritten += data
-        self._flush(0)
+        self._flush()
 
-    def _flush(self, _events: int) -> None:
-        if self._unwritten and not self.is_closing() and (count := self._input.write(self._unwritten)):
-            del self._unwritten[:count]
-            self._host.wake(0)
+    def _flush(self) -> None:
+        if not self._unwritten or self.is_closing():
+            return
+        with contextlib.suppress(BrokenPipeError):  # the host reports the exit
+            if count := self._input.write(self._unwritten):
+                del self._unwritten[:count]
+                self._host.wake(0)
 
-    def _read(self, _events: int) -> None:
+    def _exchange(self) -> None:
+        self._flush()
         while data := self._output.read(1 << 16):
             self.stdout.feed_data(data)
             if len(data) > select.PIPE_BUF:

@@ -31,9 +31,10 @@ RATE_MIN, RATE_MAX = 0.01, 100.0
 class SimClock:
     """The clocks of one machine, in microseconds; `skew_us` is an offset of the wall clock that a test may set."""
 
-    __slots__ = ("_base_mono_us", "_base_true_us", "_rule", "_set_us", "_true", "rate", "skew_us")
+    __slots__ = ("_base_mono_us", "_base_true_us", "_epoch_s", "_rule", "_set_us", "_true", "rate", "skew_us")
 
-    def __init__(self, true: HasTime) -> None:
+    def __init__(self, true: HasTime, epoch_s: int = EPOCH_S) -> None:
+        self._epoch_s = epoch_s
         self._true = true
         self.rate = 1.0
         self.skew_us = 0
@@ -56,7 +57,7 @@ class SimClock:
 
     def unix_ns(self) -> int:
         """Return the wall clock in nanoseconds since 1970."""
-        return EPOCH_S * 10**9 + self.wall_us() * 1000
+        return self._epoch_s * 10**9 + self.wall_us() * 1000
 
     def true_delay_us(self, delay_us: int) -> int:
         """Convert a delay on the monotonic clock to true time."""

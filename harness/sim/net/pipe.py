@@ -76,13 +76,22 @@ class _Segment(msgspec.Struct, gc=False):
 
 
 class Pipe:
-    """One direction of a connection."""
+    """One direction of a connection. `dst` is for a receiver that stands in for one on that host."""
 
-    def __init__(self, world: Links, sender: PipeEnd, receiver: PipeEnd) -> None:
+    def __init__(
+        self,
+        world: Links,
+        sender: PipeEnd,
+        receiver: PipeEnd,
+        *,
+        dst: str = "",
+        retry_us_max: int = RETRY_US_MAX,
+    ) -> None:
         self._world = world
         self._sender = sender
         self._receiver = receiver
-        self._src, self.dst = sender.host, receiver.host
+        self._src, self.dst = sender.host, dst or receiver.host
+        self._retry_us_max = retry_us_max
         self._queue: deque[_Segment] = deque()
         self._stalled_us: int | None = None
         self._retry_us = RETRY_US_MIN
@@ -216,7 +225,7 @@ class Pipe:
             self._give_up_at(max(now_us, end_us))
             return
         self._wait_until(now_us + self._retry_us)
-        self._retry_us = min(self._retry_us * 2, RETRY_US_MAX)
+        self._retry_us = min(self._retry_us * 2, self._retry_us_max)
 
     def _give_up_at(self, at_us: int) -> None:
         loop = self._world.loop

@@ -92,6 +92,13 @@ def seen(address: str, port: int, family: int) -> Any:
     return (address if ":" in address else MAPPED + address, port, 0, 0)
 
 
+def covers(bound: str, address: str, *, only_ipv6: bool) -> bool:
+    """Whether a socket that is bound to one address receives traffic for another."""
+    if bound == ANY6:
+        return not only_ipv6 or ":" in address
+    return bound == address or (bound == ANY and ":" not in address)
+
+
 class Bound(NamedTuple):
     """A listener and its address, which is empty for a Unix socket."""
 
@@ -102,9 +109,7 @@ class Bound(NamedTuple):
 
     def matches(self, address: str) -> bool:
         """Whether it receives traffic for that address."""
-        if self.address == ANY6:
-            return not self.only_ipv6 or ":" in address
-        return self.address == address or (self.address == ANY and ":" not in address)
+        return covers(self.address, address, only_ipv6=self.only_ipv6)
 
 
 class Ports:
@@ -147,10 +152,6 @@ class Ports:
         for bound in list(self._by_port.get(port, ())):
             if bound.address in (address, ANY, ANY6):
                 yield bound.owner
-
-    def owners(self, port: Port) -> list[Any]:
-        """Return the listeners on a port, whatever their address."""
-        return [bound.owner for bound in self._by_port.get(port, ())]
 
     def has(self, owner: Any) -> bool:
         """Whether the owner listens on any port."""

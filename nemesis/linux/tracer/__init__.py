@@ -16,16 +16,11 @@ from pathlib import Path
 from splitbrain.nemesis.linux.shim import CAN_TRACE, ShimError, compile_c
 
 DIRECTORY = Path(__file__).parent
-SOURCES = (
-    "main.c", "clocks.c", "host.c", "randomness.c", "scheduler.c", "sockets.c", "spins.c", "syscalls.c",
-    "threads.c", "timeouts.c", "timers.c", "tracee.c", "transfers.c", "vdso.c", "waits.c",
-)  # fmt: skip
-HEADERS = ("tracee.h", "virtual_time.h")
-PRELOAD = "random_device.c"
+PRELOAD = DIRECTORY / "random_device.c"
 FLAGS = ("-fno-stack-protector",)  # the code of the vDSO must not call the C library
 
 
-def build_virtual_time(directory: Path) -> Path:
+def build_virtual_time(directory: Path, *flags: str) -> Path:
     """Compile the program of `virtual_time.h` into a directory, unless this version is there; return its path.
 
     Raises:
@@ -35,19 +30,13 @@ def build_virtual_time(directory: Path) -> Path:
         raise ShimError(
             f"virtual time needs Linux on x86-64, and this is {sys.platform} on {platform.machine()}"
         )
-    content = b"".join((DIRECTORY / name).read_bytes() for name in (*SOURCES, *HEADERS, PRELOAD))
+    files = sorted(set(DIRECTORY.glob("*.[ch]")) - {DIRECTORY / "clock_skew.c"})
+    content = b"".join(file.read_bytes() for file in files) + " ".join(flags).encode()
     program = directory / f"virtual-time-{hashlib.sha256(content).hexdigest()[:12]}"
     if not program.exists():
-        compile_c(
-            "virtual time",
-            [DIRECTORY / PRELOAD],
-            preload_of(program),
-            "-shared",
-            "-fPIC",
-            "-nostdlib",
-            *FLAGS,
-        )
-        compile_c("virtual time", [DIRECTORY / name for name in SOURCES], program, *FLAGS)
+        compile_c("virtual time", [PRELOAD], preload_of(program), "-shared", "-fPIC", "-nostdlib", *FLAGS)
+        sources = [file for file in files if file.suffix == ".c" and file != PRELOAD]
+        compile_c("virtual time", sources, program, *FLAGS, *flags)
     return program
 
 

@@ -24,8 +24,8 @@ static const struct sock_filter rules[] = {
 static void answer(pid_t tid) {
   registers regs;
   struct timespec now;
-  if (ptrace(PTRACE_GETREGS, tid, 0, &regs) == 0 && clock_gettime(CLOCK_REALTIME, &now) == 0)
-    return_time(tid, &regs, now.tv_sec * 1000000000LL + now.tv_nsec);
+  if (trace(PTRACE_GETREGS, tid, 0, &regs) && clock_gettime(CLOCK_REALTIME, &now) == 0)
+    skip_call(tid, &regs, write_time(tid, &regs, now.tv_sec * 1000000000LL + now.tv_nsec));
 }
 
 static _Noreturn void serve(void) {
@@ -38,7 +38,7 @@ static _Noreturn void serve(void) {
     if (event == PTRACE_EVENT_SECCOMP) answer(tid);
     if (event == PTRACE_EVENT_EXEC) prepare_image(tid, 0);
     bool is_paused = event == PTRACE_EVENT_STOP && signal != SIGTRAP;
-    ptrace(is_paused ? PTRACE_LISTEN : PTRACE_CONT, tid, 0, event == 0 ? (long)signal : 0);
+    trace(is_paused ? PTRACE_LISTEN : PTRACE_CONT, tid, 0, event == 0 ? (long)signal : 0);
   }
 }
 

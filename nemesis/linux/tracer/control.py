@@ -1,25 +1,28 @@
-"""The simulator's end of a tracer's control socket. The layouts are those of `virtual_time.h` and `sockets.c`."""
+"""The simulator's end of a tracer's control socket. The layouts are those of `control.c`."""
 
 from __future__ import annotations
 
 import enum
-import errno
-import os
 import socket
 import struct
-import sys
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
+
+import msgspec
 
 WAIT_US = 50_000
-MESSAGE_BYTES_MAX = 66_000
-ANCILLARY_BYTES = 24  # for one descriptor
+CHUNK_BYTES = 65_536
+MESSAGE_BYTES_MAX = CHUNK_BYTES + 4096
+CHANGES_MAX = 1024
 NEVER_NS = 1 << 62
 RUNNING = -1
-_REQUEST = struct.Struct("=3q")
-_REPLY = struct.Struct("=8x5q32s32s")
-_SOCKET_CALL = struct.Struct("=8x6q32s")
-_RESULT = struct.Struct("=q")
+#: In the state of a socket, beside its poll events: a receive would wait without a timeout; a close may wait.
+IS_EMPTY, LINGERS = 0x4000, 0x8000
+#: The inode of a socket, its state, and the events that have occurred anew.
+CHANGE = struct.Struct("=IHH")
+_HEADER = struct.Struct("=7q")
+_REPLY = struct.Struct("=8x5q64s64s")
+_SOCKET_CALL = struct.Struct("=8x8q")
 
 
 class Reply(NamedTuple):
@@ -35,67 +38,90 @@ class Reply(NamedTuple):
 
 
 class Operation(enum.IntEnum):
-    """An operation on a simulated socket. `ACCEPTED` and `RECEIVED` follow the kernel's part of the call."""
+    """An operation on a simulated socket. The comments name `SocketCall.first` and `SocketCall.second`."""
 
-    BIND = 0
-    LISTEN = 1
-    CONNECT = 2
-    ACCEPTED = 3
-    LOCAL_NAME = 4
-    PEER_NAME = 5
-    GET_OPTION = 6
-    SET_OPTION = 7
-    SEND = 8
-    RECEIVED = 9
-
-
-class SocketKind(enum.IntEnum):
-    """The type of socket that a Unix socket replaces."""
-
-    TCP4 = 1
-    TCP6 = 2
-    UDP4 = 3
-    UDP6 = 4
+    OPEN = 0  # the family and the type
+    CLOSE = 1
+    BIND = 2
+    LISTEN = 3  # the backlog
+    CONNECT = 4  # whether the call blocks, and whether it has already waited
+    ACCEPT = 5  # the inode for the new socket, or 0 to ask whether there is a connection
+    SHUTDOWN = 6  # the direction
+    LOCAL_NAME = 7
+    PEER_NAME = 8
+    GET_OPTION = 9  # the level and the name
+    SET_OPTION = 10  # likewise
+    SEND = 11  # the flags, and the size of the whole message
+    RECEIVE = 12  # the flags, and the size of the whole buffer
+    QUEUE_SIZE = 13  # the request of the ioctl
 
 
-class SocketCall(NamedTuple):
-    """A call on a simulated socket.
+class SocketCall(msgspec.Struct, gc=False):
+    """A call on a simulated socket. A long transfer is a series of them, with up to `CHUNK_BYTES` each.
 
     Attributes:
         inode: identifies the socket.
-        first, second: the level and name of an option; a backlog; flags; or the inode of an accepted socket.
-        value: a `sockaddr`, or the value of an option.
-        descriptor: a copy of the program's, which is open until the call is answered.
+        done_bytes: what the earlier parts of the transfer have moved.
+        control_space: the size of the buffer for the control messages of a receive.
+        address: a `sockaddr`.
+        control: the control messages of a send.
+        payload: the data of a send, or the value of an option.
     """
 
     operation: int
-    kind: int
     inode: int
     first: int
     second: int
-    value: bytes
+    done_bytes: int
+    control_space: int
+    address: bytes
+    control: bytes
     payload: bytes
-    descriptor: int
 
 
-#: Returns the address or the option that a call asks for, if any; or raises the `OSError` that the program gets.
-SocketHandler = Callable[[SocketCall], bytes | None]
+class SocketResult(msgspec.Struct, gc=False):
+    """The result of a `SocketCall`.
+
+    Attributes:
+        value: a size, or a negative error number.
+        timeout_ns: the longest that a blocking call waits, or 0 for no limit. For a close, how long it lingers.
+        flags: the `msg_flags` of a receive; MSG_NOSIGNAL if the error of a send raises no SIGPIPE.
+        is_partial: the receive continues.
+    """
+
+    value: int = 0
+    payload: bytes = b""
+    address: bytes = b""
+    control: bytes = b""
+    timeout_ns: int = 0
+    flags: int = 0
+    is_partial: bool = False
+
+
+class Sockets(Protocol):
+    """The simulated sockets of a program."""
+
+    def perform(self, call: SocketCall) -> SocketResult:
+        """Perform a call."""
+
+    def take_changes(self) -> list[bytes]:
+        """Return a `CHANGE` for each socket that has changed since the last time."""
 
 
 def call_name(field: bytes) -> str:
     """Decode `Reply.unsupported` or `Reply.unavailable`."""
-    return field.rstrip(b"\0").decode()
+    return field.partition(b"\0")[0].decode()
 
 
 class Control:
     """A control socket. The tracer inherits `tracer_end`, which the caller then closes."""
 
-    def __init__(self, on_socket_call: SocketHandler | None = None) -> None:
+    def __init__(self, sockets: Sockets | None = None) -> None:
         self._socket, self.tracer_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         for end in (self._socket, self.tracer_end):
             end.settimeout(None)  # whatever default an adapter has set
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("=2q", 0, WAIT_US))
-        self._on_socket_call = on_socket_call
+        self._sockets = sockets
 
     def step(
         self, monotonic_ns: int, wall_offset_ns: int, on_wait: Callable[[], object], signal: int = 0
@@ -105,10 +131,10 @@ class Control:
         `on_wait` is called every `WAIT_US` of a long step, and ends the wait by raising an exception.
         """
         try:
-            self._socket.send(_REQUEST.pack(monotonic_ns, wall_offset_ns, signal), socket.MSG_NOSIGNAL)
+            self._send((monotonic_ns, wall_offset_ns, signal, 0, 0, 0))
             while True:
                 try:
-                    message, ancillary, _, _ = self._socket.recvmsg(MESSAGE_BYTES_MAX, ANCILLARY_BYTES)
+                    message = self._socket.recv(MESSAGE_BYTES_MAX)
                 except BlockingIOError:
                     on_wait()
                     continue
@@ -116,28 +142,35 @@ class Control:
                     return None
                 if not message[0]:
                     return Reply._make(_REPLY.unpack(message))
-                if not ancillary:
-                    raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
-                answer = self._answer(message, int.from_bytes(ancillary[0][2], sys.byteorder))
-                self._socket.send(answer, socket.MSG_NOSIGNAL)
+                self._perform(message)
         except ConnectionError:
             return None
 
-    def _answer(self, message: bytes, descriptor: int) -> bytes:
-        assert self._on_socket_call is not None, "only a host has simulated sockets"
-        operation, kind, inode, first, second, size, value = _SOCKET_CALL.unpack_from(message)
-        payload = message[_SOCKET_CALL.size :]
-        try:
-            output = self._on_socket_call(
-                SocketCall(operation, kind, inode, first, second, value[:size], payload, descriptor)
+    def _perform(self, message: bytes) -> None:
+        assert self._sockets is not None, "only a host has simulated sockets"
+        operation, inode, first, second, done, space, address_size, control_size = _SOCKET_CALL.unpack_from(
+            message
+        )
+        control_at = _SOCKET_CALL.size + address_size
+        payload_at = control_at + control_size
+        address, control = message[_SOCKET_CALL.size : control_at], message[control_at:payload_at]
+        result = self._sockets.perform(
+            SocketCall(operation, inode, first, second, done, space, address, control, message[payload_at:])
+        )
+        address, control = result.address, result.control
+        self._send(
+            (result.value, result.timeout_ns, result.flags, result.is_partial, len(address), len(control)),
+            address + control + result.payload,
+        )
+
+    def _send(self, fields: tuple[int, ...], data: bytes = b"") -> None:
+        changes = self._sockets.take_changes() if self._sockets is not None else []
+        while len(changes) >= CHANGES_MAX:
+            self._socket.send(
+                _HEADER.pack(CHANGES_MAX, *fields) + b"".join(changes[:CHANGES_MAX]), socket.MSG_NOSIGNAL
             )
-        except OSError as error:
-            if error.errno in (None, errno.EMFILE, errno.ENFILE, errno.ENOSPC):  # ours, and not the program's
-                raise
-            return _RESULT.pack(-(error.errno or 0))
-        finally:
-            os.close(descriptor)
-        return _RESULT.pack(0) + (output or b"")
+            del changes[:CHANGES_MAX]
+        self._socket.send(_HEADER.pack(len(changes), *fields) + b"".join(changes) + data, socket.MSG_NOSIGNAL)
 
     def close(self) -> None:
         """Make the tracer kill the program and exit."""

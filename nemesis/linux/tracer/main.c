@@ -1,85 +1,80 @@
-/* The command line and the control socket of the tracer. See virtual_time.h.
+/* The command line of the tracer, and the start and end of its program. See virtual_time.h.
  *
  *   virtual_time CONTROL_FD SEED TIMER_LATENCY_NS [OPTION ...] -- PROGRAM [ARG ...]
  *
- *   --host NAME ADDRESS SYNC_LATENCY_NS    make the program a host of a virtual cluster
- *   --mount SOURCE TARGET                  on such a host, replace a file or a directory
- *   --preload LIBRARY                      set LD_PRELOAD for the program alone
- *   --directory PATH                       change to this directory
+ *   --log FILE                                     append each traced call to this file
+ *   --host NAME ADDRESS SYNC_LATENCY_NS LAST_PID   make the program a host of a virtual cluster
+ *   --file-times FILE                              on such a host, keep the times of files in this table
+ *   --mount SOURCE TARGET                          on such a host, replace a file or a directory
+ *   --preload LIBRARY                              add to LD_PRELOAD, for the program alone
+ *   --directory PATH                               change to this directory
  */
-#include "virtual_time.h"
+#include "sockets.h"
 
-#include <errno.h>
 #include <fcntl.h>
-#include <signal.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/personality.h>
 #include <sys/prctl.h>
 #include <sys/resource.h>
-#include <sys/socket.h>
-#include <sys/time.h>
 #include <sys/wait.h>
-#include <unistd.h>
 
-#define WATCH_US 4000 /* how often a running thread is checked for an untraced blocking call, and for spinning */
+#define STACK_BYTES (8 << 20)
+#define FILES_MAX 16384
 
-struct reply reply = {.message = REPLY, .exit_status = -1};
-int control;
 pid_t root;
 bool is_host;
-
-static volatile sig_atomic_t is_watch_due;
 
 /* Kills and reaps all processes, so that none stays a zombie in a container without an init, and then exits. */
 void shut_down(int status) {
   for (int i = 0; i < thread_count; i++) {
     kill(threads[i]->pid, SIGKILL);
-    unpark(threads[i]);
+    clear_call(threads[i]);
   }
   int event;
   for (pid_t tid; (tid = waitpid(-1, &event, __WALL)) > 0 || errno == EINTR;)
     if (tid > 0 && WIFSTOPPED(event)) kill(tid, SIGKILL); /* it was created meanwhile */
   reply.exec_errno = *exec_errno;
   reply.exit_status = status;
-  send(control, &reply, sizeof reply, MSG_NOSIGNAL);
+  send_reply();
   exit_like(status);
 }
 
-/* Shuts down if the simulator has closed the socket during a step. */
-void check_control(void) {
-  if (!is_watch_due) return;
-  is_watch_due = false;
-  if (poll(&(struct pollfd){control, POLLRDHUP, 0}, 1, 0) > 0) shut_down(0);
+static void prepend_to_variable(const char *name, const char *item) {
+  const char *old = getenv(name);
+  char *value;
+  if (asprintf(&value, "%s%s%s", item, old != NULL ? ":" : "", old != NULL ? old : "") < 0 ||
+      setenv(name, value, true) != 0)
+    fail("set a variable");
+  free(value);
 }
 
-static void on_watch(int signal) {
-  (void)signal;
-  is_watch_due = true;
-}
-
-/* Setting a timer is slow in a virtual machine, so it keeps running between steps that follow each other closely. */
-static void set_watch(bool is_wanted) {
-  static bool is_set;
-  long interval_us = is_wanted ? WATCH_US : 0;
-  if (is_set != is_wanted) setitimer(ITIMER_REAL, &(struct itimerval){{0, interval_us}, {0, interval_us}}, NULL);
-  is_set = is_wanted;
-}
-
-static bool receive(struct request *request) {
-  ssize_t size;
-  while ((size = read(control, request, sizeof *request)) < 0 && errno == EINTR) set_watch(false);
-  return size == sizeof *request;
+static void preload(const char *library) {
+  char alias[64];
+  if (strpbrk(library, " :") != NULL) { /* the loader splits the variable at these */
+    snprintf(alias, sizeof alias, "/proc/%d/fd/%d", getpid(), open(library, O_RDONLY | O_CLOEXEC));
+    library = alias;
+  }
+  prepend_to_variable("LD_PRELOAD", library);
+  /* These checks of a sanitized program would reject a preload and a tracer. */
+  prepend_to_variable("ASAN_OPTIONS", "verify_asan_link_order=0:detect_leaks=0");
 }
 
 /* Returns the command line of the program. */
 static char **apply_options(char **words, char **end) {
   for (;;) {
-    if (end - words > 3 && strcmp(*words, "--host") == 0) {
-      become_host(words[1], words[2]);
+    if (end - words > 4 && strcmp(*words, "--host") == 0) {
+      become_host(words[1], words[2], words[4]);
       is_host = true;
       sync_latency_ns = atoll(words[3]);
-      words += 4;
+      words += 5;
+    } else if (end - words > 1 && strcmp(*words, "--log") == 0) {
+      open_call_log(words[1]);
+      words += 2;
+    } else if (end - words > 1 && is_host && strcmp(*words, "--file-times") == 0) {
+      open_file_times(words[1]);
+      words += 2;
     } else if (end - words > 2 && is_host && strcmp(*words, "--mount") == 0) {
       mount_over(words[1], words[2]);
       words += 3;
@@ -87,7 +82,7 @@ static char **apply_options(char **words, char **end) {
       if (chdir(words[1]) != 0) fail("enter the program's directory");
       words += 2;
     } else if (end - words > 1 && strcmp(*words, "--preload") == 0) {
-      setenv("LD_PRELOAD", words[1], true);
+      preload(words[1]);
       words += 2;
     } else if (end - words > 1 && strcmp(*words, "--") == 0) {
       return words + 1;
@@ -98,21 +93,41 @@ static char **apply_options(char **words, char **end) {
   }
 }
 
+/* What a process inherits from the user's shell would change its memory layout and its calls. */
+static void reset_inherited_state(void) {
+  if (is_host) {
+    setrlimit(RLIMIT_STACK, &(struct rlimit){STACK_BYTES, RLIM_INFINITY});
+    setrlimit(RLIMIT_NOFILE, &(struct rlimit){FILES_MAX, FILES_MAX});
+    umask(022);
+  }
+  sigset_t none;
+  sigemptyset(&none);
+  sigprocmask(SIG_SETMASK, &none, NULL);
+  for (int number = 1; number < NSIG; number++) signal(number, SIG_DFL);
+}
+
 static void prepare_program(void) {
+  reset_inherited_state();
   personality(ADDR_NO_RANDOMIZE);    /* where that is forbidden, addresses stay random */
   prctl(PR_SET_TSC, PR_TSC_SIGSEGV); /* for `emulate_counter` */
-  install_filters();
+  install_call_filter();
 }
 
 int main(int argc, char **argv) {
   char **program = apply_options(argv + (argc < 4 ? argc : 4), argv + argc);
-  control = atoi(argv[1]);
+  open_control(atoi(argv[1]));
   seed_streams(strtoull(argv[2], NULL, 10));
   timer_latency_ns = atoll(argv[3]);
 
   /* The first request sets the clock before the program can read it. */
   struct request request;
-  if (fcntl(control, F_SETFD, FD_CLOEXEC) != 0 || !receive(&request)) return 0;
+  if (!receive_request(&request)) _exit(0);
+  if (is_host) {
+    open_socket_table();
+    find_generated_files();
+    start_file_times(request.monotonic_ns + request.wall_offset_ns);
+  }
+  index_calls();
   create_vdso();
   root = start_traced(program, prepare_program, PTRACE_O_TRACEVFORKDONE);
   close(STDIN_FILENO);
@@ -121,11 +136,10 @@ int main(int argc, char **argv) {
   if (getrlimit(RLIMIT_NOFILE, &files) == 0) setrlimit(RLIMIT_NOFILE, &(struct rlimit){files.rlim_max, files.rlim_max});
   prctl(PR_SET_TIMERSLACK, 1);
   prctl(PR_SET_CHILD_SUBREAPER, 1);
-  sigaction(SIGALRM, &(struct sigaction){.sa_handler = on_watch}, NULL);
+  signal(SIGPIPE, SIG_IGN);
   find_or_add_thread(root);
   do {
-    set_watch(true);
     step(&request);
-  } while (send(control, &reply, sizeof reply, MSG_NOSIGNAL) == sizeof reply && receive(&request));
+  } while (send_reply() && receive_request(&request));
   shut_down(0);
 }

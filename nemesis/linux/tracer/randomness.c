@@ -1,7 +1,7 @@
 /* Everything that the seed decides inside the tracer. See virtual_time.h. */
 #include "virtual_time.h"
 
-#define LATENCY_MIN_NS 1000       /* a timer is never exact: Ruby spins if it wakes at the very deadline */
+#define LATENCY_MIN_NS 1000 /* a timer is never exact: Ruby spins if it wakes at the very deadline */
 #define SLOW_SYNC_ODDS 64
 #define SLOW_SYNC_FACTOR 10
 #define VIRTUAL_PID_MIN (1 << 22) /* above every real one */
@@ -51,11 +51,14 @@ int64_t with_latency(int64_t deadline_ns) {
   return deadline_ns + LATENCY_MIN_NS + next_random(&latency_stream) % (most_ns + 1);
 }
 
-void write_random(pid_t tid, uint64_t address, size_t size) {
+uint64_t draw_entropy(void) { return next_random(&entropy); }
+
+bool write_random(pid_t tid, uint64_t address, size_t size) {
   uint64_t words[512];
   for (size_t done = 0; done < size; done += sizeof words) {
     size_t part = size - done < sizeof words ? size - done : sizeof words;
-    for (size_t i = 0; i * 8 < part; i++) words[i] = next_random(&entropy);
-    if (!write_memory(tid, address + done, words, part)) return;
+    for (size_t i = 0; i * 8 < part; i++) words[i] = draw_entropy();
+    if (!write_memory(tid, address + done, words, part)) return false;
   }
+  return true;
 }

@@ -1,25 +1,25 @@
 /* Chooses the thread that runs, and ends a step when all threads are blocked. See virtual_time.h. */
-#include "virtual_time.h"
+#include "sockets.h"
 
 #include <errno.h>
 #include <sched.h>
 #include <signal.h>
 #include <sys/wait.h>
 
-#define LEAD_NS 200000    /* timeouts this close expire within the step, which saves steps for short sleeps */
-#define SWITCH_ODDS 16    /* one traced call in so many lets another thread run */
-#define POLL_ODDS 4       /* while threads are ready, one switch in so many polls the descriptors of parked ones */
+#define LEAD_NS 200000 /* timeouts this close expire within the step, which saves steps for short sleeps */
+#define STEP_NS 500000 /* a busy program's clock may get this far ahead of the simulator's */
+#define SWITCH_ODDS 16 /* one traced call in so many lets another thread run */
+#define POLL_ODDS 4    /* while threads are ready, one switch in so many polls the descriptors of parked ones */
 /* The CPU time without a traced call, in 10 ms, after which a thread counts as spinning. Servers compute for longer. */
 #define QUANTUM_TICKS (is_host ? 300 : 100)
 #define SPIN_PAUSE_NS (20 * NS_PER_MS) /* the time that passes whenever such a thread is preempted */
-#define TURNS_PER_STEP 20000           /* threads that keep each other busy must let time pass too */
-#define BUSY_PAUSE_NS (20 * NS_PER_MS)
+#define CODE_SEGMENT_64 0x33
 #define ANY_THREAD (-1)
 #define YIELDS_BEFORE_SLEEP 3
 
 static struct thread *current;
 static bool may_have_deaths; /* a stopped thread may have been killed */
-static int turns_left;
+static int64_t step_end_ns;
 
 /* A node may have hundreds of threads, and reading the state of each after every switch would dominate. So a thread
  * that waits for a futex, a child or a signal is checked again only after a wake of that futex,
@@ -27,7 +27,7 @@ static int turns_left;
  * shared futex at different addresses, so only its offset in the page is compared. */
 void recheck_sleepers(uint64_t address) {
   for (int i = 0; i < thread_count; i++)
-    if (address == 0 || (threads[i]->call.regs.rdi - address) % PAGE_SIZE == 0) threads[i]->awaits_wake = false;
+    if (address == 0 || (arg(threads[i], 1) - address) % PAGE_SIZE == 0) threads[i]->awaits_wake = false;
 }
 
 /* Notes that a signal is being sent to this thread or process, or to any if `target` is not positive. */
@@ -47,7 +47,7 @@ static void forget(struct thread *thread) {
   may_have_deaths |= thread->call.regs.orig_rax != SYS_exit;
   if (current == thread) current = NULL;
   if (thread->tid == thread->pid) {
-    forget_timers(thread->pid);
+    forget_timers(thread->pid, false);
     expect_signal(0, SIGCHLD);
   }
   remove_thread(thread);
@@ -57,44 +57,59 @@ static void forget(struct thread *thread) {
 
 static pid_t event_tid(pid_t tid) {
   unsigned long message = 0;
-  ptrace(PTRACE_GETEVENTMSG, tid, 0, &message);
+  trace(PTRACE_GETEVENTMSG, tid, 0, &message);
   return message;
 }
 
 static void on_exec(struct thread *thread) {
   struct thread *caller = find_thread(event_tid(thread->tid)); /* any thread that calls exec becomes the main thread */
   if (caller != NULL && caller != thread) forget(caller);
-  unpark(thread);
-  thread->call = (struct call){0};
+  clear_call(thread);
+  forget_timers(thread->pid, true);
   thread->deadline_ns = NEVER;
+  registers regs;
+  if (is_host && trace(PTRACE_GETREGS, thread->tid, 0, &regs) && regs.cs != CODE_SEGMENT_64) {
+    reject_call(thread, "execve of a 32-bit program");
+    return;
+  }
   uint64_t random_bytes = prepare_image(thread->tid, map_vdso(thread->tid));
   if (random_bytes != 0) write_random(thread->tid, random_bytes, 16);
+}
+
+static void inherit(struct thread *child, const struct thread *parent) {
+  child->affinity = parent->affinity;
+  child->may_have_signal = parent->may_have_signal;
 }
 
 static void on_stop(struct thread *thread, int event, int signal) {
   if (thread->state == RUNNING) count_readings(thread);
   thread->state = READY;
   thread->awaits_wake = false;
+  if (thread->is_continued) expect_signal(0, SIGCHLD);
+  thread->is_continued = false;
   thread->is_interrupted = event == PTRACE_EVENT_STOP;
   if (event == PTRACE_EVENT_SECCOMP) {
     thread->call = (struct call){0};
-    thread->call.is_pending = ptrace(PTRACE_GETREGS, thread->tid, 0, &thread->call.regs) == 0;
+    thread->call.is_pending = trace(PTRACE_GETREGS, thread->tid, 0, &thread->call.regs);
     thread->is_spinning = false;
     thread->spin.count = 0;
   } else if (event == PTRACE_EVENT_EXEC) {
     on_exec(thread);
   } else if (event == PTRACE_EVENT_CLONE || event == PTRACE_EVENT_FORK || event == PTRACE_EVENT_VFORK) {
     pid_t child = event_tid(thread->tid);
-    if (child != 0) find_or_add_thread(child);
+    if (child != 0) inherit(find_or_add_thread(child), thread);
     if (event == PTRACE_EVENT_VFORK) {
       thread->state = IN_VFORK;
-      ptrace(PTRACE_CONT, thread->tid, 0, 0);
+      trace(PTRACE_CONT, thread->tid, 0, 0);
     }
+  } else if (event == PTRACE_EVENT_STOP && signal != SIGTRAP) {
+    suspend(thread);
   } else if (signal == (SIGTRAP | 0x80)) {
     if (thread->awaits_call_entry) thread->awaits_call_entry = false;
     else leave_call(thread);
   } else if (event == 0 && !(signal == SIGSEGV && emulate_counter(thread))) {
     thread->pending_signal = signal;
+    update_timer_signal(thread);
     if (has_handler(thread, signal)) thread->restart_deadline_ns = NEVER; /* the program sees EINTR, and decides */
   }
 }
@@ -120,10 +135,11 @@ static bool handle_event(pid_t wanted, int flags) {
 
 /* -- running ------------------------------------------------------------------------------------------------------ */
 
-/* Resumes a thread, and returns whether it next stopped with this signal. Any other event is left for `handle_event`. */
+/* Resumes a thread, and returns whether it next stopped with this signal. Any other event is left for `handle_event`.
+ */
 bool run_to_trap(pid_t tid, int request, int signal) {
   siginfo_t event = {0};
-  ptrace(request, tid, 0, 0);
+  trace(request, tid, 0, 0);
   while (waitid(P_PID, tid, &event, WEXITED | WSTOPPED | WNOWAIT | __WALL) != 0) check_control();
   return event.si_status == signal && waitpid(tid, NULL, __WALL) == tid;
 }
@@ -145,7 +161,7 @@ static bool is_asleep(struct thread *thread) {
   char state = kernel_state(thread);
   thread->awaits_wake = state == 'S' && thread->call.is_in_kernel && has_known_wakers(thread->call.regs.orig_rax);
   if (state == 'Z' && thread->tid == thread->pid) thread->state = ZOMBIE;
-  if (state == 'S') thread->polls = 0;
+  if (state == 'S') thread->activity = (struct activity){0};
   return state == (thread->state == IN_VFORK ? 'D' : 'S');
 }
 
@@ -155,7 +171,8 @@ static void find_dying(void) {
   for (int i = 0; i < thread_count; i++) {
     struct thread *thread = threads[i];
     thread->awaits_wake = false;
-    if ((thread->state == READY || thread->state == PARKED || thread->state == THROTTLED) && kernel_state(thread) != 't')
+    enum state state = thread->state;
+    if ((state == READY || state == PARKED || state == THROTTLED || state == SUSPENDED) && kernel_state(thread) != 't')
       thread->state = IN_KERNEL;
   }
 }
@@ -183,7 +200,7 @@ static int ready_count(void) {
 }
 
 static void stop_current(void) {
-  ptrace(PTRACE_INTERRUPT, current->tid, 0, 0);
+  trace(PTRACE_INTERRUPT, current->tid, 0, 0);
   while (current != NULL && current->state == RUNNING)
     if (!handle_event(current->tid, 0) && kernel_state(current) == 'Z') current->state = ZOMBIE;
 }
@@ -193,7 +210,7 @@ static void adopt_untraced_call(void) {
   stop_current();
   if (current == NULL || current->state != READY || current->call.is_pending) return;
   current->call = (struct call){0};
-  ptrace(PTRACE_GETREGS, current->tid, 0, &current->call.regs);
+  trace(PTRACE_GETREGS, current->tid, 0, &current->call.regs);
   int64_t result = current->call.regs.rax;
   if ((int64_t)current->call.regs.orig_rax >= 0 && result != -EINTR && is_interruption(result))
     current->call.is_in_kernel = current->awaits_call_entry = true;
@@ -215,7 +232,7 @@ static void preempt_if_waiting(void) {
     throttle(current, SPIN_PAUSE_NS);
   } else {
     current->state = RUNNING;
-    ptrace(PTRACE_CONT, current->tid, 0, 0);
+    trace(PTRACE_CONT, current->tid, 0, 0);
   }
 }
 
@@ -243,7 +260,8 @@ static void await_stop(void) {
       current->state = IN_KERNEL;
     } else if (state == 'S') {
       adopt_untraced_call();
-    } else if (state == 'R' && !is_first && (current->is_spinning || cpu_ticks(current) - first_ticks > QUANTUM_TICKS)) {
+    } else if (state == 'R' && !is_first &&
+               (current->is_spinning || cpu_ticks(current) - first_ticks > QUANTUM_TICKS)) {
       preempt_current();
     } else if (state == 'R' && !current->call.is_in_kernel && is_sample_due(current, &sample_due_ns) &&
                kernel_state(current) == 'R') { /* reading the CPU time may have let it run */
@@ -255,18 +273,19 @@ static void await_stop(void) {
 /* Runs a thread until it blocks, or the seed switches threads. */
 static void run(struct thread *thread) {
   current = thread;
-  for (bool is_last_turn = false; !is_last_turn && current != NULL && thread->state == READY;) {
+  for (bool is_last_turn = false; !may_have_deaths && current != NULL && thread->state == READY;) {
     struct call *call = &thread->call;
     if (call->is_pending) {
+      if (is_last_turn) return;
       perform_call(thread);
-      if (!call->is_file_access) is_last_turn = --turns_left <= 0 || draw_choice(SWITCH_ODDS) == 0;
+      if (!call->is_file_access) is_last_turn = clocks->now_ns > step_end_ns || draw_choice(SWITCH_ODDS) == 0;
       if (thread->state != READY) return;
     }
     long signal = thread->pending_signal;
     thread->pending_signal = 0;
     thread->state = call->is_in_kernel && !call->is_prompt ? IN_KERNEL : RUNNING;
     grant_readings(thread);
-    ptrace(call->is_in_kernel ? PTRACE_SYSCALL : PTRACE_CONT, thread->tid, 0, signal);
+    trace(call->is_in_kernel ? PTRACE_SYSCALL : PTRACE_CONT, thread->tid, 0, signal);
     await_stop();
   }
 }
@@ -303,15 +322,17 @@ static void expire(struct thread *thread) {
   } else {
     thread->call.has_expired = true;
     thread->awaits_wake = false;
-    ptrace(PTRACE_INTERRUPT, thread->tid, 0, 0);
+    trace(PTRACE_INTERRUPT, thread->tid, 0, 0);
   }
 }
 
 /* Runs one thread, or expires one timeout that is due by `horizon_ns`; returns whether there was any. */
 static bool advance(int64_t horizon_ns) {
   settle();
-  if (turns_left <= 0) {
-    reply.deadline_ns = clocks->now_ns + BUSY_PAUSE_NS;
+  collect_closed_sockets();
+  continue_suspended();
+  if (clocks->now_ns > step_end_ns || reply.unsupported[0] != '\0') {
+    reply.deadline_ns = clocks->now_ns;
     return false;
   }
   if (ready_count() == 0 || draw_choice(POLL_ODDS) == 0) unpark_ready();
@@ -330,14 +351,27 @@ static bool advance(int64_t horizon_ns) {
   return true;
 }
 
+/* A wait until a time of the wall clock ends when that clock shows the time. */
+static void set_wall_clock(int64_t offset_ns) {
+  int64_t jump_ns = offset_ns - clocks->wall_offset_ns;
+  clocks->wall_offset_ns = offset_ns;
+  for (int i = 0; i < thread_count; i++) {
+    struct thread *thread = threads[i];
+    if (thread->call.has_wall_deadline && thread->deadline_ns != NEVER && thread->state != THROTTLED)
+      thread->deadline_ns -= jump_ns;
+  }
+  move_wall_timers(jump_ns);
+}
+
 void step(const struct request *request) {
   if (clocks->now_ns < request->monotonic_ns) clocks->now_ns = request->monotonic_ns;
-  clocks->wall_offset_ns = request->wall_offset_ns;
+  if (clocks->wall_offset_ns != request->wall_offset_ns) set_wall_clock(request->wall_offset_ns);
   rekey_streams(request->monotonic_ns);
-  turns_left = TURNS_PER_STEP;
+  step_end_ns = request->monotonic_ns + STEP_NS;
   for (int i = 0; i < thread_count && request->signal != 0; i++)
     if (threads[i]->tid == threads[i]->pid) kill(threads[i]->pid, request->signal);
   expect_signal(0, request->signal);
   while (handle_event(ANY_THREAD, WNOHANG)) {} /* something outside may have woken or killed a thread */
+  while (next_timer_ns() < request->monotonic_ns) fire_next_timer(); /* the kernel's timers ran during a pause */
   while (advance(request->monotonic_ns + LEAD_NS)) {}
 }

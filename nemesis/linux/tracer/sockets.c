@@ -1,258 +1,230 @@
-/* Replaces the TCP and UDP sockets of a host with Unix sockets, which have no timers in the kernel.
- *
- * The simulator holds their other ends, so reads, writes and polls need no translation. A call that involves an address
- * or the state of a connection goes to the simulator, with a copy of the descriptor. This file only moves arguments and
- * results. A socket carries its `enum socket_kind` as its priority, so the tracer needs no table of descriptors.
- */
-#include "virtual_time.h"
+/* The calls on simulated sockets, other than transfers. See sockets.h. */
+#include "sockets.h"
 
-#include <errno.h>
+#include <fcntl.h>
 #include <linux/netlink.h>
+#include <linux/sockios.h>
 #include <netinet/in.h>
-#include <string.h>
 #include <sys/ioctl.h>
-#include <sys/socket.h>
-#include <unistd.h>
 
-#define TYPE_MASK 0xf
-#define PROTOCOL_MPTCP 262
-#define DATAGRAM_BYTES_MAX 65536
+#define TYPE_FLAGS (SOCK_NONBLOCK | SOCK_CLOEXEC)
+#define OPTION_BYTES_MAX 256
 
-enum operation { BIND, LISTEN, CONNECT, ACCEPTED, LOCAL_NAME, PEER_NAME, GET_OPTION, SET_OPTION, SEND, RECEIVED };
-
-static struct socket_call {
-  int64_t message, operation, kind, inode, arguments[2], value_size;
-  char value[32]; /* an address, or the value of an option */
-  char payload[DATAGRAM_BYTES_MAX];
-} question = {.message = SOCKET_CALL};
-
-static struct {
-  int64_t result;
-  char value[256];
-} answer;
-static uint32_t answer_size; /* of its value */
-
-enum socket_kind kind_of_socket(int copy) {
-  int priority = REAL_SOCKET;
-  if (is_host) getsockopt(copy, SOL_SOCKET, SO_PRIORITY, &priority, &(socklen_t){sizeof priority});
-  return priority;
+/* Passes a call on the socket that the thread holds to the simulator. */
+struct socket_result forward(struct thread *thread, struct socket_call call) {
+  return call_simulator(thread->call.socket->inode, call);
 }
 
-static int64_t inode_of(int copy) {
-  struct stat status = {0};
-  fstat(copy, &status);
-  return status.st_ino;
+/* Fills a buffer from the program, and shortens it to the size. Returns 0 or an error. */
+int read_input(pid_t tid, uint64_t address, size_t size, struct iovec *into) {
+  if (size > into->iov_len) return -EINVAL;
+  into->iov_len = size;
+  return size == 0 || read_memory(tid, address, into->iov_base, size) ? 0 : -EFAULT;
 }
 
-/* Passes a call to the simulator and returns its result. For SEND, `first` is the size of the payload. */
-static int64_t forward(const struct thread *thread, int copy, enum operation operation, int64_t first, int64_t second) {
-  question.operation = operation;
-  question.kind = thread->call.socket_kind;
-  question.inode = inode_of(copy);
-  question.arguments[0] = first;
-  question.arguments[1] = second;
-  union {
-    struct cmsghdr header;
-    char space[CMSG_SPACE(sizeof copy)];
-  } rights = {.header = {.cmsg_len = CMSG_LEN(sizeof copy), .cmsg_level = SOL_SOCKET, .cmsg_type = SCM_RIGHTS}};
-  memcpy(CMSG_DATA(&rights.header), &copy, sizeof copy);
-  struct iovec content = {&question, offsetof(struct socket_call, payload) + (operation == SEND ? first : 0)};
-  struct msghdr message = {.msg_iov = &content, .msg_iovlen = 1, .msg_control = &rights, .msg_controllen = sizeof rights};
-  if (TEMP_FAILURE_RETRY(sendmsg(control, &message, MSG_NOSIGNAL)) < 0) shut_down(0);
-  ssize_t size = TEMP_FAILURE_RETRY(read(control, &answer, sizeof answer));
-  if (size < (ssize_t)sizeof answer.result) shut_down(0);
-  answer_size = size - sizeof answer.result;
-  question.value_size = 0;
-  return answer.result;
+/* Writes as much of a value as the program has room for, and then its whole size. Returns 0 or an error. */
+int write_address(pid_t tid, uint64_t address, uint64_t size_address, struct iovec value) {
+  int space, size = value.iov_len;
+  if (!read_memory(tid, size_address, &space, sizeof space)) return -EFAULT;
+  if (space < 0) return -EINVAL;
+  if (!write_memory(tid, address, value.iov_base, size < space ? size : space)) return -EFAULT;
+  return write_memory(tid, size_address, &size, sizeof size) ? 0 : -EFAULT;
 }
 
-static void read_value(const struct thread *thread, uint64_t address, uint32_t size) {
-  if (size > sizeof question.value) size = sizeof question.value;
-  question.value_size = read_memory(thread->tid, address, question.value, size) ? size : 0;
+/* -- waiting ------------------------------------------------------------------------------------------------------ */
+
+static int64_t restart(struct thread *thread, int64_t result) {
+  (void)result;
+  thread->restart_deadline_ns = thread->deadline_ns;
+  return thread->deadline_ns == NEVER ? RESTART_IF_REQUESTED : RESTART_UNLESS_HANDLED;
 }
 
-/* Where a call returns an address or an option, and where the size of that is. */
-struct output {
-  uint64_t value, size;
-};
-
-static struct output output_of(const struct thread *thread) {
-  const registers *regs = &thread->call.regs;
-  uint64_t name = 0;
-  switch (regs->orig_rax) {
-  case SYS_read:
-  case SYS_readv:
-    return (struct output){0, 0};
-  case SYS_getsockopt:
-    return (struct output){regs->r10, regs->r8};
-  case SYS_recvfrom:
-    return (struct output){regs->r8, regs->r9};
-  case SYS_recvmsg:
-  case SYS_recvmmsg:
-    read_memory(thread->tid, regs->rsi + offsetof(struct msghdr, msg_name), &name, sizeof name);
-    return (struct output){name, regs->rsi + offsetof(struct msghdr, msg_namelen)};
-  default:
-    return (struct output){regs->rsi, regs->rdx};
-  }
-}
-
-static void measure_output(struct thread *thread) {
-  struct output output = output_of(thread);
-  if (output.value != 0) read_memory(thread->tid, output.size, &thread->call.address_space, sizeof(uint32_t));
-}
-
-static void write_output(const struct thread *thread) {
-  struct output output = output_of(thread);
-  if (output.value == 0) return;
-  uint32_t size = answer_size < thread->call.address_space ? answer_size : thread->call.address_space;
-  write_memory(thread->tid, output.value, answer.value, size);
-  write_memory(thread->tid, output.size, thread->call.regs.orig_rax == SYS_getsockopt ? &size : &answer_size, sizeof size);
-}
-
-static bool create_socket(struct thread *thread) {
-  registers regs = thread->call.regs;
-  int family = regs.rdi, type = regs.rsi & TYPE_MASK, protocol = regs.rdx;
-  /* The kernel would list none of the simulated sockets, and a script that waits for a port would wait forever. */
-  if (family == AF_NETLINK && protocol == NETLINK_SOCK_DIAG) return reject_call(thread, "sock_diag to list sockets");
-  if (family == AF_UNIX || family == AF_NETLINK || family == AF_ALG) return true;
-  if (family != AF_INET && family != AF_INET6) return reject_call(thread, "socket of another family than IP");
-  if (protocol == PROTOCOL_MPTCP) return complete_call(thread, -EPROTONOSUPPORT); /* Go tries it first */
-  bool is_tcp = type == SOCK_STREAM && (protocol == 0 || protocol == IPPROTO_TCP);
-  bool is_udp = type == SOCK_DGRAM && (protocol == 0 || protocol == IPPROTO_UDP);
-  if (!is_tcp && !is_udp) return reject_call(thread, "socket other than TCP and UDP");
-  thread->call.socket_kind = (is_tcp ? TCP4 : UDP4) + (family == AF_INET6);
-  regs.rdi = AF_UNIX;
-  regs.rdx = 0;
-  ptrace(PTRACE_SETREGS, thread->tid, 0, &regs);
-  return stop_after_call(thread);
-}
-
-/* A socket is not writable until the simulator has completed or failed its handshake. */
-static void connect_socket(struct thread *thread, int copy) {
-  read_value(thread, thread->call.regs.rsi, thread->call.regs.rdx);
-  int64_t result = forward(thread, copy, CONNECT, 0, 0);
-  if ((result == -EINPROGRESS || result == -EALREADY) && is_blocking(thread, copy)) {
-    enum wait outcome = await_descriptor(thread, copy, POLLOUT);
-    if (outcome == WAIT_PARKED) return;
-    if (outcome == WAIT_IN_KERNEL) { /* the kernel handles the signal and restarts the call, if it still has its number */
-      registers regs = thread->call.regs;
-      regs.orig_rax = SYS_pause;
-      ptrace(PTRACE_SETREGS, thread->tid, 0, &regs);
-      thread->call.is_in_kernel = true;
-      return;
-    }
-    result = -EINPROGRESS;
-  }
-  complete_call(thread, result);
-}
-
-static void query(struct thread *thread, int copy, enum operation operation) {
-  measure_output(thread);
-  int64_t result = forward(thread, copy, operation, (int)thread->call.regs.rsi, (int)thread->call.regs.rdx);
-  if (result == 0) write_output(thread);
-  complete_call(thread, result);
-}
-
-static void perform_on_socket(struct thread *thread, int copy) {
-  const registers *regs = &thread->call.regs;
-  switch (regs->orig_rax) {
-  case SYS_bind:
-    read_value(thread, regs->rsi, regs->rdx);
-    complete_call(thread, forward(thread, copy, BIND, 0, 0));
-    break;
-  case SYS_listen:
-    complete_call(thread, forward(thread, copy, LISTEN, (int)regs->rsi, 0));
-    break;
-  case SYS_setsockopt:
-    read_value(thread, regs->r10, regs->r8);
-    complete_call(thread, forward(thread, copy, SET_OPTION, (int)regs->rsi, (int)regs->rdx));
-    break;
-  case SYS_connect:
-    connect_socket(thread, copy);
-    break;
-  case SYS_getsockopt:
-    query(thread, copy, GET_OPTION);
-    break;
-  default:
-    query(thread, copy, regs->orig_rax == SYS_getsockname ? LOCAL_NAME : PEER_NAME);
-  }
-}
-
-/* Returns whether the call is one of this file's. */
-bool perform_socket_call(struct thread *thread) {
-  struct call *call = &thread->call;
-  unsigned long long number = call->regs.orig_rax;
-  if (number == SYS_socket) return create_socket(thread);
-  if (number != SYS_bind && number != SYS_listen && number != SYS_connect && number != SYS_getsockname &&
-      number != SYS_getpeername && number != SYS_getsockopt && number != SYS_setsockopt)
-    return false;
-  int copy = copy_descriptor(thread, call->regs.rdi);
-  call->socket_kind = kind_of_socket(copy);
-  if (call->socket_kind != REAL_SOCKET) perform_on_socket(thread, copy);
-  else if (number == SYS_connect) call->is_in_kernel = true;
-  else if (number == SYS_setsockopt && (int)call->regs.rdx == SO_PRIORITY) complete_call(thread, 0);
-  if (copy >= 0) close(copy);
+/* Parks the thread, or lets a signal interrupt its call. Returns false if the caller must complete the call instead. */
+bool wait_or_interrupt(struct thread *thread) {
+  const struct call *call = &thread->call;
+  enum wait outcome = park(thread);
+  if (outcome != WAIT_IN_KERNEL) return outcome == WAIT_PARKED;
+  if (call->has_expired || call->done_bytes > 0 || call->done_messages > 0) return false;
+  replace_call(thread, SYS_pause);
+  block_in_kernel(thread, restart);
   return true;
 }
 
-/* Emulates a send that names its destination, and returns whether it does. Of several messages it sends the first. */
-bool send_datagram(struct thread *thread, int copy) {
-  const registers *regs = &thread->call.regs;
-  struct msghdr message = {0};
-  if (regs->orig_rax == SYS_sendto) message = (struct msghdr){.msg_name = (void *)regs->r8, .msg_namelen = regs->r9};
-  if (regs->orig_rax == SYS_sendmsg || regs->orig_rax == SYS_sendmmsg)
-    read_memory(thread->tid, regs->rsi, &message, sizeof message);
-  if (message.msg_name == NULL) return false;
-  read_value(thread, (uint64_t)message.msg_name, message.msg_namelen);
-  ssize_t size = read_payload(thread, 0, question.payload, sizeof question.payload);
-  int64_t result = size < 0 ? -EFAULT : forward(thread, copy, SEND, size, 0);
-  count_poll(thread); /* it never blocks, so an endless stream must let time pass */
-  if (result < 0 || regs->orig_rax != SYS_sendmmsg) return complete_call(thread, result < 0 ? result : size);
-  write_memory(thread->tid, regs->rsi + offsetof(struct mmsghdr, msg_len), &(uint32_t){size}, sizeof(uint32_t));
-  return complete_call(thread, 1);
+/* Likewise, until the next event of the call's socket, if that is a blocking one. A timeout of 0 is none. */
+bool await_socket(struct thread *thread, int64_t timeout_ns) {
+  if (!thread->call.is_retry) {
+    if (is_nonblocking(thread->call.socket_copy)) return false;
+    if (timeout_ns > 0) set_deadline(thread, clocks->now_ns + timeout_ns);
+  }
+  return wait_or_interrupt(thread);
 }
 
-/* For a read from a socket whose other end is closed: fails it with the connection's error, if there is one. */
-bool report_socket_error(struct thread *thread, int copy) {
-  int unread = 0, error = 0;
-  if (ioctl(copy, FIONREAD, &unread) != 0 || unread > 0) return false;
-  if (forward(thread, copy, GET_OPTION, SOL_SOCKET, SO_ERROR) == 0) memcpy(&error, answer.value, sizeof error);
-  return error != 0 && complete_call(thread, -error);
+/* -- new sockets -------------------------------------------------------------------------------------------------- */
+
+static void create_placeholder(struct thread *thread, int flags, leave_handler *on_leave) {
+  replace_call(thread, SYS_socket);
+  replace_arg(thread, 1, AF_UNIX);
+  replace_arg(thread, 2, SOCK_STREAM | (flags & TYPE_FLAGS));
+  replace_arg(thread, 3, 0);
+  stop_after_call(thread, on_leave);
 }
 
-static bool is_accept(const struct call *call) {
-  return call->regs.orig_rax == SYS_accept || call->regs.orig_rax == SYS_accept4;
+static int64_t leave_socket(struct thread *thread, int64_t result) {
+  int family = arg(thread, 1), type = arg(thread, 2) & ~TYPE_FLAGS;
+  if (result >= 0)
+    call_simulator(add_socket(thread, result)->inode, (struct socket_call){OPEN, .first = family, .second = type});
+  return result;
 }
 
-/* Before an accept or a receive: arranges for `leave_socket_call` to replace the Unix address that it returns. */
-void expect_address(struct thread *thread) {
-  struct call *call = &thread->call;
-  measure_output(thread);
-  if (!is_accept(call) && call->socket_kind < UDP4 && call->address_space == 0) return;
-  if (call->regs.orig_rax == SYS_recvmmsg) ptrace(PTRACE_POKEUSER, thread->tid, offsetof(registers, rdx), 1L);
-  if (!call->is_in_kernel) stop_after_call(thread);
+void perform_socket(struct thread *thread) {
+  int family = arg(thread, 1), type = arg(thread, 2) & ~TYPE_FLAGS, protocol = arg(thread, 3);
+  /* The kernel would list none of the simulated sockets, and a script that waits for a port would wait forever. */
+  if (family == AF_NETLINK && protocol == NETLINK_SOCK_DIAG) return reject_call(thread, "sock_diag to list sockets");
+  if (family == AF_UNIX || family == AF_NETLINK || family == AF_ALG) return;
+  if (family != AF_INET && family != AF_INET6)
+    return fail_as_unavailable(thread, "socket of another family than IP", EAFNOSUPPORT);
+  if (type == SOCK_RAW || type == SOCK_PACKET || protocol == IPPROTO_ICMP || protocol == IPPROTO_ICMPV6)
+    return reject_call(thread, "socket other than TCP and UDP");
+  if (protocol == IPPROTO_SCTP || protocol == IPPROTO_UDPLITE)
+    return fail_as_unavailable(thread, "socket other than TCP and UDP", EPROTONOSUPPORT);
+  if (type < 0 || type > SOCK_PACKET || protocol < 0) return complete_call(thread, -EINVAL);
+  if (type != SOCK_STREAM && type != SOCK_DGRAM) return complete_call(thread, -ESOCKTNOSUPPORT);
+  if (protocol != 0 && protocol != (type == SOCK_STREAM ? IPPROTO_TCP : IPPROTO_UDP))
+    return complete_call(thread, -EPROTONOSUPPORT); /* Go tries Multipath TCP first */
+  create_placeholder(thread, arg(thread, 2), leave_socket);
 }
 
-/* Marks a new descriptor of the program, and returns its inode. */
-static int64_t mark(struct thread *thread, int descriptor) {
-  int copy = copy_descriptor(thread, descriptor);
-  if (copy < 0 || setsockopt(copy, SOL_SOCKET, SO_PRIORITY, &thread->call.socket_kind, sizeof(int)) != 0)
-    fail("reach a socket with pidfd_getfd, which needs Linux 5.6");
-  int64_t inode = inode_of(copy);
-  close(copy);
-  return inode;
+static int64_t leave_accept(struct thread *thread, int64_t result) {
+  uint64_t address = arg(thread, 2), size_address = arg(thread, 3);
+  if (result < 0) return result;
+  struct socket_result peer = forward(thread, (struct socket_call){ACCEPT, .first = add_socket(thread, result)->inode});
+  if (address != 0) write_address(thread->tid, address, size_address, peer.address);
+  return result;
 }
 
-void leave_socket_call(struct thread *thread, int64_t result) {
-  struct call *call = &thread->call;
-  if (call->socket_kind == REAL_SOCKET || result < 0) return;
-  if (call->regs.orig_rax == SYS_socket) mark(thread, result);
-  if (!is_input(call->regs.orig_rax)) return;
-  int copy = copy_descriptor(thread, call->regs.rdi);
-  if (copy < 0) return;
-  answer_size = 0; /* a stream reports no sender */
-  if (is_accept(call)) forward(thread, copy, ACCEPTED, mark(thread, result), 0);
-  else if (call->socket_kind >= UDP4) forward(thread, copy, RECEIVED, transfer_flags(&call->regs), 0);
-  write_output(thread);
-  close(copy);
+void perform_accept(struct thread *thread) {
+  int descriptor = arg(thread, 1), flags = thread->call.type->number == SYS_accept4 ? arg(thread, 4) : 0;
+  if (flags & ~TYPE_FLAGS) return;
+  if (!find_socket(thread, descriptor)) {
+    int copy = copy_descriptor(thread, descriptor);
+    if (copy < 0) return perform_blocking(thread);
+    await_input(thread, copy);
+    close(copy);
+    return;
+  }
+  struct socket_result queued = forward(thread, (struct socket_call){.operation = ACCEPT});
+  if (queued.value == 0) create_placeholder(thread, flags, leave_accept);
+  else finish_transfer(thread, queued, 0);
+}
+
+/* -- addresses and connections ------------------------------------------------------------------------------------ */
+
+static struct socket_result forward_with_address(struct thread *thread, struct socket_call call) {
+  char address[ADDRESS_BYTES_MAX];
+  call.address = (struct iovec){address, sizeof address};
+  int error = read_input(thread->tid, arg(thread, 2), (uint32_t)arg(thread, 3), &call.address);
+  return error != 0 ? (struct socket_result){.value = error} : forward(thread, call);
+}
+
+void perform_bind(struct thread *thread) {
+  if (!find_socket(thread, arg(thread, 1))) return stop_after_call(thread, leave_unix_bind);
+  complete_call(thread, forward_with_address(thread, (struct socket_call){.operation = BIND}).value);
+}
+
+static int64_t count_connection(struct thread *thread, int64_t result) {
+  (void)thread;
+  reply.connections += !is_host && (result == 0 || result == -EINPROGRESS);
+  return result;
+}
+
+void perform_connect(struct thread *thread) {
+  if (!find_socket(thread, arg(thread, 1))) return block_in_kernel(thread, count_connection);
+  bool is_blocking = !is_nonblocking(thread->call.socket_copy);
+  struct socket_result result = forward_with_address(
+      thread, (struct socket_call){CONNECT, .first = is_blocking, .second = thread->call.is_retry});
+  if ((result.value == -EINPROGRESS || result.value == -EALREADY) && await_socket(thread, result.timeout_ns)) return;
+  complete_call(thread, result.value);
+  if (result.value < 0 && result.value != -EINPROGRESS) count_empty_poll(thread);
+}
+
+static void forward_with_number(struct thread *thread, enum operation operation) {
+  int descriptor = arg(thread, 1), number = arg(thread, 2);
+  if (find_socket(thread, descriptor))
+    complete_call(thread, forward(thread, (struct socket_call){operation, .first = number}).value);
+}
+
+void perform_listen(struct thread *thread) { forward_with_number(thread, LISTEN); }
+void perform_shutdown(struct thread *thread) { forward_with_number(thread, SHUTDOWN); }
+
+static void return_name(struct thread *thread, enum operation operation) {
+  uint64_t address = arg(thread, 2), size_address = arg(thread, 3);
+  if (!find_socket(thread, arg(thread, 1))) return;
+  struct socket_result name = forward(thread, (struct socket_call){.operation = operation});
+  complete_call(thread, name.value < 0 ? name.value : write_address(thread->tid, address, size_address, name.address));
+}
+
+void perform_getsockname(struct thread *thread) { return_name(thread, LOCAL_NAME); }
+void perform_getpeername(struct thread *thread) { return_name(thread, PEER_NAME); }
+
+/* -- options ------------------------------------------------------------------------------------------------------ */
+
+void perform_getsockopt(struct thread *thread) {
+  int descriptor = arg(thread, 1), level = arg(thread, 2), name = arg(thread, 3);
+  uint64_t output = arg(thread, 4), size_address = arg(thread, 5);
+  uint32_t space;
+  if (!find_socket(thread, descriptor)) return;
+  if (!read_memory(thread->tid, size_address, &space, sizeof space)) return complete_call(thread, -EFAULT);
+  struct socket_result option = forward(thread, (struct socket_call){GET_OPTION, .first = level, .second = name});
+  if (option.payload.iov_len > space) option.payload.iov_len = space;
+  complete_call(thread,
+                option.value < 0 ? option.value : write_address(thread->tid, output, size_address, option.payload));
+}
+
+void perform_setsockopt(struct thread *thread) {
+  int descriptor = arg(thread, 1), level = arg(thread, 2), name = arg(thread, 3), size = arg(thread, 5);
+  char value[OPTION_BYTES_MAX];
+  if (!find_socket(thread, descriptor)) return;
+  struct socket_call call = {SET_OPTION, .first = level, .second = name, .payload = {value, sizeof value}};
+  int error = read_input(thread->tid, arg(thread, 4), size < OPTION_BYTES_MAX ? size : OPTION_BYTES_MAX, &call.payload);
+  complete_call(thread, error != 0 ? error : forward(thread, call).value);
+}
+
+void perform_ioctl(struct thread *thread) {
+  unsigned request = arg(thread, 2);
+  uint64_t address = arg(thread, 3);
+  int value;
+  if (!find_socket(thread, arg(thread, 1))) return;
+  switch (request) {
+  case FIOASYNC:
+    if (read_memory(thread->tid, address, &value, sizeof value) && value != 0)
+      reject_call(thread, "ioctl(FIOASYNC) on a socket");
+    return;
+  case SIOCINQ:
+  case SIOCOUTQ:
+  case SIOCOUTQNSD:
+  case SIOCATMARK:
+    value = forward(thread, (struct socket_call){QUEUE_SIZE, .first = request}).value;
+    if (value < 0) complete_call(thread, value);
+    else return_data(thread, address, &value, sizeof value, 0);
+    if (value == 0) count_empty_poll(thread);
+    return;
+  case SIOCGIFADDR:
+  case SIOCGIFDSTADDR:
+  case SIOCGIFBRDADDR:
+  case SIOCGIFNETMASK:
+    return complete_call(thread, query_interface(thread->tid, request, address));
+  case SIOCSIFADDR:
+  case SIOCSIFFLAGS:
+  case SIOCSIFMTU:
+  case SIOCADDRT:
+  case SIOCDELRT:
+    return reject_call(thread, "ioctl to configure the network");
+  }
+}
+
+/* For F_SETFL. */
+void perform_fcntl(struct thread *thread) {
+  int descriptor = arg(thread, 1), flags = arg(thread, 3);
+  thread->call.is_file_access = true;
+  if (flags & O_ASYNC && find_socket(thread, descriptor)) reject_call(thread, "fcntl(O_ASYNC) on a socket");
 }

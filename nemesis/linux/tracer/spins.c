@@ -1,8 +1,8 @@
 /* Tells a thread that waits in a loop for another thread from one that computes. See virtual_time.h.
  *
- * A spin wait keeps returning to the same state, so the number of its iterations has no effect. The place at which it is
- * preempted has one: it may hold a lock there. So once samples of a thread's state repeat, the tracer single-steps it
- * through identical iterations, and then on to an instruction that the seed chooses. The run stays exact.
+ * A spin wait keeps returning to the same state, so the number of its iterations has no effect. The place at which it
+ * is preempted has one: it may hold a lock there. So once samples of a thread's state repeat, the tracer single-steps
+ * it through identical iterations, and then on to an instruction that the seed chooses. The run stays exact.
  */
 #include "virtual_time.h"
 
@@ -44,8 +44,8 @@ static uint64_t read_state(pid_t tid, registers *regs) {
     struct user_fpregs_struct floating;
     char stack[3 * RED_ZONE_BYTES];
   } state = {0};
-  ptrace(PTRACE_GETREGS, tid, 0, &state.general);
-  ptrace(PTRACE_GETFPREGS, tid, 0, &state.floating);
+  trace(PTRACE_GETREGS, tid, 0, &state.general);
+  trace(PTRACE_GETFPREGS, tid, 0, &state.floating);
   read_memory(tid, state.general.rsp - RED_ZONE_BYTES, state.stack, sizeof state.stack);
   *regs = state.general;
   return hash(&state, sizeof state);
@@ -96,10 +96,10 @@ bool sample_spin(struct thread *thread) {
   uint64_t state = read_state(thread->tid, &regs), blocked = 0;
   if ((int64_t)regs.orig_rax >= 0 || !add_sample(&thread->spin, state)) return false; /* a call may make progress */
   /* The kernel would reset the handler of a blocked SIGTRAP. */
-  ptrace(PTRACE_GETSIGMASK, thread->tid, sizeof blocked, &blocked);
-  ptrace(PTRACE_SETSIGMASK, thread->tid, sizeof blocked, &(uint64_t){~(1ULL << (SIGTRAP - 1))});
+  trace(PTRACE_GETSIGMASK, thread->tid, sizeof blocked, &blocked);
+  trace(PTRACE_SETSIGMASK, thread->tid, sizeof blocked, &(uint64_t){~(1ULL << (SIGTRAP - 1))});
   bool is_loop = step_to_chosen_instruction(thread->tid, &regs);
-  ptrace(PTRACE_SETSIGMASK, thread->tid, sizeof blocked, &blocked);
+  trace(PTRACE_SETSIGMASK, thread->tid, sizeof blocked, &blocked);
   if (!is_loop) thread->spin.count = 0;
   return is_loop;
 }

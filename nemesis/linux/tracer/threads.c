@@ -1,5 +1,5 @@
 /* The table of traced threads, and what the kernel reports about each. See virtual_time.h. */
-#include "virtual_time.h"
+#include "calls.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -9,6 +9,7 @@
 #include <unistd.h>
 
 #define THREADS_MAX 32768
+#define IGNORED_BY_DEFAULT (SIGNAL_BIT(SIGCHLD) | SIGNAL_BIT(SIGCONT) | SIGNAL_BIT(SIGURG) | SIGNAL_BIT(SIGWINCH))
 
 struct thread *threads[THREADS_MAX];
 int thread_count;
@@ -30,8 +31,13 @@ struct thread *find_or_add_thread(pid_t tid) {
   if (thread != NULL) return thread;
   errno = EAGAIN;
   if (thread_count == THREADS_MAX || (thread = malloc(sizeof *thread)) == NULL) fail("follow more threads");
-  *thread = (struct thread){
-      .tid = tid, .pid = tid, .pid_fd = -1, .state = IN_KERNEL, .deadline_ns = NEVER, .restart_deadline_ns = NEVER};
+  *thread = (struct thread){.tid = tid,
+                            .pid = tid,
+                            .pid_fd = -1,
+                            .state = IN_KERNEL,
+                            .deadline_ns = NEVER,
+                            .restart_deadline_ns = NEVER,
+                            .affinity = ALL_CPUS};
   for (int i = 0; i < thread_count && thread->virtual_pid == 0; i++) {
     if (threads[i]->tid != threads[i]->pid || syscall(SYS_tgkill, threads[i]->pid, tid, 0) != 0) continue;
     thread->pid = threads[i]->pid;
@@ -48,7 +54,9 @@ void remove_thread(struct thread *thread) {
   int at = 0;
   while (threads[at] != thread) at++;
   memmove(threads + at, threads + at + 1, (--thread_count - at) * sizeof *threads);
-  unpark(thread);
+  struct thread *main_thread = find_thread(thread->pid);
+  if (main_thread != NULL) main_thread->ended_cpu_ns += thread->cpu_ns;
+  clear_call(thread);
   close(thread->stat_fd);
   close(thread->pid_fd);
   free(thread->watched);
@@ -91,20 +99,44 @@ bool has_handler(const struct thread *thread, int signal) {
   return signal > 31 || strtoull(stat_field(thread, 34), NULL, 10) >> (signal - 1) & 1;
 }
 
-static uint64_t signal_set(const char *status, const char *label) {
-  const char *line = strstr(status, label);
-  return line != NULL ? strtoull(line + strlen(label), NULL, 16) : 0;
+/* Returns the start of a file in /proc. The text lasts until the next call. */
+static const char *read_text(const char *path) {
+  static char text[16384];
+  int file = open(path, O_RDONLY);
+  ssize_t size = read(file, text, sizeof text - 1);
+  close(file);
+  text[size > 0 ? size : 0] = '\0';
+  return text;
 }
 
-void read_signal_sets(const struct thread *thread, uint64_t *pending, uint64_t *blocked) {
-  char path[64], status[16384];
+static uint64_t number_after(const char *text, const char *label, int base) {
+  const char *line = strstr(text, label);
+  return line != NULL ? strtoull(line + strlen(label), NULL, base) : 0;
+}
+
+static const char *read_status(const struct thread *thread) {
+  char path[64];
   snprintf(path, sizeof path, "/proc/%d/task/%d/status", thread->pid, thread->tid);
-  int file = open(path, O_RDONLY);
-  ssize_t size = read(file, status, sizeof status - 1);
-  close(file);
-  status[size > 0 ? size : 0] = '\0';
-  *pending = signal_set(status, "\nSigPnd:") | signal_set(status, "\nShdPnd:");
-  *blocked = signal_set(status, "\nSigBlk:");
+  return read_text(path);
+}
+
+int descriptor_table_size(const struct thread *thread) { return number_after(read_status(thread), "\nFDSize:", 10); }
+
+struct signal_sets read_signal_sets(const struct thread *thread) {
+  const char *status = read_status(thread);
+  uint64_t caught = number_after(status, "\nSigCgt:", 16);
+  return (struct signal_sets){
+      .pending = number_after(status, "\nSigPnd:", 16) | number_after(status, "\nShdPnd:", 16),
+      .blocked = number_after(status, "\nSigBlk:", 16),
+      .ignored = number_after(status, "\nSigIgn:", 16) | (IGNORED_BY_DEFAULT & ~caught),
+  };
+}
+
+/* Returns a field of /proc/self/fdinfo, or 0. */
+uint64_t descriptor_field(int copy, const char *label, int base) {
+  char path[64];
+  snprintf(path, sizeof path, "/proc/self/fdinfo/%d", copy);
+  return number_after(read_text(path), label, base);
 }
 
 /* Returns a duplicate of a thread's descriptor, or -1. That needs Linux 5.6, and containers may forbid it. */
@@ -117,8 +149,8 @@ int copy_descriptor(struct thread *thread, int descriptor) {
   return syscall(SYS_pidfd_getfd, thread->pid_fd, descriptor, 0);
 }
 
-void stat_descriptor(const struct thread *thread, int descriptor, struct stat *status) {
+bool stat_descriptor(const struct thread *thread, int descriptor, struct stat *status) {
   char path[64];
   snprintf(path, sizeof path, "/proc/%d/fd/%d", thread->tid, descriptor);
-  stat(path, status);
+  return stat(path, status) == 0;
 }

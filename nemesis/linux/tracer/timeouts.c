@@ -1,134 +1,109 @@
 /* The calls that take a timeout. It becomes a deadline on the virtual clock. See virtual_time.h. */
-#include "virtual_time.h"
+#include "calls.h"
 
-#include <errno.h>
 #include <linux/futex.h>
-
-#define YEARS_100_S (100LL * 365 * 24 * 3600)
-#define RESTART_UNLESS_HANDLED (-514) /* the kernel's ERESTARTNOHAND */
-
-enum unit { MILLISECONDS, TIMESPEC, TIMEVAL };
-
-static const struct timed_call {
-  unsigned long long number;
-  int argument; /* the timeout */
-  enum unit unit;
-  int result; /* when it expires */
-} timed_calls[] = {
-    {SYS_futex, 3, TIMESPEC, -ETIMEDOUT},  {SYS_nanosleep, 0, TIMESPEC, 0},
-    {SYS_clock_nanosleep, 2, TIMESPEC, 0}, {SYS_poll, 2, MILLISECONDS, 0},
-    {SYS_ppoll, 2, TIMESPEC, 0},           {SYS_select, 4, TIMEVAL, 0},
-    {SYS_pselect6, 4, TIMESPEC, 0},        {SYS_epoll_wait, 3, MILLISECONDS, 0},
-    {SYS_epoll_pwait, 3, MILLISECONDS, 0}, {SYS_epoll_pwait2, 3, TIMESPEC, 0},
-    {SYS_rt_sigtimedwait, 2, TIMESPEC, -EAGAIN}, {SYS_semtimedop, 3, TIMESPEC, -EAGAIN},
-};
-
-static const struct timed_call *timed_call(unsigned long long number) {
-  for (size_t i = 0; i < COUNT(timed_calls); i++)
-    if (timed_calls[i].number == number) return timed_calls + i;
-  return NULL;
-}
 
 /* EINTR, or one of the kernel's internal codes for a call that it may restart. */
 bool is_interruption(int64_t result) { return result == -EINTR || (result <= -512 && result >= -516); }
 
-int64_t duration_ns(int64_t seconds, int64_t nanoseconds) {
-  return seconds > YEARS_100_S ? NEVER : seconds * NS_PER_S + nanoseconds;
+/* Returns the timeout of a call as it was passed, NEVER for none, or -1 for one that the kernel will reject. */
+static int64_t timeout_ns(struct thread *thread) {
+  const struct call_type *type = thread->call.type;
+  uint64_t given = arg(thread, type->timeout);
+  if (type->unit == MILLISECONDS) return (int)given < 0 ? NEVER : (int)given * NS_PER_MS;
+  if (given == 0 && type->await != await_sleep) return NEVER;
+  int64_t parts[2], scale = type->unit == TIMEVAL ? 1000 : 1;
+  if (!read_memory(thread->tid, given, parts, sizeof parts) || parts[0] < 0 || parts[1] < 0) return -1;
+  if (type->unit == TIMESPEC && parts[1] >= NS_PER_S) return -1;
+  return parts[1] > UINT32_MAX ? NEVER : duration_ns(parts[0], parts[1] * scale);
 }
 
-/* Returns the timeout of a call as it was passed, NEVER for none, or -1 for one that the kernel will reject. */
-static int64_t timeout_ns(pid_t tid, registers *regs, const struct timed_call *call) {
-  unsigned long long given = *argument(regs, call->argument);
-  if (call->unit == MILLISECONDS) return (int)given < 0 ? NEVER : (int)given * NS_PER_MS;
-  if (given == 0) return NEVER;
-  int64_t parts[2], scale = call->unit == TIMEVAL ? 1000 : 1;
-  if (!read_memory(tid, given, parts, sizeof parts) || parts[0] < 0 || parts[1] < 0 || parts[1] >= NS_PER_S) return -1;
-  return duration_ns(parts[0], parts[1] * scale);
-}
+static bool is_absolute_sleep(struct thread *thread) { return arg(thread, thread->call.type->flags) & TIMER_ABSTIME; }
 
 /* Returns the time on the monotonic clock from which the timeout of a call counts. */
-static int64_t origin_ns(const registers *regs) {
-  if (regs->orig_rax == SYS_futex && (regs->rsi & FUTEX_CMD_MASK) == FUTEX_WAIT_BITSET)
-    return regs->rsi & FUTEX_CLOCK_REALTIME ? -clocks->wall_offset_ns : 0;
-  if (regs->orig_rax == SYS_clock_nanosleep && regs->rsi & TIMER_ABSTIME)
-    return is_wall_clock(regs->rdi) ? -clocks->wall_offset_ns : 0;
-  return clocks->now_ns;
+static int64_t find_origin_ns(struct thread *thread) {
+  struct call *call = &thread->call;
+  int futex_operation = call->type->number == SYS_futex ? arg(thread, 2) : 0;
+  if ((futex_operation & FUTEX_CMD_MASK) == FUTEX_WAIT_BITSET)
+    call->has_wall_deadline = futex_operation & FUTEX_CLOCK_REALTIME;
+  else if (is_absolute_sleep(thread)) call->has_wall_deadline = is_wall_clock(arg(thread, 1));
+  else return clocks->now_ns;
+  return call->has_wall_deadline ? -clocks->wall_offset_ns : 0;
 }
 
-/* Writes what a call returns in memory: the time that is left, and for an expired select its empty sets. */
-static void write_outputs(struct thread *thread, const struct timed_call *call, bool has_expired, bool is_interrupted) {
-  registers *regs = &thread->call.regs;
-  int64_t left_ns = thread->deadline_ns != NEVER && thread->deadline_ns > clocks->now_ns ? thread->deadline_ns - clocks->now_ns : 0;
-  int64_t left[2] = {left_ns / NS_PER_S, left_ns % NS_PER_S / (call->unit == TIMEVAL ? 1000 : 1)};
-  bool is_select = call->number == SYS_select || call->number == SYS_pselect6;
-  bool is_sleep = call->number == SYS_nanosleep || (call->number == SYS_clock_nanosleep && !(regs->rsi & TIMER_ABSTIME));
-  uint64_t address = is_select || call->number == SYS_ppoll ? *argument(regs, call->argument)
-                     : is_sleep && is_interrupted           ? *argument(regs, call->argument + 1)
-                                                            : 0;
-  if (address != 0) write_memory(thread->tid, address, left, sizeof left);
-  for (int set = 1; set <= 3 && is_select && has_expired; set++)
-    for (uint64_t bit = 0; *argument(regs, set) != 0 && bit < (uint32_t)regs->rdi; bit += 64)
-      write_memory(thread->tid, *argument(regs, set) + bit / 8, &(uint64_t){0}, 8);
+/* A call that the kernel has restarted keeps its first deadline. */
+void set_deadline(struct thread *thread, int64_t deadline_ns) {
+  thread->deadline_ns = thread->restart_deadline_ns != NEVER ? thread->restart_deadline_ns : with_latency(deadline_ns);
 }
 
-static void enter_without_timeout(struct thread *thread, const struct timed_call *call) {
-  registers regs = thread->call.regs;
-  if (call->number == SYS_nanosleep || call->number == SYS_clock_nanosleep) regs.orig_rax = SYS_pause;
-  else *argument(&regs, call->argument) = call->unit == MILLISECONDS ? -1ULL : 0;
-  ptrace(PTRACE_SETREGS, thread->tid, 0, &regs);
-  thread->call.is_in_kernel = true;
+static void write_time_left(struct thread *thread, bool is_interrupted) {
+  const struct call_type *type = thread->call.type;
+  uint64_t output = arg(thread, type->time_left);
+  if (output == 0 || (thread->deadline_ns == NEVER && !thread->call.has_expired)) return;
+  if (type->await == await_sleep && (!is_interrupted || is_absolute_sleep(thread))) return;
+  int64_t left_ns =
+      thread->call.has_expired || thread->deadline_ns < clocks->now_ns ? 0 : thread->deadline_ns - clocks->now_ns;
+  if (left_ns > 0 && left_ns > timeout_ns(thread)) left_ns = timeout_ns(thread); /* the deadline includes a latency */
+  int64_t left[2] = {left_ns / NS_PER_S, left_ns % NS_PER_S / (type->unit == TIMEVAL ? 1000 : 1)};
+  write_memory(thread->tid, output, left, sizeof left);
+}
+
+/* A signal without a handler interrupts only traced programs, so the call is then restarted with the same deadline. */
+static int64_t leave_timed(struct thread *thread, int64_t result) {
+  const struct call *call = &thread->call;
+  if (call->has_expired && !call->is_poll && is_interruption(result)) result = -call->type->timeout_error;
+  write_time_left(thread, is_interruption(result));
+  if (is_interruption(result)) {
+    thread->restart_deadline_ns = thread->deadline_ns;
+    return call->type->number == SYS_futex && thread->deadline_ns == NEVER ? result : RESTART_UNLESS_HANDLED;
+  }
+  if (call->is_poll && result == -call->type->timeout_error) count_empty_poll(thread);
+  return call->type->leave != NULL ? call->type->leave(thread, result) : result;
+}
+
+static void enter_without_timeout(struct thread *thread) {
+  const struct call_type *type = thread->call.type;
+  if (thread->call.is_poll) return stop_after_call(thread, leave_timed);
+  if (type->await == await_sleep) replace_call(thread, SYS_pause);
+  else replace_arg(thread, type->timeout, type->unit == MILLISECONDS ? -1ULL : 0);
+  block_in_kernel(thread, leave_timed);
   if (thread->call.has_expired) thread->deadline_ns = clocks->now_ns;
 }
 
-/* Sets the deadline of a new call; returns false if the call cannot block. */
-static bool set_deadline(struct thread *thread, const struct timed_call *call) {
-  int64_t given_ns = timeout_ns(thread->tid, &thread->call.regs, call);
-  if (given_ns <= 0) return false;
-  if (given_ns == NEVER) return true;
-  bool is_restart = thread->restart_deadline_ns != NEVER;
-  thread->deadline_ns = is_restart ? thread->restart_deadline_ns : with_latency(origin_ns(&thread->call.regs) + given_ns);
-  return true;
+void perform_timed(struct thread *thread) {
+  struct call *call = &thread->call;
+  if (!call->is_retry) {
+    int64_t given_ns = timeout_ns(thread);
+    if (given_ns < 0) return;
+    if (given_ns == 0) call->is_poll = call->has_expired = true;
+    else if (given_ns != NEVER) set_deadline(thread, find_origin_ns(thread) + given_ns);
+  }
+  enum wait outcome = call->type->await(thread);
+  if (outcome == WAIT_PARKED) return;
+  unpark(thread);
+  if (outcome == WAIT_IN_KERNEL) return enter_without_timeout(thread);
+  write_time_left(thread, false);
+  if (outcome == WAIT_EXPIRED) complete_call(thread, -call->type->timeout_error);
+  if (outcome == WAIT_EXPIRED && call->is_poll) count_empty_poll(thread);
 }
 
-/* Returns whether the call is one of this file's. */
-bool perform_timed_call(struct thread *thread) {
-  const struct timed_call *call = timed_call(thread->call.regs.orig_rax);
-  if (call == NULL) return false;
-  if (!thread->call.is_retry && !set_deadline(thread, call)) {
-    /* Even without a timeout, these would sleep for the kernel's timer slack. */
-    bool is_sleep = call->number == SYS_futex || call->number == SYS_nanosleep || call->number == SYS_clock_nanosleep;
-    if (is_sleep && timeout_ns(thread->tid, &thread->call.regs, call) == 0) complete_call(thread, call->result);
-    count_poll(thread);
-    return true;
-  }
-  switch (await_timed_call(thread)) {
-  case WAIT_OVER:
-    if (call->number == SYS_futex) return complete_call(thread, thread->call.is_woken ? 0 : -EAGAIN);
-    if (call->unit == MILLISECONDS) return true; /* it returns at once, and does not report the time that is left */
-    enter_without_timeout(thread, call);
-    return stop_after_call(thread);
-  case WAIT_EXPIRED:
-    write_outputs(thread, call, true, false);
-    return complete_call(thread, call->result);
-  case WAIT_IN_KERNEL:
-    enter_without_timeout(thread, call);
-    return true;
-  default:
-    return true;
-  }
+void perform_clock_nanosleep(struct thread *thread) {
+  clockid_t clock = arg(thread, 1);
+  bool cannot_sleep = clock >= CLOCK_THREAD_CPUTIME_ID && clock <= CLOCK_MONOTONIC_COARSE;
+  if (cannot_sleep || read_clock(thread, clock) < 0) return; /* the kernel rejects it */
+  if (is_cpu_clock(clock)) return reject_call(thread, "clock_nanosleep on CPU time");
+  perform_timed(thread);
 }
 
-/* Returns the result that the program gets. A signal without a handler interrupts only traced programs, so the call is
- * then restarted with the same deadline. */
-int64_t leave_timed_call(struct thread *thread, int64_t result) {
-  const struct timed_call *call = timed_call(thread->call.regs.orig_rax);
-  if (call == NULL || (!thread->call.has_expired && thread->deadline_ns == NEVER && call->number == SYS_futex))
-    return result;
-  bool has_expired = thread->call.has_expired && is_interruption(result);
-  if (thread->call.has_expired || thread->deadline_ns != NEVER)
-    write_outputs(thread, call, has_expired, !has_expired && is_interruption(result));
-  if (has_expired) return call->result;
-  if (!is_interruption(result)) return result;
-  thread->restart_deadline_ns = thread->deadline_ns;
-  return RESTART_UNLESS_HANDLED;
+/* For a call whose timeout is not simulated. */
+void perform_untimed(struct thread *thread) {
+  (arg(thread, thread->call.type->timeout) != 0 ? perform_unsupported : perform_blocking)(thread);
+}
+
+/* Even with a timeout of zero, the kernel would sleep for its timer slack. */
+enum wait await_sleep(struct thread *thread) { return thread->call.is_poll ? WAIT_EXPIRED : park(thread); }
+
+enum wait await_in_kernel(struct thread *thread) {
+  (void)thread;
+  return WAIT_IN_KERNEL;
 }

@@ -26,9 +26,15 @@ void fail(const char *action) {
   _exit(EXIT_CANNOT_TRACE);
 }
 
+bool checked_ptrace(int request, const char *action, pid_t tid, uintptr_t address, uintptr_t data) {
+  if (syscall(SYS_ptrace, (long)request, (long)tid, address, data) == 0) return true;
+  if (errno != ESRCH) fail(action);
+  return false;
+}
+
 void install_filter(const struct sock_filter *rules, size_t rule_count) {
-  const struct sock_filter head[] = {
-      LOAD(arch), BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, AUDIT_ARCH_X86_64, 1, 0), RETURN(SECCOMP_RET_ALLOW), LOAD(nr)};
+  const struct sock_filter head[] = {LOAD(arch), BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, AUDIT_ARCH_X86_64, 1, 0),
+                                     RETURN(SECCOMP_RET_ALLOW), LOAD(nr)};
   struct sock_filter all[COUNT(head) + rule_count + 1];
   memcpy(all, head, sizeof head);
   memcpy(all + COUNT(head), rules, rule_count * sizeof *rules);
@@ -117,7 +123,7 @@ static uint64_t word_at(pid_t tid, uint64_t address) {
 /* The stack of a new program holds argc, then argv, envp and the auxiliary vector, each terminated by zero. */
 uint64_t prepare_image(pid_t tid, uint64_t vdso) {
   registers regs;
-  if (ptrace(PTRACE_GETREGS, tid, 0, &regs) != 0) return 0;
+  if (!trace(PTRACE_GETREGS, tid, 0, &regs)) return 0;
   uint64_t at = regs.rsp + 8 * (word_at(tid, regs.rsp) + 2), random_bytes = 0;
   while (word_at(tid, at) != 0) at += 8;
   for (at += 8; word_at(tid, at) != AT_NULL; at += 16) {
@@ -130,20 +136,20 @@ uint64_t prepare_image(pid_t tid, uint64_t vdso) {
   uint64_t vectors[VECTOR_WORDS_MAX], size = at + 16 - regs.rsp, moved = (regs.rsp - size) & ~(STACK_ALIGNMENT - 1);
   if (size <= sizeof vectors && read_memory(tid, regs.rsp, vectors, size) && write_memory(tid, moved, vectors, size)) {
     regs.rsp = moved;
-    ptrace(PTRACE_SETREGS, tid, 0, &regs);
+    trace(PTRACE_SETREGS, tid, 0, &regs);
   }
   return random_bytes;
 }
 
-unsigned long long *argument(registers *regs, int index) {
+unsigned long long *argument(registers *regs, int position) {
   unsigned long long *all[] = {&regs->rdi, &regs->rsi, &regs->rdx, &regs->r10, &regs->r8, &regs->r9};
-  return all[index];
+  return all[position - 1];
 }
 
 void skip_call(pid_t tid, registers *regs, int64_t result) {
   regs->orig_rax = -1;
   regs->rax = result;
-  ptrace(PTRACE_SETREGS, tid, 0, regs);
+  trace(PTRACE_SETREGS, tid, 0, regs);
 }
 
 bool is_wall_clock(clockid_t clock) {
@@ -151,17 +157,18 @@ bool is_wall_clock(clockid_t clock) {
          clock == CLOCK_TAI;
 }
 
-void return_time(pid_t tid, registers *regs, int64_t time_ns) {
+int64_t write_time(pid_t tid, registers *regs, int64_t time_ns) {
   int64_t parts[2] = {time_ns / NS_PER_S, time_ns % NS_PER_S}, result = 0;
+  uint64_t output = *argument(regs, regs->orig_rax == SYS_clock_gettime ? 2 : 1);
   bool is_written;
   if (regs->orig_rax == SYS_clock_gettime) {
-    is_written = write_memory(tid, regs->rsi, parts, sizeof parts);
+    is_written = write_memory(tid, output, parts, sizeof parts);
   } else if (regs->orig_rax == SYS_gettimeofday) {
     parts[1] /= 1000;
-    is_written = regs->rdi == 0 || write_memory(tid, regs->rdi, parts, sizeof parts);
+    is_written = output == 0 || write_memory(tid, output, parts, sizeof parts);
   } else {
     result = parts[0];
-    is_written = regs->rdi == 0 || write_memory(tid, regs->rdi, parts, sizeof *parts);
+    is_written = output == 0 || write_memory(tid, output, parts, sizeof *parts);
   }
-  skip_call(tid, regs, is_written ? result : -EFAULT);
+  return is_written ? result : -EFAULT;
 }

@@ -28,9 +28,9 @@
 #define RETURN(action) BPF_STMT(BPF_RET | BPF_K, action)
 #define ON_CALL(name, action) BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_##name, 0, 1), RETURN(action)
 #define TRACE(name) ON_CALL(name, SECCOMP_RET_TRACE)
-#define TRACE_IF(name, argument, mask, comparison, value)                                                             \
-  BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_##name, 0, 5), LOAD(args[argument]),                                        \
-      BPF_STMT(BPF_ALU | BPF_AND | BPF_K, mask), BPF_JUMP(BPF_JMP | comparison | BPF_K, value, 0, 1),                 \
+#define TRACE_IF(name, argument, mask, comparison, value)                                                              \
+  BPF_JUMP(BPF_JMP | BPF_JEQ | BPF_K, SYS_##name, 0, 5), LOAD(args[argument]),                                         \
+      BPF_STMT(BPF_ALU | BPF_AND | BPF_K, mask), BPF_JUMP(BPF_JMP | comparison | BPF_K, value, 0, 1),                  \
       RETURN(SECCOMP_RET_TRACE), LOAD(nr)
 
 typedef struct user_regs_struct registers;
@@ -38,11 +38,16 @@ typedef struct user_regs_struct registers;
 /* The clock shim contains these functions, and must not replace those of a program that have the same names. */
 #pragma GCC visibility push(hidden)
 
+/* Makes a ptrace request. Returns false if the thread has been killed; any other error ends the tracer. */
+#define trace(request, tid, address, data) checked_ptrace(request, "use " #request, tid, address, (uintptr_t)(data))
+bool checked_ptrace(int request, const char *action, pid_t tid, uintptr_t address, uintptr_t data);
+
 void install_filter(const struct sock_filter *rules, size_t rule_count);
 /* Traces a process with all its future threads and children; they are killed if the tracer ends. */
 void attach(pid_t pid, int extra_options);
 
-/* Starts the program and returns its process ID. If it cannot be executed, `exec_errno` is not zero when it has ended. */
+/* Starts the program and returns its process ID. If it cannot be executed, `exec_errno` is not zero when it has ended.
+ */
 pid_t start_traced(char **argv, void (*prepare)(void), int extra_options);
 extern volatile int *exec_errno;
 
@@ -56,13 +61,14 @@ uint64_t prepare_image(pid_t tid, uint64_t vdso);
 
 bool read_memory(pid_t tid, uint64_t address, void *into, size_t size);
 bool write_memory(pid_t tid, uint64_t address, const void *from, size_t size);
-unsigned long long *argument(registers *regs, int index);
+/* Returns the register of a call's argument. Positions count from 1. */
+unsigned long long *argument(registers *regs, int position);
 
 /* At a seccomp stop: skips the call, and lets it return `result`. */
 void skip_call(pid_t tid, registers *regs, int64_t result);
 
-/* Completes clock_gettime, gettimeofday or time with this reading of the clock. */
-void return_time(pid_t tid, registers *regs, int64_t time_ns);
+/* Writes the output of clock_gettime, gettimeofday or time, and returns the result of that call. */
+int64_t write_time(pid_t tid, registers *regs, int64_t time_ns);
 bool is_wall_clock(clockid_t clock);
 
 /* clock_skew.c */

@@ -1,144 +1,104 @@
-/* The calls that read, write or accept on one descriptor. See virtual_time.h. */
-#include "virtual_time.h"
+/* The calls that read or write one descriptor. See virtual_time.h. */
+#include "sockets.h"
 
-#include <errno.h>
 #include <fcntl.h>
-#include <limits.h>
-#include <sys/socket.h>
-#include <sys/stat.h>
 #include <sys/sysmacros.h>
-#include <unistd.h>
+#include <sys/uio.h>
 
-#define CHUNK_BYTES (1 << 16)
+bool is_nonblocking(int copy) { return fcntl(copy, F_GETFL) & O_NONBLOCK; }
 
-bool is_input(unsigned long long number) {
-  return number == SYS_read || number == SYS_readv || number == SYS_recvfrom || number == SYS_recvmsg ||
-         number == SYS_recvmmsg || number == SYS_accept || number == SYS_accept4;
+static bool may_block(struct thread *thread, int copy) {
+  const struct call_type *type = thread->call.type;
+  return !(arg(thread, type->flags) & MSG_DONTWAIT) && !(arg(thread, type->file_flags) & RWF_NOWAIT) &&
+         !is_nonblocking(copy);
 }
 
-static bool is_output(unsigned long long number) {
-  return number == SYS_write || number == SYS_writev || number == SYS_sendto || number == SYS_sendmsg ||
-         number == SYS_sendmmsg;
+static bool is_ready(int copy, short events) {
+  return TEMP_FAILURE_RETRY(poll(&(struct pollfd){copy, events, 0}, 1, 0)) > 0;
 }
 
-int transfer_flags(const registers *regs) {
-  switch (regs->orig_rax) {
-  case SYS_recvmsg:
-  case SYS_sendmsg:
-    return regs->rdx;
-  case SYS_recvfrom:
-  case SYS_sendto:
-  case SYS_recvmmsg:
-  case SYS_sendmmsg:
-    return regs->r10;
-  default:
-    return 0;
+/* Applies the timeout that a Unix socket may have. */
+static void set_socket_deadline(struct thread *thread, int copy, int option) {
+  struct timeval limit;
+  if (thread->call.is_retry || getsockopt(copy, SOL_SOCKET, option, &limit, &(socklen_t){sizeof limit}) != 0) return;
+  int64_t limit_ns = duration_ns(limit.tv_sec, limit.tv_usec * 1000);
+  if (limit_ns != 0 && limit_ns != NEVER) set_deadline(thread, clocks->now_ns + limit_ns);
+}
+
+static int64_t leave_transfer(struct thread *thread, int64_t result) {
+  return thread->call.has_expired && is_interruption(result) ? -EAGAIN : result;
+}
+
+/* For a read or an accept on a pipe, a Unix socket or the like. */
+void await_input(struct thread *thread, int copy) {
+  bool has_input = is_ready(copy, POLLIN);
+  if (has_input && !(arg(thread, thread->call.type->flags) & MSG_WAITALL)) return count_progress(thread);
+  if (!may_block(thread, copy)) return count_empty_poll(thread);
+  if ((fcntl(copy, F_GETFL) & O_ACCMODE) == O_WRONLY) return; /* the kernel rejects it */
+  set_socket_deadline(thread, copy, SO_RCVTIMEO);
+  bool can_park =
+      !has_input && signalfd_pending(thread) == 0 && watch(thread, arg(thread, 1), POLLIN | POLLHUP | POLLERR) != NULL;
+  enum wait outcome = can_park ? park(thread) : WAIT_IN_KERNEL;
+  if (outcome == WAIT_EXPIRED) complete_call(thread, -EAGAIN);
+  if (outcome == WAIT_IN_KERNEL) block_in_kernel(thread, leave_transfer);
+}
+
+static void await_output(struct thread *thread, int copy) {
+  bool has_room = is_ready(copy, POLLOUT);
+  if (has_room && thread->call.type->layout == BUFFER && arg(thread, 3) <= PIPE_BUF) return;
+  if (may_block(thread, copy)) {
+    set_socket_deadline(thread, copy, SO_SNDTIMEO);
+    block_in_kernel(thread, leave_transfer);
+  } else if (!has_room) {
+    count_empty_poll(thread);
   }
 }
 
-bool is_blocking(const struct thread *thread, int copy) {
-  return !(transfer_flags(&thread->call.regs) & MSG_DONTWAIT) && !(fcntl(copy, F_GETFL) & O_NONBLOCK);
+static bool is_random_device(const struct stat *file) {
+  return S_ISCHR(file->st_mode) && (file->st_rdev == makedev(1, 8) || file->st_rdev == makedev(1, 9));
 }
 
-/* Copies what a call sends, without its first `skipped` bytes. Returns the size, or -1 for bad arguments. */
-ssize_t read_payload(const struct thread *thread, uint64_t skipped, char *into, size_t space) {
-  const registers *regs = &thread->call.regs;
-  struct iovec parts[IOV_MAX];
-  struct msghdr message = {.msg_iov = (void *)regs->rsi, .msg_iovlen = regs->rdx};
-  if (regs->orig_rax == SYS_write || regs->orig_rax == SYS_sendto) {
-    parts[0] = (struct iovec){(void *)regs->rsi, regs->rdx};
-    message.msg_iovlen = 1;
+static int64_t read_random(struct thread *thread) {
+  struct buffers buffers;
+  int error = find_buffers(thread, &buffers);
+  for (size_t i = 0; error == 0 && i < (size_t)buffers.header.msg_iovlen; i++)
+    if (!write_random(thread->tid, (uint64_t)buffers.parts[i].iov_base, buffers.parts[i].iov_len)) error = -EFAULT;
+  return error != 0 ? error : (int64_t)buffers.size;
+}
+
+static void transfer_on_file(struct thread *thread, int copy, const struct stat *file) {
+  thread->call.is_file_access = true;
+  count_progress(thread);
+  if (is_host && thread->call.type->is_input) refresh_generated_file(file, copy);
+  else if (is_host && arg(thread, 3) != 0) perform_file_write(thread, copy, file);
+}
+
+/* Whether the kernel returns at once for a descriptor that is not a file. */
+static bool moves_nothing(struct thread *thread) {
+  const struct call_type *type = thread->call.type;
+  bool has_offset = type->offset != 0 && (type->file_flags == 0 || (int64_t)arg(thread, type->offset) != -1);
+  return has_offset || (type->is_input && type->flags == 0 && arg(thread, 3) == 0);
+}
+
+void perform_transfer(struct thread *thread) {
+  if (thread->call.socket != NULL) return transfer_on_socket(thread);
+  bool is_input = thread->call.type->is_input;
+  struct stat file = {0};
+  int descriptor = arg(thread, 1), copy = copy_descriptor(thread, descriptor);
+  if (copy >= 0) fstat(copy, &file);
+  else stat_descriptor(thread, descriptor, &file);
+
+  if (S_ISREG(file.st_mode)) {
+    transfer_on_file(thread, copy, &file);
+  } else if (is_input && is_random_device(&file)) {
+    complete_call(thread, read_random(thread));
+  } else if (copy < 0 || moves_nothing(thread)) {
+    perform_blocking(thread);
+  } else if (socket_of(&file) != NULL) {
+    hold_socket(thread, socket_of(&file), copy);
+    return transfer_on_socket(thread);
   } else {
-    if (regs->orig_rax != SYS_writev && !read_memory(thread->tid, regs->rsi, &message, sizeof message)) return -1;
-    if (message.msg_iovlen > IOV_MAX) return -1;
-    if (!read_memory(thread->tid, (uint64_t)message.msg_iov, parts, message.msg_iovlen * sizeof *parts)) return -1;
-  }
-  size_t size = 0;
-  for (struct iovec *part = parts; part < parts + message.msg_iovlen && size < space; part++) {
-    if (skipped >= part->iov_len) {
-      skipped -= part->iov_len;
-      continue;
-    }
-    size_t count = part->iov_len - skipped < space - size ? part->iov_len - skipped : space - size;
-    if (!read_memory(thread->tid, (uint64_t)part->iov_base + skipped, into + size, count)) return -1;
-    size += count;
-    skipped = 0;
-  }
-  return size;
-}
-
-/* A blocking send returns only when all is sent. The tracer sends what fits, and parks the thread in between. */
-static void send_in_parts(struct thread *thread, int copy) {
-  static char chunk[CHUNK_BYTES];
-  struct call *call = &thread->call;
-  enum wait outcome = WAIT_OVER;
-  for (ssize_t size; outcome == WAIT_OVER && (size = read_payload(thread, call->sent_bytes, chunk, sizeof chunk)) > 0;) {
-    ssize_t sent = send(copy, chunk, size, MSG_DONTWAIT | MSG_NOSIGNAL);
-    if (sent > 0) call->sent_bytes += sent;
-    else outcome = errno == EAGAIN ? await_descriptor(thread, copy, POLLOUT) : WAIT_IN_KERNEL;
-  }
-  if (outcome == WAIT_PARKED) return;
-  if (call->sent_bytes > 0) complete_call(thread, call->sent_bytes);
-  else if (outcome == WAIT_EXPIRED) complete_call(thread, -EAGAIN);
-  else call->is_in_kernel = true; /* for its error, or its signal */
-}
-
-static void perform_output(struct thread *thread, int copy) {
-  struct call *call = &thread->call;
-  if (call->socket_kind >= UDP4 && send_datagram(thread, copy)) return;
-  if (!is_blocking(thread, copy)) {
-    if (poll(&(struct pollfd){copy, POLLOUT, 0}, 1, 0) <= 0) count_poll(thread);
-  } else if ((call->socket_kind == TCP4 || call->socket_kind == TCP6) && call->regs.orig_rax != SYS_sendmmsg) {
-    send_in_parts(thread, copy);
-  } else {
-    call->is_in_kernel = true;
-  }
-}
-
-static void perform_input(struct thread *thread, int copy) {
-  struct call *call = &thread->call;
-  struct pollfd state = {copy, POLLIN, 0};
-  bool is_ready = poll(&state, 1, 0) > 0;
-  bool is_empty_read = call->regs.orig_rax == SYS_read && call->regs.rdx == 0;
-  if (call->socket_kind != REAL_SOCKET && state.revents & POLLHUP && report_socket_error(thread, copy)) return;
-  if (!is_ready && !is_empty_read && is_blocking(thread, copy)) {
-    enum wait outcome = await_descriptor(thread, copy, POLLIN);
-    if (outcome == WAIT_EXPIRED) complete_call(thread, -EAGAIN);
-    if (outcome == WAIT_EXPIRED || outcome == WAIT_PARKED) return;
-    call->is_in_kernel = true;
-  } else if (!is_ready) {
-    count_poll(thread);
-  } else if (transfer_flags(&call->regs) & MSG_WAITALL) {
-    call->is_in_kernel = true;
-  }
-  if (call->socket_kind != REAL_SOCKET) expect_address(thread);
-}
-
-static bool is_random_device(const struct stat *status) {
-  return S_ISCHR(status->st_mode) && (status->st_rdev == makedev(1, 8) || status->st_rdev == makedev(1, 9));
-}
-
-/* Returns whether the call is one of this file's. */
-bool perform_transfer(struct thread *thread) {
-  struct call *call = &thread->call;
-  unsigned long long number = call->regs.orig_rax;
-  if (!is_input(number) && !is_output(number)) return false;
-  struct stat status = {0};
-  int copy = copy_descriptor(thread, call->regs.rdi);
-  if (copy >= 0) fstat(copy, &status);
-  else stat_descriptor(thread, call->regs.rdi, &status);
-
-  if (S_ISREG(status.st_mode)) {
-    call->is_file_access = true;
-  } else if (number == SYS_read && is_random_device(&status)) {
-    write_random(thread->tid, call->regs.rsi, call->regs.rdx);
-    complete_call(thread, call->regs.rdx);
-  } else if (copy < 0) {
-    call->is_in_kernel = true;
-  } else {
-    if (S_ISSOCK(status.st_mode)) call->socket_kind = kind_of_socket(copy);
-    (is_input(number) ? perform_input : perform_output)(thread, copy);
+    (is_input ? await_input : await_output)(thread, copy);
   }
   if (copy >= 0) close(copy);
-  return true;
 }

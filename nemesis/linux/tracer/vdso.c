@@ -6,6 +6,7 @@
 #include "virtual_time.h"
 
 #include <elf.h>
+#include <errno.h>
 #include <signal.h>
 #include <string.h>
 #include <sys/shm.h>
@@ -13,15 +14,15 @@
 
 #define ADDRESS 0x7ffff8000000ULL /* without randomization, this lies in the gap between the mappings and the stack */
 #define PAGE_BYTES 4096
-#define SYMBOLS 4 /* the first one is null */
-#define VERSION 2 /* the first index that is not reserved */
+#define SYMBOLS 4              /* the first one is null */
+#define VERSION 2              /* the first index that is not reserved */
 #define VERSION_HASH 0x3ae75f6 /* the ELF hash of its name */
 #define WALL_CLOCKS (1 << CLOCK_REALTIME | 1 << CLOCK_REALTIME_COARSE)
-#define MONOTONIC_CLOCKS                                                                                              \
+#define MONOTONIC_CLOCKS                                                                                               \
   (1 << CLOCK_MONOTONIC | 1 << CLOCK_MONOTONIC_RAW | 1 << CLOCK_MONOTONIC_COARSE | 1 << CLOCK_BOOTTIME)
 
 /* These functions are copied into the image, so they must refer to nothing outside their section. */
-#define COPIED __attribute__((section("vdso_code"), noinline))
+#define COPIED __attribute__((section("vdso_code"), noinline, no_sanitize("address", "undefined")))
 extern const char __start_vdso_code[], __stop_vdso_code[];
 
 COPIED static long vdso_clock_gettime(unsigned clock, volatile struct timespec *time) {
@@ -32,7 +33,7 @@ COPIED static long vdso_clock_gettime(unsigned clock, volatile struct timespec *
     return result;
   }
   page->readings_left--;
-  page->now_ns += READING_NS;
+  page->now_ns += page->reading_ns;
   int64_t time_ns = page->now_ns + (WALL_CLOCKS >> clock & 1) * page->wall_offset_ns;
   time->tv_sec = time_ns / NS_PER_S;
   time->tv_nsec = time_ns % NS_PER_S;
@@ -80,13 +81,22 @@ static int segment = -1;
 static void fill(struct image *image) {
   *image = (struct image){
       .header = {.e_ident = {ELFMAG0, ELFMAG1, ELFMAG2, ELFMAG3, ELFCLASS64, ELFDATA2LSB, EV_CURRENT},
-                 .e_type = ET_DYN, .e_machine = EM_X86_64, .e_version = EV_CURRENT, .e_phoff = AT(segments),
-                 .e_ehsize = sizeof(Elf64_Ehdr), .e_phentsize = sizeof(Elf64_Phdr), .e_phnum = 2},
+                 .e_type = ET_DYN,
+                 .e_machine = EM_X86_64,
+                 .e_version = EV_CURRENT,
+                 .e_phoff = AT(segments),
+                 .e_ehsize = sizeof(Elf64_Ehdr),
+                 .e_phentsize = sizeof(Elf64_Phdr),
+                 .e_phnum = 2},
       .segments = {{PT_LOAD, PF_R | PF_X, 0, 0, 0, sizeof *image, sizeof *image, PAGE_BYTES},
                    {PT_DYNAMIC, PF_R, AT(dynamic), AT(dynamic), 0, sizeof image->dynamic, sizeof image->dynamic, 8}},
-      .dynamic = {{DT_HASH, {AT(hash)}}, {DT_SYMTAB, {AT(symbols)}}, {DT_SYMENT, {sizeof(Elf64_Sym)}},
-                  {DT_STRTAB, {AT(names)}}, {DT_STRSZ, {sizeof image->names}},
-                  {DT_SONAME, {SYMBOLS * sizeof *image->names}}, {DT_VERDEF, {AT(version)}},
+      .dynamic = {{DT_HASH, {AT(hash)}},
+                  {DT_SYMTAB, {AT(symbols)}},
+                  {DT_SYMENT, {sizeof(Elf64_Sym)}},
+                  {DT_STRTAB, {AT(names)}},
+                  {DT_STRSZ, {sizeof image->names}},
+                  {DT_SONAME, {SYMBOLS * sizeof *image->names}},
+                  {DT_VERDEF, {AT(version)}},
                   {DT_VERSYM, {AT(symbol_versions)}}},
       .version = {VER_DEF_CURRENT, 0, VERSION, 1, VERSION_HASH, sizeof(Elf64_Verdef), 0},
       .version_name = {(SYMBOLS + 1) * sizeof *image->names, 0},
@@ -96,8 +106,10 @@ static void fill(struct image *image) {
   };
   const char *functions[SYMBOLS] = {NULL, (void *)vdso_clock_gettime, (void *)vdso_gettimeofday, (void *)vdso_time};
   for (int i = 1; i < SYMBOLS; i++)
-    image->symbols[i] = (Elf64_Sym){.st_name = i * sizeof *image->names, .st_info = ELF64_ST_INFO(STB_GLOBAL, STT_FUNC),
-                                    .st_shndx = 1, .st_value = AT(code) + (functions[i] - __start_vdso_code)};
+    image->symbols[i] = (Elf64_Sym){.st_name = i * sizeof *image->names,
+                                    .st_info = ELF64_ST_INFO(STB_GLOBAL, STT_FUNC),
+                                    .st_shndx = 1,
+                                    .st_value = AT(code) + (functions[i] - __start_vdso_code)};
   memcpy(image->code, __start_vdso_code, __stop_vdso_code - __start_vdso_code);
 }
 
@@ -117,20 +129,21 @@ static bool reach_call_boundary(pid_t tid) { return run_to_trap(tid, PTRACE_SYSC
 uint64_t map_vdso(pid_t tid) {
   registers start;
   uint64_t blocked, all = -1;
-  if (segment < 0 || !reach_call_boundary(tid) || ptrace(PTRACE_GETREGS, tid, 0, &start) != 0) return 0;
+  if (segment < 0 || !reach_call_boundary(tid) || !trace(PTRACE_GETREGS, tid, 0, &start)) return 0;
+  errno = 0; /* the code of a program without read permission is out of reach */
   long code = ptrace(PTRACE_PEEKTEXT, tid, start.rip, 0);
-  if (ptrace(PTRACE_POKETEXT, tid, start.rip, SYSCALL_INSTRUCTION) != 0) return 0;
+  if (errno != 0 || ptrace(PTRACE_POKETEXT, tid, start.rip, SYSCALL_INSTRUCTION) != 0) return 0;
   registers regs = start;
   regs.rax = SYS_shmat;
-  regs.rdi = segment;
-  regs.rsi = ADDRESS;
-  regs.rdx = SHM_EXEC;
-  ptrace(PTRACE_GETSIGMASK, tid, sizeof blocked, &blocked);
-  ptrace(PTRACE_SETSIGMASK, tid, sizeof all, &all);
-  ptrace(PTRACE_SETREGS, tid, 0, &regs);
-  if (reach_call_boundary(tid) && reach_call_boundary(tid)) ptrace(PTRACE_GETREGS, tid, 0, &regs);
-  ptrace(PTRACE_POKETEXT, tid, start.rip, code);
-  ptrace(PTRACE_SETREGS, tid, 0, &start);
-  ptrace(PTRACE_SETSIGMASK, tid, sizeof blocked, &blocked);
+  *argument(&regs, 1) = segment;
+  *argument(&regs, 2) = ADDRESS;
+  *argument(&regs, 3) = SHM_EXEC;
+  trace(PTRACE_GETSIGMASK, tid, sizeof blocked, &blocked);
+  trace(PTRACE_SETSIGMASK, tid, sizeof all, &all);
+  trace(PTRACE_SETREGS, tid, 0, &regs);
+  if (reach_call_boundary(tid) && reach_call_boundary(tid)) trace(PTRACE_GETREGS, tid, 0, &regs);
+  trace(PTRACE_POKETEXT, tid, start.rip, code);
+  trace(PTRACE_SETREGS, tid, 0, &start);
+  trace(PTRACE_SETSIGMASK, tid, sizeof blocked, &blocked);
   return regs.rax == ADDRESS ? ADDRESS : 0;
 }

@@ -14,7 +14,11 @@
  *   Calls that cannot be parked, and those that a signal interrupts, do enter the kernel, but without their timeout.
  *   To expire it, the tracer interrupts the call and rewrites its result (timeouts.c).
  *
- *   A program that is a host of a virtual cluster also gets namespaces (host.c) and simulated sockets (sockets.c).
+ *   calls.c has the table of traced calls. A call behaves as on Linux, fails as on a kernel without it
+ *   (`fail_as_unavailable`), or ends the run (`reject_call`). None is accepted and ignored.
+ *
+ *   A program that is a host of a virtual cluster also gets namespaces (host.c), simulated sockets (sockets.h), and
+ *   file times on its own clock (file_times.c).
  */
 #pragma once
 #include "tracee.h"
@@ -25,15 +29,12 @@
 #define NS_PER_S 1000000000LL
 #define NS_PER_MS 1000000LL
 #define NEVER INT64_MAX
-#define READING_NS 1000 /* each reading advances the clock, so no two are equal */
+#define CALL_NS 1000 /* the duration of a traced call */
+#define ALL_CPUS 0x3 /* runtimes size their thread pools by this, so it must be the same on every machine */
 #define SYSCALL_INSTRUCTION 0x050f
-#ifndef SYS_epoll_pwait2
-#define SYS_epoll_pwait2 441
-#endif
+#define SIGNAL_BIT(signal) (1ULL << ((signal)-1))
 
 /* -- the control socket; control.py is its other end -------------------------------------------------------------- */
-
-enum message { REPLY, SOCKET_CALL };
 
 struct request {
   int64_t monotonic_ns, wall_offset_ns;
@@ -47,8 +48,8 @@ struct reply {
   int64_t exit_status;  /* as from waitpid, or -1 while the program runs */
   int64_t connections;  /* how often it connected a real socket: whatever it talks to runs on real time */
   int64_t preemptions;  /* how often a thread was switched at a point that the seed did not determine */
-  char unsupported[32]; /* a call that cannot be simulated */
-  char unavailable[32]; /* a call that failed as on a kernel without it; most programs then use another */
+  char unsupported[64]; /* a call that cannot be simulated */
+  char unavailable[64]; /* a call that failed as on a kernel without it; most programs then use another */
 };
 
 /* -- threads ------------------------------------------------------------------------------------------------------ */
@@ -60,23 +61,36 @@ enum state {
   IN_VFORK,  /* likewise, but its sleep is uninterruptible */
   PARKED,    /* stopped before a call that would block */
   THROTTLED, /* stopped until its deadline, because it polls in a loop or its call takes time */
+  SUSPENDED, /* by SIGSTOP or the like, until SIGCONT */
   ZOMBIE,    /* a main thread that ended before the other threads */
 };
 
+struct thread;
+/* Runs when a call returns from the kernel, and returns the result that the program gets. */
+typedef int64_t leave_handler(struct thread *thread, int64_t result);
+
 /* The traced call at which a thread last stopped. */
 struct call {
-  registers regs;         /* before the tracer changed them */
+  registers regs;               /* before the tracer changed them */
+  const struct call_type *type; /* its row in calls.c */
+  leave_handler *on_leave;
   bool is_pending;        /* it has been neither emulated nor started */
   bool is_retry;          /* it has been parked, and has its deadline */
   bool is_in_kernel;      /* the thread must stop when it returns */
   bool is_prompt;         /* it is known not to block there */
+  bool is_emulated;       /* the kernel skips it */
   bool is_file_access;    /* their number depends on caches, so they must not influence the schedule */
+  bool is_poll;           /* its timeout is zero */
+  bool has_wall_deadline; /* its deadline moves when the wall clock is set */
   bool has_expired;       /* its deadline has passed */
   bool is_woken;          /* by a wake of its futex */
   uint64_t futex;         /* the address at which it waits, or 0 */
-  uint64_t sent_bytes;    /* of a blocking send, so far */
-  int socket_kind;        /* of the simulated socket that it concerns, or 0 */
-  uint32_t address_space; /* the size of the buffer for the address that it returns */
+  uint64_t done_bytes;    /* that a transfer has moved so far */
+  unsigned done_messages; /* likewise, for sendmmsg and recvmmsg */
+  struct socket *socket;  /* the simulated socket that it uses, or NULL */
+  int socket_copy;        /* keeps that socket open, even if another thread closes it */
+  uint32_t lingering;     /* the inode of the socket for whose data `close` waits, or 0 */
+  struct stat file;       /* the file that its path named before the call; st_mode is 0 if there was none */
 };
 
 /* The states in which a thread was sampled since its last traced call. */
@@ -85,32 +99,54 @@ struct spin {
   unsigned count;
 };
 
+/* What a thread has done since it last blocked. */
+struct activity {
+  int64_t readings, empty_polls, file_calls;
+};
+
+/* A descriptor for which a thread is parked. */
+struct watch {
+  int copy;
+  short events;
+  struct socket *socket; /* if it is a simulated one */
+};
+
 struct thread {
   pid_t tid, pid, virtual_pid;
   int stat_fd, pid_fd;
   enum state state;
   struct call call;
   struct spin spin;
+  struct activity activity;
   int pending_signal;
   bool is_interrupted;         /* its last stop was caused by the tracer alone */
   bool may_have_signal;        /* one was sent since it was last seen to have none */
+  bool must_suspend;           /* another thread of its process is suspended */
+  bool is_continued;           /* after SIGCONT; the kernel notifies the parent when it next runs */
   bool awaits_call_entry;      /* an interrupted untraced call is about to restart */
   bool awaits_wake;            /* it sleeps in the kernel, and nothing has happened that could wake it */
   bool is_spinning;            /* it was preempted, and has made no traced call since */
   int64_t deadline_ns;         /* of the current call, or NEVER */
   int64_t restart_deadline_ns; /* of a call that the kernel is about to restart, or NEVER */
-  unsigned polls;              /* clock readings and empty polls since it last blocked */
-  struct pollfd *watched;      /* the tracer's copies of the descriptors for which it is parked */
+  int64_t cpu_ns;              /* the virtual time that its calls and clock readings took */
+  int64_t ended_cpu_ns;        /* in a main thread: that of the threads that have ended */
+  uint64_t affinity;
+  struct watch *watched;
   size_t watched_count;
 };
 
 /* main.c */
-extern struct reply reply;
-extern int control;
 extern pid_t root;
 extern bool is_host;
-void check_control(void);
 _Noreturn void shut_down(int status);
+
+/* control.c */
+extern struct reply reply;
+void open_control(int descriptor);
+void check_control(void);
+bool receive_request(struct request *request);
+bool send_reply(void);
+void report_unsupported(const char *name);
 
 /* randomness.c */
 extern int64_t timer_latency_ns, sync_latency_ns;
@@ -121,9 +157,13 @@ unsigned draw_choice(unsigned count);
 int64_t with_latency(int64_t deadline_ns);
 int64_t draw_sync_ns(void);
 pid_t next_virtual_pid(void);
-void write_random(pid_t tid, uint64_t address, size_t size);
+uint64_t draw_entropy(void);
+bool write_random(pid_t tid, uint64_t address, size_t size);
 
 /* threads.c */
+struct signal_sets {
+  uint64_t pending, blocked, ignored;
+};
 extern struct thread *threads[];
 extern int thread_count;
 struct thread *find_thread(pid_t tid);
@@ -133,9 +173,11 @@ pid_t real_pid(pid_t pid);
 char kernel_state(const struct thread *thread);
 long cpu_ticks(const struct thread *thread);
 bool has_handler(const struct thread *thread, int signal);
-void read_signal_sets(const struct thread *thread, uint64_t *pending, uint64_t *blocked);
+struct signal_sets read_signal_sets(const struct thread *thread);
+int descriptor_table_size(const struct thread *thread);
 int copy_descriptor(struct thread *thread, int descriptor);
-void stat_descriptor(const struct thread *thread, int descriptor, struct stat *status);
+bool stat_descriptor(const struct thread *thread, int descriptor, struct stat *status);
+uint64_t descriptor_field(int copy, const char *label, int base);
 
 /* scheduler.c */
 void step(const struct request *request);
@@ -150,66 +192,44 @@ bool sample_spin(struct thread *thread);
 /* vdso.c */
 struct clock_page {
   int64_t now_ns, wall_offset_ns;
+  int64_t reading_ns;    /* each reading advances the clock by this */
   int64_t readings_left; /* before the running thread must stop */
 };
 extern struct clock_page *clocks;
 void create_vdso(void);
 uint64_t map_vdso(pid_t tid);
 
-/* clocks.c */
+/* costs.c */
+void charge(struct thread *thread, int64_t cost_ns);
 void throttle(struct thread *thread, int64_t delay_ns);
-void count_poll(struct thread *thread);
+void count_empty_poll(struct thread *thread);
+void count_file_call(struct thread *thread);
+void count_progress(struct thread *thread);
+void count_traced_reading(struct thread *thread);
 void grant_readings(const struct thread *thread);
 void count_readings(struct thread *thread);
-bool emulate_clock_call(struct thread *thread);
+
+/* clocks.c */
+int64_t duration_ns(int64_t seconds, int64_t nanoseconds);
+bool is_cpu_clock(clockid_t clock);
+int64_t read_clock(const struct thread *thread, clockid_t clock);
 bool emulate_counter(struct thread *thread);
 
-/* syscalls.c */
-void install_filters(void);
-void perform_call(struct thread *thread);
-void leave_call(struct thread *thread);
-bool complete_call(struct thread *thread, int64_t result);
-bool reject_call(struct thread *thread, const char *name);
-bool stop_after_call(struct thread *thread);
-
-/* timeouts.c */
-bool is_interruption(int64_t result);
-int64_t duration_ns(int64_t seconds, int64_t nanoseconds);
-bool perform_timed_call(struct thread *thread);
-int64_t leave_timed_call(struct thread *thread, int64_t result);
-
-/* waits.c */
-enum wait { WAIT_OVER, WAIT_PARKED, WAIT_EXPIRED, WAIT_IN_KERNEL };
-extern uint64_t signalfd_signals;
-enum wait await_timed_call(struct thread *thread);
-enum wait await_descriptor(struct thread *thread, int copy, short events);
-void unpark(struct thread *thread);
-void unpark_ready(void);
-void wake_futex(struct thread *thread);
-
-/* transfers.c */
-bool perform_transfer(struct thread *thread);
-bool is_input(unsigned long long number);
-bool is_blocking(const struct thread *thread, int copy);
-int transfer_flags(const registers *regs);
-ssize_t read_payload(const struct thread *thread, uint64_t skipped, char *into, size_t space);
-
-/* sockets.c */
-enum socket_kind { REAL_SOCKET, TCP4, TCP6, UDP4, UDP6 };
-enum socket_kind kind_of_socket(int copy);
-bool perform_socket_call(struct thread *thread);
-bool send_datagram(struct thread *thread, int copy);
-bool report_socket_error(struct thread *thread, int copy);
-void expect_address(struct thread *thread);
-void leave_socket_call(struct thread *thread, int64_t result);
-
 /* host.c */
-void become_host(const char *name, const char *address);
+void become_host(const char *name, const char *address, const char *last_pid);
 void mount_over(const char *source, const char *target);
+bool write_setting(const char *path, const char *text);
 
-/* timers.c */
-bool emulate_timer_call(struct thread *thread);
-void leave_timer_call(struct thread *thread, int64_t result);
-int64_t next_timer_ns(void);
-void fire_next_timer(void);
-void forget_timers(pid_t pid);
+/* interfaces.c */
+void create_interfaces(const char *address);
+int query_interface(pid_t tid, unsigned request, uint64_t address);
+
+/* file_times.c */
+struct file_times {
+  struct timespec accessed, modified, changed, created;
+};
+enum file_change { FILE_STATUS, FILE_CONTENT, FILE_CREATION };
+void open_file_times(const char *path);
+void start_file_times(int64_t wall_ns);
+struct file_times *stamp_file(const struct stat *file, enum file_change change);
+struct file_times times_of(const struct stat *file);

@@ -11,8 +11,9 @@ import pytest
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import CutShort, Interrupted
 from splitbrain.harness.plan import draw
-from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.systems.raft.service import RaftService
+from splitbrain.nemesis.target import ClockRule
+from tests.support.hosts import run_on_hosts
 
 HEAD = """
 import errno, os, select, signal, struct, threading, time
@@ -25,38 +26,29 @@ def outcome(call, *args):
 def dial(host="n1"): time.sleep(0.1); return create_connection((host.encode(), 80))
 def accept(): return create_server(("", 80)).accept()[0]
 """
+KEEPALIVE = (
+    "s.setsockopt(SOL_SOCKET, SO_KEEPALIVE, 1); "
+    "[s.setsockopt(IPPROTO_TCP, name, 2) for name in (TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_KEEPCNT)]"
+)
 BOTH_WAYS = {("n1", "n2"), ("n2", "n1")}
 
 
 @pytest.fixture
 def run(host_tracer, tmp_path_factory):
     """Run a script on n1 and on n2, with a partition between two times; return their output."""
-    from splitbrain.harness.clusters.virtual.machines import VirtualMachines  # noqa: PLC0415 - only on Linux
 
-    def run_scripts(*scripts, partition=(), seed=1):
-        directory = tmp_path_factory.mktemp("run")
-        (directory / "nodes").mkdir()
-        plan = draw(Config(cluster="virtual", nodes=len(scripts), faults=(), time_limit_s=1), seed)
-        by_node, service = dict(zip(plan.nodes, scripts, strict=True)), RaftService()
-        service.argv = lambda _python, node, *_, **__: [
-            sys.executable,
-            "-uSc",
-            HEAD + textwrap.dedent(by_node[node]),
-        ]
-        machines = VirtualMachines(plan, service, directory, host_tracer)
-
-        async def main():
-            await machines.open(machines.start)
+    def run_scripts(*scripts, partition=(), links=BOTH_WAYS, seed=1, on_open=lambda _: None):
+        def schedule(machines):
+            on_open(machines)
             for at_s in partition:
-                machines.loop.call_at(at_s, machines.links.control.cut.symmetric_difference_update, BOTH_WAYS)
-            await asyncio.sleep(200)
+                machines.loop.call_at(at_s, machines.links.control.cut.symmetric_difference_update, links)
 
-        try:
-            sim_loop.run(main(), machines.loop)
-        finally:
-            machines.remove()
+        commands = [[sys.executable, "-uSc", HEAD + textwrap.dedent(script)] for script in scripts]
+        machines = run_on_hosts(
+            host_tracer, tmp_path_factory.mktemp("run"), commands, seed=seed, on_open=schedule
+        )
         assert machines.facts()["preempted_hosts"] == []
-        return [machines.log_file(node).read_text().strip() for node in plan.nodes]
+        return [machines.log_file(node).read_text().strip() for node in machines.plan.nodes]
 
     return run_scripts
 
@@ -105,6 +97,38 @@ CASES = {
         """,
         (1,),
         "|ETIMEDOUT 5",
+    ),
+    "keepalive ends a connection in a partition": (
+        "accept().recv(9)", f"s = dial(); {KEEPALIVE}; print(outcome(s.recv, 9), now())", (5,), "|ETIMEDOUT 10",
+    ),
+    "keepalive finds a peer that closed in a partition": (
+        "s = accept(); time.sleep(2); s.setsockopt(SOL_SOCKET, SO_LINGER, struct.pack('ii', 1, 0))",
+        f"s = dial(); {KEEPALIVE}; print(outcome(s.recv, 9), now())",
+        (1, 3),
+        "|ECONNRESET 4",
+    ),
+    "retransmissions back off": (
+        "print(accept().recv(9), now())", "s = dial(); time.sleep(2.5); s.send(b'a')", (1, 20), "b'a' 28|",
+    ),
+    "a long message arrives in segments": (
+        "s = accept(); sizes = list(iter(lambda: len(s.recv(99999)), 0)); print(sum(sizes), len(sizes) > 9)",
+        "s = dial()\nfor _ in range(9): s.send(bytes(5000)); time.sleep(1)",
+        (),
+        "45000 True|",
+    ),
+    "TIME_WAIT holds a port for a minute": (
+        """
+        accept().close()
+        while outcome(socket().bind, ("", 80)): time.sleep(0.1)
+        print(now())
+        """,
+        "dial().recv(9)",
+        (),
+        "60|",
+    ),
+    "a datagram to a closed port": (
+        "", "s = socket(type=SOCK_DGRAM); s.connect(('n1', 53)); s.send(b'a'); print(outcome(s.recv, 9))", (),
+        "|ECONNREFUSED",
     ),
     "a receive timeout": (
         "accept().recv(9)",
@@ -160,6 +184,84 @@ CASES = {
 def test_sockets(run, case):
     server, client, partition, expected = CASES[case]
     assert "|".join(run(server, client, partition=partition)) == expected
+
+
+def test_data_that_passes_a_one_way_partition_is_not_acknowledged(run):
+    client = """
+    s = dial(); s.setsockopt(IPPROTO_TCP, TCP_USER_TIMEOUT, 3000); time.sleep(2); s.send(b"a")
+    print(outcome(s.recv, 9), now())
+    """
+    assert run("print(accept().recv(9))", client, partition=(1,), links={("n1", "n2")}) == [
+        "b'a'",
+        "ETIMEDOUT 5",
+    ]
+
+
+def test_every_kind_of_sync_takes_time(run):
+    script = """
+    import ctypes, mmap
+    libc, plain = ctypes.CDLL(None), os.open("f", os.O_RDWR | os.O_CREAT)
+    for call in (
+        lambda: os.write(plain, b"x"), lambda: libc.sync_file_range(plain, 0, 0, 2),
+        lambda: os.write(os.open("f", os.O_RDWR | os.O_SYNC), b"x"), lambda: os.fdatasync(plain),
+        lambda: os.pwrite(os.open("f", os.O_RDWR | os.O_DSYNC), b"x", 0), lambda: mmap.mmap(plain, 1).flush(),
+        lambda: os.pwritev(plain, [b"x"], 0, os.RWF_SYNC), lambda: libc.sync_file_range(plain, 0, 0, 7),
+    ):
+        before = time.monotonic_ns(); call(); print(int(time.monotonic_ns() - before > 40_000), end="")
+    """
+    assert run(script) == ["00111111"]
+
+
+def test_each_host_is_a_machine_of_its_own(run, tmp_path):
+    script = f"""
+    import fcntl
+    open("/tmp/{tmp_path.name}.lock", "x"); open("/var/tmp/{tmp_path.name}.lock", "x")
+    address, hardware = (fcntl.ioctl(socket(), request, struct.pack("40s", b"eth0")) for request in (0x8915, 0x8927))
+    assert hardware[18:24].hex(":") == open("/sys/class/net/eth0/address").read().strip()
+    print(inet_ntoa(address[20:24]), os.getpid(), round(began, 3), open("/proc/sys/kernel/random/boot_id").read())
+    """
+    first, second = (output.split() for output in run(script, script))
+    assert (first[0], second[0]) == ("10.0.0.1", "10.0.0.2")
+    assert [a != b for a, b in zip(first, second, strict=True)] == [True] * 4
+
+
+def test_a_restart_keeps_file_times_and_changes_the_process_id(run):
+    def restart_later(machines):
+        machines.loop.call_at(5, machines.hosts["n1"].kill)
+        machines.loop.call_at(7, asyncio.ensure_future, machines.start("n1"))
+
+    script = """
+    if not os.path.exists("pid"): open("pid", "w").write(str(os.getpid())); time.sleep(99)
+    print(round(time.time() - os.stat("pid").st_mtime), os.path.exists("/proc/" + open("pid").read()))
+    """
+    assert run(script, on_open=restart_later) == ["7 False"]
+
+
+def test_a_wait_for_the_wall_clock_follows_a_jump(run):
+    def jump_later(machines):
+        machines.loop.call_at(1, machines.hosts["n1"].clock.set_rule, ClockRule(offset_ms=20_000))
+        machines.loop.call_at(1, machines.hosts["n1"].wake, 0)
+
+    script = """
+    import ctypes
+    ctypes.CDLL(None).clock_nanosleep(0, 1, struct.pack("ll", int(time.time()) + 30, 0), None); print(now())
+    """
+    assert run(script, on_open=jump_later) == ["10"]
+
+
+def test_the_log_of_calls_does_not_change_the_run(run, monkeypatch):
+    script = """
+    def work(name):
+        for _ in range(20): os.write(os.pipe()[1], b"x"); print(name, time.monotonic_ns())
+    for name in "abc": threading.Thread(target=work, args=name).start()
+    outcome(os.fsync, 999)
+    """
+    plain, opened = run(script), []
+    monkeypatch.setenv("SPLITBRAIN_LOG_CALLS", "1")
+    assert run(script, on_open=opened.append) == run(script, on_open=opened.append) == plain
+    first, second = (machines.log_file("n1").with_suffix(".calls").read_text() for machines in opened)
+    assert first == second
+    assert "/0 fsync = -9\n" in first
 
 
 def test_only_a_signal_with_a_handler_interrupts_a_wait(run):
@@ -263,6 +365,12 @@ def test_a_host_cannot_reach_a_server_of_this_machine(run):
         (
             "socket(AF_INET, SOCK_DGRAM).setsockopt(IPPROTO_IP, IP_ADD_MEMBERSHIP, bytes(8))",
             "setsockopt to join",
+        ),
+        ("socket().send(b'a', MSG_OOB)", "send with MSG_OOB"),
+        ("import fcntl; fcntl.fcntl(socket(), fcntl.F_SETFL, os.O_ASYNC)", "fcntl"),
+        (
+            "socket().setsockopt(IPPROTO_TCP, TCP_CONGESTION, b'reno')",
+            "setsockopt with level 6 and option 13",
         ),
         ("socket(AF_NETLINK, SOCK_RAW, 4)", "sock_diag"),
         ("import ctypes; assert ctypes.CDLL(None).syscall(425, 1, bytes(120)) >= 0", "io_uring_setup"),

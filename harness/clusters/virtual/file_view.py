@@ -1,0 +1,150 @@
+"""The files that a host of a virtual cluster sees, which must be the same in every run and in every checkout.
+
+Even the length of a path moves what a program allocates after it, and with that the times of its garbage collections.
+So a node's data and the user's project are mounted at fixed paths.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import os
+import re
+import shutil
+import uuid
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+from splitbrain.harness.clusters.tracing import UPTIME_US
+from splitbrain.harness.clusters.virtual.net.internet import MTU
+from splitbrain.harness.sim.kernel.loop import US_PER_S
+
+#: Every machine has this directory, and a host must have its own anyway. So it holds all private files.
+PRIVATE = Path("/dev/shm")  # noqa: S108
+DATA, TEMPORARY = PRIVATE / "node", PRIVATE / "tmp"
+PRELOAD = PRIVATE / "random.so"
+#: Its three nearest parents have links to the contents of the real ones, for paths such as `../lib`.
+PROJECT, MIRRORED_PARENTS, MIRRORED_ENTRIES_MAX = PRIVATE / ".src/_/_/.project", 3, 1000
+SHARED_TEMPORARIES = (Path("/tmp"), Path("/var/tmp"))  # noqa: S108
+NAME_CACHE = Path("/run/nscd")
+INTERFACES = Path("/sys/class/net")
+
+_PATH_START = r"(?<![\w.-])"
+_PATH_TAIL = r"""(?:/[^\s"':;,=()<>|&*]*)?"""
+_FILES = {
+    "/etc/nsswitch.conf": "passwd: files\ngroup: files\nhosts: files dns\nservices: files\nprotocols: files\n",
+    "/etc/resolv.conf": "nameserver 127.0.0.1\noptions timeout:1 attempts:1\n",
+    "/proc/loadavg": "0.00 0.00 0.00 1/1 1\n",
+    "/proc/meminfo": "MemTotal: 8388608 kB\nMemFree: 4194304 kB\nMemAvailable: 4194304 kB\nBuffers: 0 kB\n"
+    "Cached: 0 kB\nSwapTotal: 0 kB\nSwapFree: 0 kB\n",
+    "/sys/devices/system/cpu/online": "0-1\n",
+    # The tracer writes these before each reading.
+    "/proc/uptime": "",
+    "/proc/sys/kernel/random/uuid": "",
+}
+
+
+class FileView:
+    """The mounts of one host, whose private files are kept in the new directory `scratch`."""
+
+    def __init__(self, scratch: Path, preload: Path) -> None:
+        self._scratch, self._private = scratch, scratch / "private"
+        self._project: Path | None = None
+        self._sources: dict[Path, Path] = {}  # by target
+        self._temporaries: dict[Path, Path] = {}  # the private form of each shared directory
+        self._outside(TEMPORARY).mkdir(parents=True)
+        self._outside(PRELOAD).touch()
+        self._sources[self._outside(PRELOAD)] = preload
+
+    def _outside(self, path: Path) -> Path:
+        """Return the path that a private file has for the harness."""
+        return self._private / path.relative_to(PRIVATE)
+
+    def _mount_directory(self, source: Path, path: Path) -> None:
+        self._outside(path).mkdir(parents=True, exist_ok=True)
+        self._sources[self._outside(path)] = source
+
+    def _write(self, path: Path, text: str) -> Path:
+        file = self._scratch / path.relative_to("/")
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text, encoding="utf-8")
+        return file
+
+    def describe_machine(self, name: str, addresses: Mapping[str, str], epoch_s: int) -> None:
+        """Replace the files in /etc, /proc and /sys from which programs learn about their machine."""
+        identity = uuid.uuid5(uuid.NAMESPACE_DNS, name)
+        hosts = "".join(f"{address} {host}\n" for host, address in addresses.items())
+        cpus = "".join(f"cpu{number} 1000 0 1000 98000 0 0 0 0 0 0\n" for number in " 01")
+        files = _FILES | {
+            "/etc/hosts": f"127.0.0.1 localhost\n::1 localhost\n{hosts}",
+            "/etc/hostname": f"{name}\n",
+            "/etc/machine-id": f"{identity.hex}\n",
+            "/proc/sys/kernel/random/boot_id": f"{identity}\n",
+            "/proc/stat": f"{cpus}ctxt 0\nbtime {epoch_s - UPTIME_US // US_PER_S}\n",
+        }
+        for path, text in files.items():
+            self._sources[Path(path)] = self._write(Path(path), text)
+        hardware = bytes([2, 2, *map(int, addresses[name].split("."))]).hex(":")  # as in `interfaces.c`
+        for path, value in {
+            "eth0/address": hardware,
+            "eth0/mtu": MTU,
+            "eth0/operstate": "up",
+            "lo/mtu": 65536,
+        }.items():
+            self._sources[INTERFACES] = self._write(INTERFACES / path, f"{value}\n").parents[1]
+        self._sources[NAME_CACHE] = self._write(NAME_CACHE / "off", "").parent
+
+    def add_node(self, data: Path, project: Path | None) -> None:
+        """Add what only nodes have: a data directory, the user's project, and their own /tmp and /var/tmp."""
+        self._mount_directory(data, DATA)
+        for number, shared in enumerate(filter(Path.is_dir, SHARED_TEMPORARIES)):
+            self._temporaries[shared] = PRIVATE / f".tmp{number}"
+            self._outside(self._temporaries[shared]).mkdir()
+            self._outside(self._temporaries[shared]).chmod(0o1777)
+        if project is None or project == project.parent:
+            return
+        self._project = project
+        self._mount_directory(project, PROJECT)
+        for real, mirror in zip(
+            project.parents[:MIRRORED_PARENTS], self._outside(PROJECT).parents, strict=False
+        ):
+            with contextlib.suppress(OSError):
+                for entry in itertools.islice(sorted(real.iterdir()), MIRRORED_ENTRIES_MAX):
+                    if not (mirror / entry.name).exists():
+                        (mirror / entry.name).symlink_to(entry)
+
+    def translate(self, text: str) -> str:
+        """Replace the paths of the project's files in a command line, a variable or a configuration file."""
+        project = self._project
+        if project is None:
+            return text
+        # A path as short as /app may also be that of a URL.
+        is_present = os.path.exists if len(project.parts) > 2 else os.path.isfile
+        pattern = rf"{_PATH_START}{re.escape(str(project))}(?![\w.-])({_PATH_TAIL})"
+        return re.sub(
+            pattern, lambda found: f"{PROJECT}{found[1]}" if is_present(found[0]) else found[0], text
+        )
+
+    def reveal(self, texts: Iterable[str]) -> None:
+        """Make the existing files in the real /tmp that these texts name visible in the node's own."""
+        for text, shared in itertools.product(texts, self._temporaries):
+            named = re.findall(f"{_PATH_START}{shared}{_PATH_TAIL}", text)
+            for name in filter(os.path.exists, [*named, *text.split(os.pathsep)]):
+                for path in map(
+                    Path, (os.path.normpath(name), os.path.realpath(name)) if name[0] == "/" else ()
+                ):
+                    if shared in path.parents:
+                        self._reveal_entry(shared, path.parts[len(shared.parts)])
+
+    def _reveal_entry(self, shared: Path, name: str) -> None:
+        source, path = shared / name, self._temporaries[shared] / name
+        if source.is_dir():
+            self._mount_directory(source, path)
+        elif source.is_file() and os.access(source, os.R_OK) and not self._outside(path).exists():
+            shutil.copy(source, self._outside(path))
+
+    def options(self) -> list[str]:
+        """Return the options that make the tracer mount all this."""
+        mounts = [(source, target) for target, source in self._sources.items() if target.exists()]
+        mounts += [(self._private, PRIVATE), *((own, shared) for shared, own in self._temporaries.items())]
+        return [word for source, target in mounts for word in ("--mount", str(source), str(target))]

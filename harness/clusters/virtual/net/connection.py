@@ -1,0 +1,301 @@
+"""One end of a TCP connection in a virtual cluster: the states of RFC 9293, with the timers and errors of Linux."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+
+from splitbrain.harness.clusters.virtual.net.abi import ALL_EVENTS, READABLE, Address
+from splitbrain.harness.clusters.virtual.net.bindings import Binding
+from splitbrain.harness.clusters.virtual.net.internet import Interface
+from splitbrain.harness.clusters.virtual.net.options import Options
+from splitbrain.harness.clusters.virtual.net.sender import Sender
+from splitbrain.harness.sim.kernel.loop import US_PER_S, SimTimer
+from splitbrain.harness.sim.net.pipe import RETRANSMIT_US_MAX, blocked, transit_us
+
+#: The states, numbered as in TCP_INFO. TIME_WAIT is a closed connection that still holds its port.
+ESTABLISHED, SYN_SENT, FIN_WAIT1, FIN_WAIT2, CLOSED, CLOSE_WAIT, LAST_ACK, LISTEN, CLOSING = (
+    1,
+    2,
+    4,
+    5,
+    7,
+    8,
+    9,
+    10,
+    11,
+)
+_AFTER_OWN_FIN = {ESTABLISHED: FIN_WAIT1, CLOSE_WAIT: LAST_ACK}
+_AFTER_PEER_FIN = {ESTABLISHED: CLOSE_WAIT, FIN_WAIT1: CLOSING}
+_RESET_ERRORS = {SYN_SENT: errno.ECONNREFUSED, CLOSE_WAIT: errno.EPIPE}
+
+# The defaults of Linux.
+SYN_TIMEOUT_US = US_PER_S
+TIME_WAIT_US = FIN_TIMEOUT_US = 60 * US_PER_S
+BUFFER_BYTES, BUFFER_BYTES_MAX = 131_072, 6 << 20
+
+
+def ignore_events(_events: int) -> None:
+    """Stand in for the socket of a connection that has none."""
+
+
+class Connection:
+    """One end, which exists before the handshake and may outlast its socket.
+
+    Attributes:
+        error: the error that the program has not yet seen, or 0.
+        on_events: called with the poll events that have just occurred.
+    """
+
+    local: Address
+    remote: Address
+    _peer: Connection
+    _binding: Binding
+
+    def __init__(self, interface: Interface, options: Options) -> None:
+        self.interface, self.host, self.options = interface, interface.name, options
+        self.state = CLOSED
+        self.error = 0
+        self.is_read_shut = self.is_write_shut = self.has_peer_finished = False
+        self.unread = bytearray()
+        self.sender: Sender | None = None
+        self.on_events: Callable[[int], None] = ignore_events
+        self._internet, self._loop = interface.internet, interface.internet.loop
+        self._capacity = BUFFER_BYTES
+        self._is_orphan = False
+        self._heard_us = self._unanswered_probes = 0
+        self._keepalive: SimTimer | None = None
+
+    # -- the handshake
+
+    def connect(self, target: Interface, local: Address, remote: Address) -> None:
+        """Start the handshake."""
+        self._claim(local, remote)
+        self.state = SYN_SENT
+        if self.options.user_timeout_ms:
+            self._loop.post(1000 * self.options.user_timeout_ms, self._give_up)
+        self._send_syn(target, 0)
+
+    def _claim(self, local: Address, remote: Address) -> None:
+        self.local, self.remote = local, remote
+        self._binding = Binding(*local, self.options, remote)
+        self.interface.tcp_ports.add(self._binding)
+
+    def _give_up(self) -> None:
+        if self.state == SYN_SENT:
+            self.fail(errno.ETIMEDOUT)
+
+    def _send_syn(self, target: Interface, attempt: int) -> None:
+        if attempt > self.options.syn_retries:
+            self._give_up()
+        elif target is self.interface:
+            self._on_response(target, attempt)
+        elif self.state == SYN_SENT:
+            self._loop.post(transit_us(self._internet, self.host, target.name), self._on_syn, target, attempt)
+
+    def _repeat_syn(self, target: Interface, attempt: int) -> None:
+        self._loop.post(
+            min(SYN_TIMEOUT_US << attempt, RETRANSMIT_US_MAX), self._send_syn, target, attempt + 1
+        )
+
+    def _on_syn(self, target: Interface, attempt: int) -> None:
+        internet = self._internet
+        if blocked(internet, self.host, target.name) or blocked(internet, target.name, self.host):
+            self._repeat_syn(target, attempt)
+        else:
+            self._loop.post(transit_us(internet, target.name, self.host), self._on_response, target, attempt)
+
+    def _on_response(self, target: Interface, attempt: int) -> None:
+        if self.state != SYN_SENT:
+            return
+        if self.local == self.remote:  # a simultaneous open with itself
+            self.establish(self, self.remote[1])
+        elif (listener := target.tcp_ports.find(self.remote, self.local)) is None:
+            self.on_reset()
+        elif not listener.admit(self):
+            self._repeat_syn(target, attempt)
+
+    def answer(self, client: Connection) -> None:
+        """Become the server's end of a connection."""
+        self._claim(client.remote, client.local)
+        self.establish(client, self.local[1])
+        client.establish(self, self.local[1])
+
+    def establish(self, peer: Connection, server_port: int) -> None:
+        """Complete the handshake at this end."""
+        self.state, self._peer, self._heard_us = ESTABLISHED, peer, self._loop.now_us
+        self.sender = Sender(self._internet, self, peer, server_port)
+        self.restart_keepalive()
+        self.on_events(ALL_EVENTS)
+
+    # -- input
+
+    def capacity(self) -> int:
+        """Return the size of the receive buffer."""
+        return self.options.receive_buffer or max(self._capacity, 2 * self.low_water())
+
+    def low_water(self) -> int:
+        """Return the number of bytes that make the socket readable."""
+        return min(self.options.receive_low_water, (self.options.receive_buffer or BUFFER_BYTES_MAX) // 2)
+
+    def window(self) -> int:
+        """Return how many more bytes the peer may send. A closed end answers any with a reset."""
+        return self.capacity() - (len(self.unread) if self.state != CLOSED else 0)
+
+    def consume(self, size: int) -> None:
+        """Remove data that the program has read, which opens the window."""
+        del self.unread[:size]
+        sender = self._peer.sender
+        if sender is not None and sender.unsent:
+            if not self.unread:  # the program keeps up
+                self._capacity = min(self._capacity + size, BUFFER_BYTES_MAX)
+            if sender.is_reachable():
+                sender.transmit()
+
+    def receive(self, item: bytes | None) -> None:
+        """Handle bytes, or a FIN."""
+        assert self.sender is not None, "it has a peer"
+        self._heard_us, self._unanswered_probes = self._loop.now_us, 0
+        if self.sender.unacknowledged:
+            self.sender.catch_up()
+        if self.state == CLOSED:
+            self._send_reset()
+        elif item is None:
+            self._on_fin()
+        elif self.is_read_shut and self.state in (FIN_WAIT1, FIN_WAIT2):
+            self.error = errno.ECONNRESET
+            self.abort()
+        else:
+            self.unread += item
+            if len(self.unread) >= self.low_water():
+                self.on_events(READABLE)
+
+    def _on_fin(self) -> None:
+        self.is_read_shut = self.has_peer_finished = True
+        if self.state == FIN_WAIT2:
+            self._end(holds_port=True)
+        else:
+            self.state = _AFTER_PEER_FIN[self.state]
+            self.on_events(ALL_EVENTS)
+
+    def on_acknowledged(self, events: int, *, is_fin: bool) -> None:
+        """Handle an acknowledgement."""
+        self._heard_us, self._unanswered_probes = self._loop.now_us, 0
+        if is_fin and self.state == FIN_WAIT1:
+            self.state = FIN_WAIT2
+            self._limit_orphan()
+            self.on_events(ALL_EVENTS)
+        elif is_fin and self.state != CLOSED:
+            self._end(holds_port=self.state == CLOSING)
+        elif events:
+            self.on_events(events)
+
+    # -- the end
+
+    def shut_down_output(self) -> None:
+        """Send a FIN after the data."""
+        self.is_write_shut = True
+        if self.sender is not None and self.state in _AFTER_OWN_FIN:
+            self.state = _AFTER_OWN_FIN[self.state]
+            self.sender.finish()
+
+    def close(self) -> None:
+        """Continue without a socket. Unread data, or a linger time of zero, resets the connection."""
+        self.on_events, self._is_orphan, self.is_read_shut = ignore_events, True, True
+        if self.unread or self.state == SYN_SENT or (self.options.lingers and not self.options.linger_s):
+            self.abort()
+        else:
+            self._limit_orphan()
+            self.shut_down_output()
+
+    def _limit_orphan(self) -> None:
+        if self._is_orphan and self.state == FIN_WAIT2:
+            self._loop.post(FIN_TIMEOUT_US, self.fail, errno.ETIMEDOUT)
+
+    def abort(self) -> None:
+        """Close this end at once, and reset the peer."""
+        if self.state != CLOSED:
+            self._end()
+            self._send_reset()
+
+    def _send_reset(self) -> None:
+        """Reset the peer after the data in flight. Across a partition, it learns that when it next sends something."""
+        if self.sender is None:
+            return
+        if self.sender.is_local:
+            self._peer.on_reset()
+        else:
+            delay_us = transit_us(self._internet, self.host, self._peer.host)
+            self._loop.post(max(delay_us, self.sender.flight_left_us() + 1), self._deliver_reset, self.sender)
+
+    def _deliver_reset(self, sender: Sender) -> None:
+        sender.drop_in_flight()
+        if not blocked(self._internet, self.host, self._peer.host):
+            self._peer.on_reset()
+
+    def on_reset(self) -> None:
+        """Handle a reset from the peer."""
+        self.fail(_RESET_ERRORS.get(self.state, errno.ECONNRESET))
+
+    def fail(self, error: int) -> None:
+        """Close this end with an error, without a word to the peer."""
+        if self.sender is not None:
+            self.sender.drop_in_flight()
+        if self.state != CLOSED:
+            self.error = error
+            self._end()
+
+    def _end(self, *, holds_port: bool = False) -> None:
+        self.state, self.is_read_shut, self.is_write_shut = CLOSED, True, True
+        self.restart_keepalive()
+        if self.sender is not None:
+            self.sender.discard()
+        if holds_port:
+            self._binding.enter_time_wait()
+            self._loop.post(TIME_WAIT_US, self.interface.tcp_ports.remove, self._binding)
+        else:
+            self.interface.tcp_ports.remove(self._binding)
+        self.on_events(ALL_EVENTS)
+
+    # -- keepalive
+
+    def restart_keepalive(self) -> None:
+        """Apply the present options for keepalive."""
+        if self._keepalive is not None:
+            self._keepalive.cancel()
+            self._keepalive = None
+        if self.options.keepalive and self.sender is not None and self.state != CLOSED:
+            due_us = self._heard_us + self.options.keepalive_idle_s * US_PER_S
+            self._keepalive = self._loop.schedule(due_us - self._loop.now_us, self._check_idle, self.sender)
+
+    def _check_idle(self, sender: Sender) -> None:
+        options = self.options
+        if sender.queued():  # retransmissions test the peer
+            self._heard_us = self._loop.now_us
+        idle_us = self._loop.now_us - self._heard_us
+        if idle_us < options.keepalive_idle_s * US_PER_S:
+            self.restart_keepalive()
+        elif self._has_probed_enough(idle_us):
+            self.error = errno.ETIMEDOUT
+            self.abort()
+        else:
+            self._unanswered_probes += 1
+            self._keepalive = self._loop.schedule(
+                options.keepalive_interval_s * US_PER_S, self._check_idle, sender
+            )
+            if sender.is_reachable():
+                ends = self.host, self._peer.host
+                round_trip_us = transit_us(self._internet, *ends) + transit_us(
+                    self._internet, ends[1], ends[0]
+                )
+                self._loop.post(round_trip_us, self._on_probe_response)
+
+    def _has_probed_enough(self, idle_us: int) -> bool:
+        if self.options.user_timeout_ms:
+            return self._unanswered_probes > 0 and idle_us >= 1000 * self.options.user_timeout_ms
+        return self._unanswered_probes >= self.options.keepalive_count
+
+    def _on_probe_response(self) -> None:
+        self._heard_us, self._unanswered_probes = self._loop.now_us, 0
+        if self._peer.state == CLOSED:
+            self.on_reset()

@@ -1,0 +1,256 @@
+"""The output of one end of a TCP connection: its buffer, segments, and what the peer has acknowledged.
+
+Between hosts, segments travel through the simulator's `Pipe`. An acknowledgement or a window update takes no time,
+unless a partition blocks it. Within a host, data arrives before the call returns, as on Linux's loopback interface.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections import deque
+from typing import Protocol
+
+from splitbrain.harness.clusters.virtual.net.abi import WRITABLE
+from splitbrain.harness.clusters.virtual.net.internet import Internet
+from splitbrain.harness.clusters.virtual.net.options import Options
+from splitbrain.harness.sim.kernel.loop import US_PER_S, SimTimer
+from splitbrain.harness.sim.net.pipe import RETRANSMIT_US_MAX, RETRY_US_MIN, Pipe, blocked
+
+# The defaults of Linux.
+SEGMENT_BYTES, LOOPBACK_SEGMENT_BYTES = 1448, 65483
+BUFFER_BYTES, LOOPBACK_BUFFER_BYTES, BUFFER_BYTES_MAX = 87_040, 2_626_560, 4 << 20
+DATA_TIMEOUT_US = 924 * US_PER_S
+CORK_US = 200_000
+#: After so many segments in flight, a network card would merge the next ones, so they are simulated in batches.
+SINGLE_SEGMENTS, BATCH_SEGMENTS = 10, 16
+BUFFER_GROWTH = 4  # for each byte that is acknowledged while the buffer is full
+
+
+class End(Protocol):
+    """What a sender needs of the two ends of its connection."""
+
+    host: str
+    options: Options
+
+    def window(self) -> int:
+        """Return how many more bytes it can receive."""
+
+    def receive(self, item: bytes | None) -> None:
+        """Handle bytes, or a FIN."""
+
+    def on_acknowledged(self, events: int, *, is_fin: bool) -> None:
+        """Handle an acknowledgement, which may cause poll events."""
+
+    def fail(self, error: int) -> None:
+        """Close the connection with an error."""
+
+
+class Sender:
+    """Sends from one end to the other. It is both ends of its `Pipe`.
+
+    Attributes:
+        unacknowledged: the number of bytes that have been sent and not acknowledged.
+        is_full: the program waits for room, and gets an event when there is enough.
+    """
+
+    readable = True  # for the pipe: nothing is sent beyond the peer's window
+
+    def __init__(self, internet: Internet, owner: End, peer: End, server_port: int) -> None:
+        self.host, self.is_local = owner.host, owner.host == peer.host
+        self.unsent = bytearray()
+        self.unacknowledged = 0
+        self.is_full = False
+        largest = LOOPBACK_SEGMENT_BYTES if self.is_local else SEGMENT_BYTES
+        self.segment_bytes = min(
+            filter(None, (largest, owner.options.segment_bytes, peer.options.segment_bytes))
+        )
+        self._internet, self._loop, self._owner, self._peer = internet, internet.loop, owner, peer
+        self._label = f"tcp {server_port}"
+        self._pipe = Pipe(internet, self, self, dst=peer.host, retry_us_max=RETRANSMIT_US_MAX)
+        self._capacity = LOOPBACK_BUFFER_BYTES if self.is_local else BUFFER_BYTES
+        self._in_flight: deque[tuple[int, bytes]] = deque()
+        self._lost_acknowledgements: list[int] = []  # the sizes of their segments
+        self._has_unsent_fin = self._is_held = False
+        self._small_segments = 0  # that are not acknowledged
+        self._stall_timer: SimTimer | None = None
+
+    # -- the buffer
+
+    def capacity(self) -> int:
+        """Return the size of the send buffer."""
+        return self._owner.options.send_buffer or self._capacity
+
+    def queued(self) -> int:
+        """Return the number of bytes in the send buffer."""
+        return len(self.unsent) + self.unacknowledged
+
+    def is_writable(self) -> bool:
+        """Return whether poll reports room; if not, there will be an event when it does."""
+        low_water = self._owner.options.unsent_low_water
+        if 3 * self.queued() > 2 * self.capacity() or 0 < low_water <= 2 * len(self.unsent):
+            self.is_full = True
+            return False
+        return True
+
+    def write(self, data: bytes, *, has_more: bool = False) -> int:
+        """Take as much data as there is room for, and return its size. With `has_more`, a partial segment waits."""
+        room = self.capacity() - self.queued()
+        if room <= 0 or 0 < self._owner.options.unsent_low_water <= len(self.unsent):
+            self.is_full = True
+            return 0
+        data = data[: max(room, self.segment_bytes)]
+        self.unsent += data
+        was_held, self._is_held = self._is_held, has_more or bool(self._owner.options.cork)
+        if self._is_held and not was_held:
+            self._loop.post(CORK_US, self.flush)
+        self.transmit()
+        return len(data)
+
+    def finish(self) -> None:
+        """Send a FIN after the data."""
+        self._has_unsent_fin = True
+        self.flush()
+
+    def flush(self) -> None:
+        """Stop holding a partial segment back."""
+        self._is_held = False
+        self.transmit()
+
+    def discard(self) -> None:
+        """Drop what has not been sent, and ignore further acknowledgements."""
+        self.unsent.clear()
+        self._has_unsent_fin = False
+        self._lost_acknowledgements.clear()
+        self._end_stall()
+
+    def drop_in_flight(self) -> None:
+        """Lose the segments that have not arrived."""
+        self._pipe.drop()
+        while self._in_flight:
+            self._record(is_lost=True)
+
+    def flight_left_us(self) -> int:
+        """Return the time until all segments in flight are due."""
+        return self._pipe.flight_left_us()
+
+    # -- segments
+
+    def transmit(self) -> None:
+        """Send what the windows and Nagle's algorithm allow."""
+        while self.unsent and (size := self._next_size()) > 0:
+            data = bytes(self.unsent[:size])
+            del self.unsent[:size]
+            self._send(data)
+        if self.unsent and not self.unacknowledged and self._peer.window() <= 0:
+            self._begin_stall()
+        if self._has_unsent_fin and not self.unsent:
+            self._has_unsent_fin = False
+            self._send(None)
+
+    def _next_size(self) -> int:
+        size, segment = len(self.unsent), self.segment_bytes
+        if len(self._lost_acknowledgements) >= SINGLE_SEGMENTS:  # the initial congestion window
+            return 0
+        if size >= segment:
+            is_batch = len(self._in_flight) >= SINGLE_SEGMENTS
+            size = segment * min(size // segment, BATCH_SEGMENTS if is_batch else 1)
+        elif self._is_held or (
+            self._small_segments and not self._owner.options.no_delay and not self._has_unsent_fin
+        ):
+            return 0
+        return min(size, self._peer.window() - self.unacknowledged)
+
+    def _send(self, item: bytes | None) -> None:
+        size = len(item or b"")
+        self.unacknowledged += size
+        self._small_segments += size < self.segment_bytes
+        if self.is_local:
+            self._acknowledge(size)
+            self._peer.receive(item)
+        else:
+            self._in_flight.append((self._loop.now_us, item or b""))
+            self._pipe.push(item)
+
+    def _acknowledge(self, size: int) -> None:
+        self.unacknowledged -= size
+        self._small_segments -= size < self.segment_bytes
+        self._end_stall()
+        events = 0
+        if self.is_full:
+            self._capacity = min(self._capacity + BUFFER_GROWTH * size, BUFFER_BYTES_MAX)
+            if self.is_writable():
+                self.is_full, events = False, WRITABLE
+        self._owner.on_acknowledged(events, is_fin=not size)
+
+    def _record(self, *, is_lost: bool) -> None:
+        sent_us, data = self._in_flight.popleft()
+        label = self._label if data else f"{self._label} close"
+        self._internet.traffic.add(sent_us, self.host, self._peer.host, label, data, is_lost=is_lost)
+
+    # -- `harness.sim.net.pipe.PipeEnd`
+
+    @property
+    def timeout_us(self) -> int:
+        """The time that it waits for an acknowledgement."""
+        return 1000 * self._owner.options.user_timeout_ms or DATA_TIMEOUT_US
+
+    def delivered(self, count: int) -> None:
+        """Acknowledge the segment that has arrived, if the way back is open."""
+        self._record(is_lost=False)
+        self._lost_acknowledgements.append(count)
+        if blocked(self._internet, self._peer.host, self.host):
+            self._begin_stall()
+        else:
+            self.catch_up()
+
+    def receive(self, item: bytes | None) -> None:
+        """Pass on the segment that has arrived."""
+        self._peer.receive(item)
+
+    def reset(self, error: OSError) -> None:
+        """Handle a timeout, or a fault that resets the connection."""
+        self._owner.fail(error.errno or errno.ECONNRESET)
+        if error.errno == errno.ECONNRESET:
+            self._peer.fail(errno.ECONNRESET)
+
+    # -- a closed window, or acknowledgements that a partition blocks
+
+    def catch_up(self) -> None:
+        """Handle any segment from the peer, which acknowledges all that has reached it."""
+        while self._lost_acknowledgements:
+            self._acknowledge(self._lost_acknowledgements.pop(0))
+        if self.unsent:
+            self._loop.post(0, self.transmit)
+
+    def is_reachable(self) -> bool:
+        """Return whether a probe would get a response."""
+        here, there = self.host, self._peer.host
+        return not blocked(self._internet, here, there) and not blocked(self._internet, there, here)
+
+    def _begin_stall(self) -> None:
+        if self._stall_timer is None:
+            self._stall_timer = self._loop.schedule(
+                RETRY_US_MIN, self._probe, self._loop.now_us, RETRY_US_MIN
+            )
+
+    def _end_stall(self) -> None:
+        if self._stall_timer is not None:
+            self._stall_timer.cancel()
+            self._stall_timer = None
+
+    def _probe(self, since_us: int, interval_us: int) -> None:
+        if self.is_reachable():
+            if self._lost_acknowledgements or self._peer.window() > 0:
+                self._end_stall()
+                self.catch_up()
+                return
+            if not self._owner.options.user_timeout_ms:  # a peer may keep its window closed for ever
+                since_us = self._loop.now_us
+        left_us = since_us + self.timeout_us - self._loop.now_us
+        if left_us <= 0:
+            self._owner.fail(errno.ETIMEDOUT)
+        else:
+            interval_us = min(2 * interval_us, RETRANSMIT_US_MAX)
+            self._stall_timer = self._loop.schedule(
+                min(interval_us, left_us), self._probe, since_us, interval_us
+            )

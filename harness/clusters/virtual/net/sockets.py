@@ -1,0 +1,106 @@
+"""The sockets of one traced program, and the dispatch of its calls on them."""
+
+from __future__ import annotations
+
+import errno
+import functools
+import socket
+from collections.abc import Callable
+
+from splitbrain.harness.clusters.virtual.net.internet import Interface
+from splitbrain.harness.clusters.virtual.net.ip_socket import DONE, IpSocket, would_block
+from splitbrain.harness.clusters.virtual.net.tcp import TcpSocket
+from splitbrain.harness.clusters.virtual.net.udp import UdpSocket
+from splitbrain.harness.sim.kernel.failures import os_error
+from splitbrain.nemesis.linux.tracer.control import CHANGE, Operation, SocketCall, SocketResult
+
+#: An operation that does not change the table is the method of a socket with its name.
+_METHODS = {operation.value: operation.name.lower() for operation in Operation}
+
+
+class SocketTable:
+    """The sockets of a host, by inode; a `nemesis.linux.tracer.control.Sockets`.
+
+    Args:
+        wake: requests a step of the program.
+        on_unavailable: called with the name of an option that has failed because it is not simulated.
+    """
+
+    def __init__(
+        self, interface: Interface, wake: Callable[[], None], on_unavailable: Callable[[str], None]
+    ) -> None:
+        self._interface, self._wake, self._on_unavailable = interface, wake, on_unavailable
+        self._sockets: dict[int, IpSocket] = {}
+        self._events: dict[int, int] = {}  # of the sockets whose state the tracer must learn
+        self._is_in_call = False
+        self._handlers: dict[int, Callable[[SocketCall], SocketResult]] = {
+            Operation.OPEN: self._open,
+            Operation.CLOSE: self._close,
+            Operation.ACCEPT: self._accept,
+        }
+
+    def perform(self, call: SocketCall) -> SocketResult:
+        """Perform a call."""
+        handler = self._handlers.get(call.operation) or getattr(
+            self._sockets[call.inode], _METHODS[call.operation], _not_supported
+        )
+        self._events[call.inode] = 0
+        self._is_in_call = True
+        try:
+            return handler(call)
+        except OSError as error:
+            if error.errno == errno.ENOPROTOOPT:
+                verb = "set" if call.operation == Operation.SET_OPTION else "get"
+                self._on_unavailable(f"{verb}sockopt with level {call.first} and option {call.second}")
+            return SocketResult(-(error.errno or errno.EIO))
+        finally:
+            self._is_in_call = False
+
+    def take_changes(self) -> list[bytes]:
+        """Return the state of each socket that may have changed, with its new events."""
+        changes = []
+        for inode, events in self._events.items():
+            sock = self._sockets.get(inode)
+            changes.append(CHANGE.pack(inode, sock.state() if sock is not None else 0, events))
+        self._events.clear()
+        return changes
+
+    def close_all(self) -> None:
+        """Close the sockets of a program that has ended."""
+        for sock in self._sockets.values():
+            sock.close()
+        self._sockets.clear()
+        self._events.clear()
+
+    def _notify(self, inode: int, events: int) -> None:
+        self._events[inode] = self._events.get(inode, 0) | events
+        if not self._is_in_call:
+            self._wake()
+
+    def _open(self, call: SocketCall) -> SocketResult:
+        kind = TcpSocket if call.second == socket.SOCK_STREAM else UdpSocket
+        notify = functools.partial(self._notify, call.inode)
+        self._sockets[call.inode] = kind(self._interface, notify, is_ipv6=call.first == socket.AF_INET6)
+        return DONE
+
+    def _close(self, call: SocketCall) -> SocketResult:
+        return self._sockets.pop(call.inode).close()
+
+    def _accept(self, call: SocketCall) -> SocketResult:
+        listener, inode = self._sockets[call.inode], call.first
+        if not isinstance(listener, TcpSocket):
+            return _not_supported(call)
+        if not listener.accept_queue():
+            return would_block(listener.options.receive_timeout_us)
+        if not inode:
+            return DONE
+        connection, notify = listener.accept_queue().popleft(), functools.partial(self._notify, inode)
+        self._sockets[inode] = TcpSocket(
+            self._interface, notify, is_ipv6=listener.is_ipv6, accepted=connection
+        )
+        notify(0)
+        return SocketResult(address=listener.encode(connection.remote))
+
+
+def _not_supported(_call: SocketCall) -> SocketResult:
+    raise os_error(errno.EOPNOTSUPP)

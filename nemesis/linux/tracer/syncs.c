@@ -1,0 +1,58 @@
+/* Every way to wait for the disk. A sync takes virtual time, in which other threads run. See virtual_time.h. */
+#include "calls.h"
+
+#include <fcntl.h>
+#include <sys/mman.h>
+#include <sys/uio.h>
+
+static int64_t await_disk(struct thread *thread, int64_t result) {
+  if (result < 0) return result;
+  thread->activity = (struct activity){0};
+  throttle(thread, draw_sync_ns());
+  return result;
+}
+
+/* Before a call that writes to a regular file. */
+void perform_file_write(struct thread *thread, int copy, const struct stat *file) {
+  int flags = fcntl(copy, F_GETFL);
+  if ((flags & O_ACCMODE) == O_RDONLY) return;
+  stamp_file(file, FILE_CONTENT);
+  if (flags & (O_DSYNC | O_DIRECT) || arg(thread, thread->call.type->file_flags) & (RWF_DSYNC | RWF_SYNC))
+    stop_after_call(thread, await_disk);
+}
+
+/* Returns the mode of the call's file, or 0 if its descriptor allows no I/O. */
+static mode_t mode_of_file(struct thread *thread) {
+  struct stat file = {0};
+  int copy = copy_descriptor(thread, arg(thread, 1));
+  if (copy < 0) return 0;
+  if (!(fcntl(copy, F_GETFL) & O_PATH)) fstat(copy, &file);
+  close(copy);
+  return file.st_mode;
+}
+
+/* The real disk is not synced. A call with invalid arguments goes to the kernel, for its error. */
+
+void perform_sync(struct thread *thread) { complete_call(thread, await_disk(thread, 0)); }
+
+void perform_syncfs(struct thread *thread) {
+  if (mode_of_file(thread) != 0) perform_sync(thread);
+}
+
+void perform_fsync(struct thread *thread) {
+  mode_t mode = mode_of_file(thread);
+  if (S_ISREG(mode) || S_ISDIR(mode)) perform_sync(thread);
+}
+
+void perform_sync_file_range(struct thread *thread) {
+  unsigned flags = arg(thread, 4), waits = SYNC_FILE_RANGE_WAIT_BEFORE | SYNC_FILE_RANGE_WAIT_AFTER;
+  replace_arg(thread, 4, flags & ~(waits | SYNC_FILE_RANGE_WRITE));
+  stop_after_call(thread, flags & waits ? await_disk : NULL);
+}
+
+void perform_msync(struct thread *thread) {
+  int flags = arg(thread, 3);
+  if (flags & MS_ASYNC) return;
+  replace_arg(thread, 3, flags & ~MS_SYNC);
+  stop_after_call(thread, await_disk);
+}
