@@ -20,6 +20,7 @@ jobs:
       # Ubuntu 24.04 restricts user namespaces, which the tests of the virtual cluster need.
       - run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: make run ARGS="--seed 1"
+      - run: .ci/prepare toolchain
       - run: make check cover
       - run: make test
   newest-python:

@@ -200,6 +200,7 @@ def coverage(result: Results, checks: Sequence[Check]) -> list[str]:
         figures and figures.summary(),
         *node_time(result.facts),
         *exactness(result.facts),
+        result.valid is not True and result.facts.get("date_advice"),
     ]
     return [one_message(line) for line in lines if line]
 

@@ -60,8 +60,8 @@ def test_a_failure_replays_exactly_until_its_program_changes(cli, run, tmp_path)
     assert whole.startswith(early)
 
     write_server(tmp_path, "sys.argv[3] = 'none'")
-    fixed = cli("replay", run_dir, cwd=tmp_path)
-    assert fixed.returncode == 0
+    fixed = cli("replay", run_dir, "--tries", 1, cwd=tmp_path)
+    assert fixed.returncode == 2
     assert "replay: db.py has changed" in fixed.stdout
     assert "likely source: the changed program" in fixed.stdout
 
