@@ -15,6 +15,7 @@ folder `test_data` of a Porcupine checkout. The exit code is 1 if any program gi
 from __future__ import annotations
 
 import argparse
+import datetime as dt
 import hashlib
 import json
 import os
@@ -43,6 +44,8 @@ SPLITBRAIN = [sys.executable, "-P", "-m", "splitbrain"]
 USER_MODELS = {"ConditionalPuts": (0.3, 10, 100), "Semaphore": (0.02, 5, 1)}
 #: Events in each tick of the coarse clock.
 TICK = 3
+#: The logs in a joined file.
+MACHINES = 4
 #: The fields that need `--field` in a mapped file. Porcupine reads the file with the usual names.
 OTHER_NAMES = {"process": "session", "f": "verb", "key": "path"}
 #: Each shape with its model and the formats of its files.
@@ -57,6 +60,9 @@ SHAPES = {
     "strings": ("string-kv", ("jsonl",)),  # a new key every 200 operations
     # 20 operations a key
     "short-strings": ("string-kv", ("jsonl", "coarse.jsonl", "flags.jsonl", "mapped.jsonl", "records.jsonl")),
+    # Gets and puts of unique strings by 16 clients on 500 keys, as records and as events.
+    "layouts": ("string-kv", ("records.jsonl", "table.csv", "dated.jsonl", "timed.jsonl", "joined.jsonl")),
+    "hot-key": ("string-kv", ("records.jsonl",)),  # the same by 50 clients on one key; a tenth of the size
     "conditional-puts": ("ConditionalPuts", ("jsonl",)),
     "semaphore": ("Semaphore", ("jsonl",)),
     "counters": ("counter", ("jsonl",)),  # a new key every 200 operations
@@ -82,6 +88,30 @@ def key_after_key(make, size, per_key=200):
                 replace(op, index=len(lines), time_ns=len(lines) + 1, process=100 * key + op.process, key=key)
             )
     return lines
+
+
+def unique_values(made, shape, size):
+    """Registers whose values are written once, without and with a stale read."""
+    if shape == "unique":
+        lines = made.register_lines(size, 10)
+        return lines, made.with_stale_read(lines)
+    numbers = (
+        made.register_lines(size, 16, keys=500) if shape == "layouts" else made.register_lines(size // 10, 50)
+    )
+    names = {"read": "get", "write": "put"}
+    lines = [
+        replace(
+            op,
+            f=names[op.f],
+            key=f"k{op.key}",
+            value=f"v{op.value}" if op.value else "",
+            time_ns=1000 * (op.index + 1),
+        )
+        for op in numbers
+    ]
+    read = next(op for op in lines[len(lines) * 4 // 5 :] if (op.type, op.f) == ("ok", "get"))
+    oldest = next(op.value for op in lines if (op.f, op.key) == ("put", read.key))
+    return lines, [replace(op, value=oldest) if op is read else op for op in lines]
 
 
 def histories(shape, size):
@@ -111,9 +141,8 @@ def histories(shape, size):
         lines = key_after_key(lambda key: made.string_lines(20, 4, seed=key), size, 20)
         read = next(op for op in lines[len(lines) * 4 // 5 :] if (op.type, op.f) == ("ok", "get"))
         return lines, [replace(op, value="never written") if op is read else op for op in lines]
-    if shape == "unique":
-        lines = made.register_lines(size, 10)
-        return lines, made.with_stale_read(lines)
+    if shape in {"unique", "layouts", "hot-key"}:
+        return unique_values(made, shape, size)
     if shape == "strings":
         lines = key_after_key(lambda key: made.string_lines(200, 5, seed=key), size)
         return lines, made.with_swapped_parts(lines)
@@ -155,7 +184,7 @@ def mapped_line(op):
     return json.dumps(fields, separators=(",", ":")).encode() + b"\n"
 
 
-def record_line(invocations, op):
+def record_line(invocations, op, spell=int):
     """Porcupine's record of the operation that an event completes; an invocation is kept in `invocations`."""
     if op.type == "invoke":
         invocations[op.process] = op
@@ -164,11 +193,36 @@ def record_line(invocations, op):
     record = {
         "ClientId": op.process,
         "Input": {"Op": op.f, "Key": str(op.key), "Value": call.value},
-        "Call": call.time_ns,
+        "Call": spell(call.time_ns),
         "Output": {"Value": op.value if op.f == "get" else None},
-        "Return": op.time_ns,
+        "Return": spell(op.time_ns),
     }
     return json.dumps(record).encode() + b"\n"
+
+
+def rfc_3339(time_ns):
+    return (dt.datetime(2026, 1, 1, tzinfo=dt.UTC) + dt.timedelta(microseconds=time_ns // 1000)).isoformat()
+
+
+def table_row(invocations, op):
+    """Like `record_line`, as CSV; the first event gives the header."""
+    if op.type == "invoke":
+        invocations[op.process] = op
+        return b"client,op,key,value,start,end\n" * (op.index == 0)
+    return f"{op.process},{op.f},{op.key},{op.value},{invocations.pop(op.process).time_ns},{op.time_ns}\n".encode()
+
+
+def timed_line(op):
+    """An event with a time and no index."""
+    event = {
+        "process": op.process,
+        "type": op.type,
+        "f": op.f,
+        "key": op.key,
+        "value": op.value,
+        "time": op.time_ns,
+    }
+    return json.dumps(event).encode() + b"\n"
 
 
 def plume_lines(op):
@@ -189,13 +243,19 @@ def write_files(folder, shape, size):
         "flags.jsonl": flagged_line,
         "mapped.jsonl": mapped_line,
         "records.jsonl": partial(record_line, {}),
+        "dated.jsonl": partial(record_line, {}, spell=rfc_3339),
+        "table.csv": partial(table_row, {}),
+        "timed.jsonl": timed_line,
+        "joined.jsonl": timed_line,
     }
     if path_of(folder, shape, size, "invalid", SHAPES[shape][1][-1]).exists():
         return
     for verdict, lines in zip(("valid", "invalid"), histories(shape, size), strict=True):
         for form in SHAPES[shape][1]:
             with path_of(folder, shape, size, verdict, form).open("wb") as file:
-                file.writelines(map(writers[form], lines))
+                machines = MACHINES if form == "joined.jsonl" else 1
+                for machine in range(machines):
+                    file.writelines(writers[form](op) for op in lines if op.process % machines == machine)
 
 
 def run(command, verdict_of, *, stdin=os.devnull, seconds=None):
@@ -237,9 +297,11 @@ def programs(options, shape, path):
     found = {"ours": lambda: run([*SPLITBRAIN, *arguments], by_exit_code)}
     if options.porcupine and shape != "transactions":
         found["Porcupine"] = lambda: run(
-            [options.porcupine, model, initial, *(["records"] if ".records" in path.suffixes else [])],
+            [options.porcupine, model, initial, path.suffixes[0][1:]],
             lambda code, output: "unknown" if code else output.strip(),
-            stdin=path.with_name(path.name.replace(".mapped", "")).with_suffix(".jsonl"),
+            stdin=path
+            if path.suffix == ".csv"
+            else path.with_name(path.name.replace(".mapped", "")).with_suffix(".jsonl"),
             seconds=seconds,
         )
     if options.awdit and path.suffix == ".plume":
@@ -353,7 +415,7 @@ def main():
     parser.add_argument("--earlier", metavar="COMMAND", help="the command splitbrain of another installation")
     parser.add_argument("--sizes", type=int, nargs="+", default=[100_000], help="in operations")
     parser.add_argument("--shapes", nargs="+", choices=SHAPES, default=list(SHAPES))
-    parser.add_argument("--formats", nargs="+", default=["jsonl", "edn", "plume"])
+    parser.add_argument("--formats", nargs="+", default=["jsonl", "edn", "csv", "plume"])
     parser.add_argument("--rounds", type=int, default=3, help="0 only writes the files")
     parser.add_argument("--seconds", type=int, default=30, help="the CPU time after which a peer is stopped")
     parser.add_argument("--folder", type=Path, help="keep the files here, and use those that are there")

@@ -1,23 +1,27 @@
 // Porcupine's check of one history, as a program for file_to_verdict.py.
 //
-// Usage: porcupine MODEL INITIAL [records] < history.jsonl, which prints valid or invalid; or porcupine --version.
+// Usage: porcupine MODEL INITIAL [records|dated|table|joined] < FILE, which prints valid or invalid; or porcupine --version.
 //
 // The models are written as Porcupine's own examples are: a struct for what was asked, one for the answer.
-// Each has a partition and a hash function. Events are taken in the order of their lines, whatever their times.
+// Each has a partition and a hash function. Events are taken in the order of their lines, unless they are joined logs.
 package main
 
 import (
 	"bufio"
 	"bytes"
+	"cmp"
+	"encoding/csv"
 	"encoding/json"
 	"fmt"
 	"hash/maphash"
+	"iter"
 	"math"
 	"os"
 	"runtime/debug"
 	"slices"
 	"sort"
 	"strconv"
+	"time"
 
 	"github.com/anishathalye/porcupine"
 )
@@ -31,6 +35,7 @@ type line struct {
 	Key     json.RawMessage
 	Value   json.RawMessage
 	Error   string
+	Time    int64
 }
 
 type input struct {
@@ -133,21 +138,38 @@ func hash(state interface{}) uint64 {
 }
 
 // records reads completed string operations, one on each line.
-func records() []porcupine.Operation {
+func records[T any](nanoseconds func(T) int64) []porcupine.Operation {
 	var found []porcupine.Operation
 	for decoder := json.NewDecoder(bufio.NewReaderSize(os.Stdin, 1<<20)); decoder.More(); {
 		var r struct {
 			ClientId      int
-			Call, Return  int64
+			Call, Return  T
 			Input, Output struct{ Op, Key, Value string }
 		}
 		if err := decoder.Decode(&r); err != nil {
 			panic(err)
 		}
 		found = append(found, porcupine.Operation{
-			ClientId: r.ClientId, Call: r.Call, Return: r.Return,
+			ClientId: r.ClientId, Call: nanoseconds(r.Call), Return: nanoseconds(r.Return),
 			Input:  input{f: r.Input.Op, key: r.Input.Key, text: r.Input.Value},
 			Output: output{text: r.Output.Value},
+		})
+	}
+	return found
+}
+
+// table reads the same as CSV, with the columns client, op, key, value, start and end.
+func table() (found []porcupine.Operation) {
+	rows := csv.NewReader(bufio.NewReaderSize(os.Stdin, 1<<20))
+	rows.ReuseRecord = true
+	_, _ = rows.Read()
+	for row, err := rows.Read(); err == nil; row, err = rows.Read() {
+		client, _ := strconv.Atoi(row[0])
+		start, _ := strconv.ParseInt(row[4], 10, 64)
+		end, _ := strconv.ParseInt(row[5], 10, 64)
+		found = append(found, porcupine.Operation{
+			ClientId: client, Call: start, Return: end,
+			Input: input{f: row[1], key: row[2], text: row[3]}, Output: output{text: row[3]},
 		})
 	}
 	return found
@@ -217,20 +239,28 @@ func asked(l line) input {
 	return in
 }
 
-// events pairs the lines. What failed never happened; what nobody knows returns last, but a read at once.
-func events() []porcupine.Event {
+func inLineOrder(yield func(line) bool) {
 	lines := bufio.NewScanner(os.Stdin)
 	lines.Buffer(make([]byte, 1<<20), 1<<30)
-	var found []porcupine.Event
-	failed := make(map[int]bool)
-	open := make(map[string]int)
-	calls := make(map[int]input)
-	count := 0
 	for lines.Scan() {
 		var l line
 		if err := json.Unmarshal(lines.Bytes(), &l); err != nil {
 			panic(err)
 		}
+		if !yield(l) {
+			return
+		}
+	}
+}
+
+// events pairs the lines. What failed never happened; what nobody knows returns last, but a read at once.
+func events(lines iter.Seq[line]) []porcupine.Event {
+	var found []porcupine.Event
+	failed := make(map[int]bool)
+	open := make(map[string]int)
+	calls := make(map[int]input)
+	count := 0
+	for l := range lines {
 		process := string(l.Process)
 		if l.Type == "invoke" {
 			calls[count] = asked(l)
@@ -303,10 +333,18 @@ func main() {
 		model.Init, model.Step = func() interface{} { return holders{} }, stepSemaphore
 	}
 	var valid bool
-	if slices.Contains(os.Args[3:], "records") {
-		valid = porcupine.CheckOperations(model, records())
-	} else {
-		valid = porcupine.CheckEvents(model, events())
+	switch os.Args[len(os.Args)-1] {
+	case "records":
+		valid = porcupine.CheckOperations(model, records(func(t int64) int64 { return t }))
+	case "dated":
+		valid = porcupine.CheckOperations(model, records(time.Time.UnixNano))
+	case "table":
+		valid = porcupine.CheckOperations(model, table())
+	case "joined":
+		sorted := slices.SortedFunc(inLineOrder, func(a, b line) int { return cmp.Compare(a.Time, b.Time) })
+		valid = porcupine.CheckEvents(model, events(slices.Values(sorted)))
+	default:
+		valid = porcupine.CheckEvents(model, events(inLineOrder))
 	}
 	if valid {
 		fmt.Println("valid")

@@ -1,4 +1,4 @@
-"""Random files of JSON lines, EDN and Plume's format: the scanners against the general readers.
+"""Random files of JSON, EDN, CSV and Plume's format: the scanners against the general readers.
 
     python benchmarks/reader_fuzz.py --files 100000              from seed 0
     python benchmarks/reader_fuzz.py --seed 7 --files 1          one again
@@ -13,6 +13,9 @@ from __future__ import annotations
 
 import argparse
 import collections
+import csv
+import datetime as dt
+import io
 import json
 import os
 import random
@@ -23,12 +26,12 @@ from pathlib import Path
 from unittest import mock
 
 from splitbrain.checkers import HistoryError, compiled, parse_history
-from splitbrain.checkers.check import judge
 from splitbrain.checkers.history import ModelTerms
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.interpret import sampling, scanning
 from splitbrain.checkers.interpret.fields import mapping_of
 from splitbrain.checkers.interpret.span_fields import CODES
+from splitbrain.checkers.judge.decision import judge
 
 #: Of longer histories, the other readings are compared in place of the verdicts.
 JUDGED_EVENTS_MAX = 16
@@ -135,6 +138,23 @@ ROLES = (
     "value",
 )
 MODEL_WORDS = ("get", "put", "read", "txn", "value", "Op", "Key", "id", "seq", "old", "timeout", "ok")
+CSV_WORDS = (
+    "007",
+    "-0",
+    "1e3",
+    "1.",
+    " 2 ",
+    "TRUE",
+    "nil",
+    "[1",
+    "[a]",
+    '[1],"f":2',
+    '"x"',
+    "a\\b",
+    "é",
+    "a\nb",
+    "\t",
+)
 EDN_WORDS = (
     "1N",
     "1.1M",
@@ -391,6 +411,66 @@ def as_edn(rng, rows):
     return before + rng.choice(("\n", " ", "\r\n")).join(maps) + after
 
 
+def as_csv(rng, rows):
+    def cell(value):
+        if rng.random() < 0.01:
+            return rng.choice(CSV_WORDS)
+        return null if value is None else value if isinstance(value, str) else json.dumps(value)
+
+    names, null = (
+        list(dict.fromkeys(name for row in rows for name in row)),
+        rng.choice(("", "", "null", "None")),
+    )
+    text = io.StringIO()
+    table = csv.writer(
+        text, delimiter=rng.choice(",,;\t"), quoting=rng.choice((csv.QUOTE_MINIMAL, csv.QUOTE_ALL))
+    )
+    table.writerows([names, *([cell(row.get(name)) for name in names] for row in rows)])
+    return text.getvalue().removesuffix(rng.choice(("", "", "\r\n")))
+
+
+def rearrange(rng, rows):
+    """Put the rows into another order, as sorting and joining do."""
+    name = rng.choice(("process", "key", "type"))
+    rows.sort(key=rng.choice((lambda row: str(row.get(name)), lambda _: rng.randrange(2), lambda _: 0)))
+    rows[:] = rows[:: rng.choice((1, 1, -1))]
+    way = rng.randrange(4)
+    for row in rows:
+        if way < 2:
+            row.pop("index", None)
+        elif way == 2 and type(row.get("index")) is int:
+            row["index"] %= 5
+        if way == 0 and type(row.get("process")) is int:
+            row["process"] %= 2
+
+
+def respell_times(rng, rows):
+    """Write the times as dates or decimals, or with a duration in place of the return."""
+    start = dt.datetime(
+        rng.choice((1969, 2024, 2026, 2050)), rng.choice((2, 12)), 28, 23, 59, 58, tzinfo=dt.UTC
+    )
+    step = dt.timedelta(seconds=rng.choice((0.000001, 0.25, 40_000)))
+    zones = [dt.timezone(dt.timedelta(minutes=minutes)) for minutes in (0, 330, -210)]
+    spell = rng.choice(
+        (
+            lambda time: (
+                (start + time * step).astimezone(rng.choice(zones)).isoformat().replace("+00:00", "Z")
+            ),
+            lambda time: str((start + time * step).replace(tzinfo=None)),
+            lambda time: (start + time * step).timestamp(),
+            lambda time: time / 3,
+            lambda time: time // 2,
+        )
+    )
+    unit, duration = rng.choice(("", "", "_ms", "_min")), rng.choice((None, None, "duration", "latency_us"))
+    for row in rows:
+        names = [name for name in ("time_ns", "start", "end", "Call", "Return") if type(row.get(name)) is int]
+        if duration and len(names) == 2:
+            row[duration] = (row.pop(names.pop()) - row[names[0]]) / rng.choice((1, 4))
+        for name in names:
+            row[name.removesuffix("_ns") + unit] = spell(row.pop(name) % 10**4)
+
+
 def as_plume(rng):
     lines, values = [], rng.sample(range(1, 40), 39)
     for transaction in rng.sample(range(-1, 9), rng.randrange(1, 10)):
@@ -412,7 +492,7 @@ def as_plume(rng):
 
 def random_file(rng):
     """A format, the bytes of a file, and its field mapping."""
-    form = rng.choice(("jsonl", "jsonl", "edn", "edn", "plume"))
+    form = rng.choice(("jsonl", "jsonl", "edn", "edn", "csv", "plume"))
     is_whole = rng.random() < 0.4
     has_extras = form != "plume" and rng.random() < 0.5
     count = rng.randrange(1, rng.choice((14, 80)) if has_extras else 14)
@@ -423,8 +503,16 @@ def random_file(rng):
         options += rename(rng, rows) if rng.random() < 0.4 else []
         if rng.random() < 0.25:
             terms = ModelTerms(frozenset(rng.sample(MODEL_WORDS, 3)), rng.random() < 0.2, rng.random() < 0.5)
+    if rng.random() < 0.3:
+        rearrange(rng, rows)
+    if rng.random() < 0.3:
+        respell_times(rng, rows)
     spoil(rng, rows)
-    text = as_plume(rng) if form == "plume" else as_json(rng, rows) if form == "jsonl" else as_edn(rng, rows)
+    text = (
+        as_plume(rng)
+        if form == "plume"
+        else {"jsonl": as_json, "edn": as_edn, "csv": as_csv}[form](rng, rows)
+    )
     if form != "plume" and rng.random() < 0.2:
         form, text = "json", json.dumps(rows, indent=rng.choice((None, 1)))
     data = text.encode()

@@ -253,6 +253,16 @@ def indexes_of(values: Ints, value: int) -> Column:
     return out.column()
 
 
+def first_of_each(values: Ints) -> Column:
+    """Return the index at which each distinct value occurs first."""
+    distinct: Numbering = Numbering()
+    out: Vector = Vector()
+    for n in range(len(values)):
+        if distinct.number(values[n] & 3, values[n]) == out.size:
+            out.append(n)
+    return out.column()
+
+
 def count_of(values: Ints, value: int) -> int:
     """Count the occurrences of a value."""
     count = 0

@@ -48,6 +48,7 @@ _INLINED = {
         "type_token",
         "_pass_name",
         "_add_value",
+        "_put",
     ),
 }
 _OPTIMIZED = () if os.name == "nt" else ("-O2", "-g0", "-fwrapv")

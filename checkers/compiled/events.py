@@ -28,6 +28,7 @@ from splitbrain.checkers.compiled.arrays import (
     Vector,
     full,
     mix,
+    take,
 )
 
 NIL, FALSE, TRUE, OPAQUE, FIRST_MAP = 0, 4, 8, 12, 16
@@ -181,6 +182,20 @@ class EventTable:
         other.value.adopt(value)
         return other
 
+    def reordered(self, order: Column, index: Column, time: Column, process: Column) -> EventTable:
+        """Return a `variant` that has three other columns, and all events in another order."""
+        other: EventTable = self.variant(
+            take(self.label.column(), order), take(self.key.column(), order), take(self.value.column(), order)
+        )
+        other.index, other.time, other.process, other.revision = Vector(), Vector(), Vector(), Vector()
+        other.index.adopt(take(index, order))
+        other.time.adopt(take(time, order))
+        other.process.adopt(take(process, order))
+        if len(self.revision.items) > 0:
+            self.revision.reserve(len(order))
+            other.revision.adopt(take(self.revision.items, order))
+        return other
+
     def add(self, index: int, time: int, process: int, label: int, key: int, value: int) -> None:
         """Append an event."""
         self.index.append(index)
@@ -245,7 +260,7 @@ class EventTable:
         return 4 * offset + LIST
 
     def number_code(self, value: Any) -> int:
-        """Return the code of a result of `checkers.values.number`."""
+        """Return the code of a result of `checkers.history.values.number`."""
         if type(value) is int and abs(value) <= INTEGER_MAX:
             return self.code(value, 0)
         if value not in self._number_codes:
@@ -300,6 +315,17 @@ class EventTable:
         for n in range(self.length(code)):
             sequence = self._sequences.number(sequence, self.identity(self.element(code, n)))
         return 4 * sequence + LIST
+
+    def is_same(self, one: int, other: int) -> bool:
+        """Whether two codes are known to have the same value."""
+        if one == other or one & other & 3 != LIST:
+            return one == other and one != OPAQUE
+        if self.length(one) != self.length(other):
+            return False
+        for n in range(self.length(one)):
+            if not self.is_same(self.element(one, n), self.element(other, n)):
+                return False
+        return True
 
     def length(self, code: int) -> int:
         """Return the length of a list, or -1 for any other value."""
@@ -387,7 +413,7 @@ class EventTable:
         return shape + 32 + appends
 
     def split_keys(self) -> None:
-        """Move keys out of values, as `checkers.formats.keyed_values` does."""
+        """Move keys out of values, as `checkers.interpret.keyed_values` does."""
         cas = self.words.number_of("cas")
         for place in range(self.label.size):
             code = self.value.items[place]

@@ -1,6 +1,6 @@
 """The scanner for records of any layout, in JSON or EDN. It knows nothing of what their fields mean.
 
-It fills a `checkers.compiled.layouts.Layouts`, which `checkers.formats.layouts` interprets.
+It fills a `checkers.compiled.layouts.Layouts`, which `checkers.interpret.layouts` interprets.
 """
 
 from __future__ import annotations
@@ -9,14 +9,15 @@ from typing import Any
 
 from splitbrain.checkers.compiled import use_compiled
 from splitbrain.checkers.compiled.arrays import Bytes, Column, Ints, Numbering, Vector, column_of, full
-from splitbrain.checkers.compiled.events import INTEGER, INTEGER_MAX, NIL, OPAQUE, TEXT, TextTable
+from splitbrain.checkers.compiled.events import INTEGER, NIL, OPAQUE, TEXT, TextTable
 from splitbrain.checkers.compiled.layouts import ANY_TEXT, GROUP, SKIMMED, Layouts
 from splitbrain.checkers.compiled.lexer import CLOSE_MAP, CLOSE_VECTOR, NEWLINE, OPEN_MAP, Lexer
 from splitbrain.checkers.compiled.span_order import NO_RETURN
+from splitbrain.checkers.compiled.timestamps import TimeLexer
 
 #: Traits of a field, as bits: its token is only a type; a string or number in it is not kept; a map in it holds further
-#: fields; its texts are no data; those of its texts are no data that `is_word` accepts.
-IS_DATA, IS_SKIMMED, IS_GROUP, HAS_NAMES, HAS_WORDS = 1, 2, 4, 8, 16
+#: fields; its texts are no data; those of its texts are no data that `is_word` accepts; it holds times.
+IS_DATA, IS_SKIMMED, IS_GROUP, HAS_NAMES, HAS_WORDS, HAS_TIMES = 1, 2, 4, 8, 16, 32
 #: What is known of a text, as bits.
 _IS_TESTED, _IS_WORD, _WAS_DATA = 1, 2, 4
 _NAMES_MAX = 256
@@ -42,6 +43,7 @@ class LayoutScanner:
     is_closed: bool
     has_word_as_data: bool
     _lexer: Lexer
+    _times: TimeLexer
     _is_array: bool
     _traits_of: Any
     _is_word: Any
@@ -64,7 +66,7 @@ class LayoutScanner:
             Vector(),
         )
         self._successor.reserve(_NAMES_MAX)
-        self._previous = 0
+        self._previous, self._times = 0, TimeLexer(lexer)
 
     def scan(self, data: Bytes, start: int) -> int:
         """Read records from `start` on, and return the offset of the first one that was not read."""
@@ -134,6 +136,10 @@ class LayoutScanner:
         if traits & IS_SKIMMED != 0 and self._lexer.skim():
             self.layouts.add_field(path, SKIMMED, NIL)
             return True
+        token = self._times.read() if traits & HAS_TIMES != 0 else 0
+        if token != 0:
+            self.layouts.add_field(path, token, 4 * self._times.value + INTEGER)
+            return True
         code = self._lexer.code(0)
         if code == OPAQUE:
             return False
@@ -167,19 +173,6 @@ def span_rows(events: Ints, layout: Ints, ret: Ints) -> Column:
         )
         events[n] = record
     return column_of(rows)
-
-
-def decode_plain_times(call: Ints, ret: Ints, unit: int) -> bool:
-    """Turn the codes of times into nanoseconds in place, if all are integers and no return precedes its call."""
-    limit = INTEGER_MAX // unit
-    for n in range(len(call)):
-        end = call[n] if ret[n] == NIL else ret[n]
-        if call[n] & 3 != INTEGER or end & 3 != INTEGER or not 0 <= call[n] >> 2 <= end >> 2 <= limit:
-            return False
-    for n in range(len(call)):
-        call[n] = unit * (call[n] >> 2)
-        ret[n] = NO_RETURN if ret[n] == NIL else unit * (ret[n] >> 2)
-    return True
 
 
 def number_in_place(codes: Ints) -> Column:

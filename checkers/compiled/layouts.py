@@ -212,22 +212,12 @@ class OperationLayouts:
         values: Vector = self.layouts.values
         equal = start = self.layouts.starts.items[self.layouts.layout.size]
         while equal < values.size and values.items[equal] != code:
-            if code & 3 == LIST and self._is_same(values.items[equal], code):
+            if code & 3 == LIST and self._table.is_same(values.items[equal], code):
                 break
             equal += 1
         is_literal = is_literal or (code & 3 == TEXT and self._words.find(0, code) >= 0)
         token = self._table.identity(code) if is_literal else self.layouts.type_token(code)
         self.layouts.add_field(_SLOTS_MAX * (equal - start) + slot, token, code)
-
-    def _is_same(self, one: int, other: int) -> bool:
-        if one == other or one & other & 3 != LIST:
-            return one == other
-        if self._table.length(one) != self._table.length(other):
-            return False
-        for n in range(self._table.length(one)):
-            if not self._is_same(self._table.element(one, n), self._table.element(other, n)):
-                return False
-        return True
 
 
 def first_occurrences(table: EventTable, codes: Ints, count_max: int) -> Column:

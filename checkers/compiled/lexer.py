@@ -24,10 +24,10 @@ from splitbrain.checkers.compiled.events import (
     TextTable,
 )
 
-_TAB, NEWLINE, _RETURN, SPACE, QUOTE, _HASH, COMMA, _MINUS = b'\t\n\r "#,-'
-_ZERO, _NINE, COLON, _SEMICOLON, _BACKSLASH, _LETTER_A, _LETTER_Z = b"09:;\\az"
-_OPEN_LIST, _CLOSE_LIST, _OPEN_VECTOR, CLOSE_VECTOR, OPEN_MAP, CLOSE_MAP = b"()[]{}"
-_POINT, _PLUS, _LETTER_E, _CAPITAL_E = b".+eE"
+_TAB, NEWLINE, CARRIAGE_RETURN, SPACE, QUOTE, _HASH, COMMA, MINUS = b'\t\n\r "#,-'
+DIGIT_ZERO, DIGIT_NINE, COLON, _SEMICOLON, BACKSLASH, _LETTER_A, _LETTER_Z = b"09:;\\az"
+_OPEN_LIST, _CLOSE_LIST, OPEN_VECTOR, CLOSE_VECTOR, OPEN_MAP, CLOSE_MAP = b"()[]{}"
+POINT, PLUS, _LETTER_E, _CAPITAL_E = b".+eE"
 
 _NULL, _NIL, _TRUE, _FALSE = map(int.from_bytes, b"null nil true false".split())
 
@@ -41,7 +41,7 @@ _DIGITS_MAX, _EXPONENT_DIGITS_MAX = 40, 2
 def _byte_classes(is_edn: bool, is_multiline: bool) -> Any:
     classes: Any = bytearray(256)
     for byte in range(SPACE, 127):
-        classes[byte] = 0 if byte in (QUOTE, _BACKSLASH) else _IN_STRING
+        classes[byte] = 0 if byte in (QUOTE, BACKSLASH) else _IN_STRING
         if chr(byte).isalnum() or chr(byte) in "_-.?!*+/<>=":
             classes[byte] |= _IN_KEYWORD
     for byte in b" \t\r\n,]})":
@@ -120,10 +120,10 @@ class Lexer:
         depth, at, end = 0, start, len(self.data) - 1
         while at < end:
             byte = self.data[at]
-            at += 2 if byte == _BACKSLASH else 1
+            at += 2 if byte == BACKSLASH else 1
             if byte == QUOTE:
                 while at < end and self.data[at] != QUOTE:
-                    at += 2 if self.data[at] == _BACKSLASH else 1
+                    at += 2 if self.data[at] == BACKSLASH else 1
                 at += 1
             elif byte == _SEMICOLON:
                 while at < end and self.data[at] != NEWLINE:
@@ -162,25 +162,25 @@ class Lexer:
         return False
 
     def _skim_number(self) -> bool:
-        if self.data[self.at] == _MINUS:
+        if self.data[self.at] == MINUS:
             self.at += 1
-        if self.data[self.at] == _ZERO:
+        if self.data[self.at] == DIGIT_ZERO:
             self.at += 1
         elif not self._skim_digits(_DIGITS_MAX):
             return False
-        if self.data[self.at] == _POINT:
+        if self.data[self.at] == POINT:
             self.at += 1
             if not self._skim_digits(_DIGITS_MAX):
                 return False
         if self.data[self.at] in (_LETTER_E, _CAPITAL_E):
-            self.at += 2 if self.data[self.at + 1] in (_MINUS, _PLUS) else 1
+            self.at += 2 if self.data[self.at + 1] in (MINUS, PLUS) else 1
             if not self._skim_digits(_EXPONENT_DIGITS_MAX):
                 return False
         return self._classes[self.data[self.at]] & _ENDS_ATOM != 0
 
     def _skim_digits(self, count_max: int) -> bool:
         start = self.at
-        while _ZERO <= self.data[self.at] <= _NINE:
+        while DIGIT_ZERO <= self.data[self.at] <= DIGIT_NINE:
             self.at += 1
         return start < self.at <= start + count_max
 
@@ -213,17 +213,17 @@ class Lexer:
     def integer(self) -> int:
         """Read an integer in its canonical spelling, or return `NO_INTEGER`."""
         at = self.at
-        is_negative = self.data[at] == _MINUS
+        is_negative = self.data[at] == MINUS
         if is_negative:
             at += 1
         start, value, byte = at, 0, self.data[at]
-        while _ZERO <= byte <= _NINE and value <= _LAST_BEFORE_OVERFLOW:
-            value = 10 * value + byte - _ZERO
+        while DIGIT_ZERO <= byte <= DIGIT_NINE and value <= _LAST_BEFORE_OVERFLOW:
+            value = 10 * value + byte - DIGIT_ZERO
             at += 1
             byte = self.data[at]
         if at == start or self._classes[byte] & _ENDS_ATOM == 0:
             return NO_INTEGER
-        if self.data[start] == _ZERO and (is_negative or at > start + 1):
+        if self.data[start] == DIGIT_ZERO and (is_negative or at > start + 1):
             return NO_INTEGER
         self.at = at
         return -value if is_negative else value
@@ -244,7 +244,7 @@ class Lexer:
     def code(self, depth: int) -> int:
         """Read a value, and return its code, or `OPAQUE`."""
         byte = self.data[self.at]
-        if _ZERO <= byte <= _NINE or byte == _MINUS:
+        if DIGIT_ZERO <= byte <= DIGIT_NINE or byte == MINUS:
             start = self.at
             value = self.integer()
             return (
@@ -262,8 +262,8 @@ class Lexer:
             value = OPAQUE if value == OPAQUE else self.table.map_code(value)
             self.table.release_cells(cells)
             return value
-        if byte == _OPEN_VECTOR or (byte == _OPEN_LIST and self.is_edn):
-            closer = CLOSE_VECTOR if byte == _OPEN_VECTOR else _CLOSE_LIST
+        if byte == OPEN_VECTOR or (byte == _OPEN_LIST and self.is_edn):
+            closer = CLOSE_VECTOR if byte == OPEN_VECTOR else _CLOSE_LIST
             return self._list(closer, depth + 1) if depth < DEPTH_MAX else OPAQUE
         return self.constant()
 
@@ -281,7 +281,7 @@ class Lexer:
     def _unusual_string(self, start: int) -> int:
         at = start
         while at < len(self.data) and self.data[at] != QUOTE:
-            at += 2 if self.data[at] == _BACKSLASH else 1
+            at += 2 if self.data[at] == BACKSLASH else 1
         if at >= len(self.data):
             return OPAQUE
         self.at = at + 1

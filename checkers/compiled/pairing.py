@@ -151,16 +151,22 @@ class Pairs:
                 places.append(self.completion.items[operations[n]])
         return places.column()
 
-    def results_repeat_arguments(self, f: int) -> bool:
-        """Whether each ``ok`` of the operation with this word has no value, or the scalar of its invocation."""
+    def distinct_results(self, f: int, count_max: int) -> Column:
+        """Return the first ``ok`` of this word with each result that is neither null nor the operation's argument."""
         values: Ints = self.table.value.column()
+        results: Numbering = Numbering()
+        places: Vector = Vector()
         for operation in range(self.invocation.size):
             first, last = self.invocation.items[operation], self.completion.items[operation]
             if (self.table.label.items[first] >> F_SHIFT) & WORD_MASK != f or self.outcome(operation) != OK:
                 continue
-            if values[last] != NIL and (values[last] != values[first] or not is_scalar(values[last])):
-                return False
-        return True
+            if values[last] == NIL or self.table.is_same(values[first], values[last]):
+                continue
+            if results.number(last if values[last] == OPAQUE else 0, values[last]) == places.size:
+                places.append(last)
+            if places.size == count_max:
+                break
+        return places.column()
 
     def outcome(self, operation: int) -> int:
         """Return `OK`, `FAIL` or `INFO`."""

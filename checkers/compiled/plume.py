@@ -1,4 +1,4 @@
-"""Plume's format, read straight into an `EventTable`: the counterpart of `checkers.formats.plume`.
+"""Plume's format, read straight into an `EventTable`: the counterpart of `checkers.interpret.plume`.
 
 It takes lines without blanks whose numbers have at most 18 digits. A buffer ends with a zero byte.
 """

@@ -1,8 +1,8 @@
 """The scanner that reads JSON lines and EDN maps straight into an `EventTable`.
 
 It reads only the events of clients, with the values that `checkers.compiled.lexer` reads. It stops before any other
-record, and before one that the buffer cuts off; `checkers.formats.scanning` reads that record with the general reader,
-or fetches more.
+record, and before one that the buffer cuts off; `checkers.interpret.scanning` reads that record with the general
+reader, or fetches more.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The processes and the order of operations that are recorded with a client, a call time and a return time.
 
-A process promises that each of its operations precedes the next, even at equal times (`checkers.ties`). A client gets
-that promise only as far as the file supports it:
+A process promises that each of its operations precedes the next, even at equal times (`checkers.history.ties`). A
+client gets that promise only as far as the file supports it:
 
 1. If its operations overlap, or it has no name, it stands for several threads. Each operation then goes to a process
    that became free at an earlier time.

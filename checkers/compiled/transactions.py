@@ -60,7 +60,7 @@ class TransactionColumns:
             steps = table.value.items[last if outcome == OK_EVENT else first]
             if table.key.items[first] != NIL or table.length(steps) < 0:
                 return False
-            if not self._repeats_writes(table.value.items[first], steps):
+            if not self._repeats_steps(table.value.items[first], steps):
                 return False
             first_version = self.by.size
             for n in range(table.length(steps)):
@@ -76,16 +76,17 @@ class TransactionColumns:
                 return False
         return True
 
-    def _repeats_writes(self, invoked: int, steps: int) -> bool:
-        """Whether a completion has each write of its invocation, at the same position."""
+    def _repeats_steps(self, invoked: int, steps: int) -> bool:
+        """Whether a completion has each step of its invocation, at the same position."""
         table: EventTable = self._table
         for n in range(table.length(invoked) if invoked != steps else 0):
             step = table.element(invoked, n)
-            if table.length(step) != 3 or table.step_kind(table.element(step, 0)) == STEP_READ:
+            if table.length(step) < 2:
                 continue
+            is_read = table.step_kind(table.element(step, 0)) == STEP_READ
             if n >= table.length(steps) or table.length(table.element(steps, n)) != 3:
                 return False
-            for part in range(3):
+            for part in range(2 if is_read else min(3, table.length(step))):
                 if table.element(step, part) != table.element(table.element(steps, n), part):
                     return False
         return invoked != OPAQUE

@@ -1,4 +1,4 @@
-"""Finds the operations that write given values, on columns; `checkers.excerpts` says what they are for."""
+"""Finds the operations that write given values, on columns; `checkers.verdict.excerpts` says what they are for."""
 
 from __future__ import annotations
 

@@ -61,10 +61,8 @@ def json_offsets(text: str, parents: Sequence[str]) -> Iterator[int]:
 def locate(lines: Sequence[Op], where: Where, index: int, type_: str) -> str | None:
     """Name the record of the operation with this index and type; None if several have both.
 
-    `lines` are in the order of the file. One index on all of them stands for none (`checkers.interpret.order`).
+    `lines` are in the order of the file.
     """
-    if len({op.index for op in lines}) == 1 and 0 <= index < len(lines):
-        return where(index)
     places = [place for place, op in enumerate(lines) if op.index == index]
     if len(places) > 1:
         places = [place for place in places if lines[place].type == type_]

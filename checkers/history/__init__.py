@@ -45,6 +45,7 @@ from typing import Any, Literal
 
 import msgspec
 
+from splitbrain.checkers.history.assumptions import Assumption
 from splitbrain.checkers.history.values import freeze, show
 
 OpType = Literal["invoke", "ok", "fail", "info"]
@@ -52,7 +53,7 @@ Status = Literal["ok", "info", "mismatch"]
 
 READS = frozenset({"read", "get"})  # the names of an operation that reads a register
 WRITES = frozenset({"write", "put"})
-_TYPES = ("invoke", "ok", "fail", "info")
+TYPES = ("invoke", "ok", "fail", "info")
 
 
 class Op(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
@@ -85,24 +86,6 @@ class Op(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     node: str | None = None
     revision: int | None = None
     final: bool = False
-
-
-class Unused(msgspec.Struct, frozen=True):
-    """A field, a line or a file that a reader did not use; `checkers.history.usage` decides what follows from it.
-
-    Attributes:
-        subject: what it is, such as ``the file client-1/watch.json``.
-        overturns: the verdicts that could be wrong without it: ``valid``, ``invalid``, both, or none.
-        mappings: values of ``--field`` that would use it. They are tried; without any, those verdicts are refused.
-        remedy: what else the user can do.
-        is_partly_used: it was used with one meaning, and could have another.
-    """
-
-    subject: str
-    overturns: tuple[str, ...] = ()
-    mappings: tuple[str, ...] = ()
-    remedy: str = ""
-    is_partly_used: bool = False
 
 
 class ModelTerms(msgspec.Struct, frozen=True):
@@ -144,6 +127,16 @@ class HistoryError(ValueError):
 
 class NoHistoryError(HistoryError):
     """A file that is no history at all, rather than one with a fault."""
+
+
+class AmbiguousHistoryError(HistoryError):
+    """A history whose verdict depends on something that only its author knows; the message names the option.
+
+    Attributes:
+        trials: the assumptions that were being tested, as `checkers.judge.trials.Trial`.
+    """
+
+    trials: Sequence[Any] = ()
 
 
 class Operation(msgspec.Struct, frozen=True, gc=False):
@@ -218,10 +211,10 @@ class History:
         notes: messages about input that the reader had to skip, to be included in the verdict.
         truncated: whether the file ends with an incomplete line, left by an interrupted writer. That line is skipped.
         locate: a function that finds the file line of the event with a given index and type, if it can; see `where`.
-        unused: the input that the reader did not use.
+        assumptions: the reader's guesses, including the input that it did not use.
         ignored: the names that the user declared irrelevant with ``--field ignore=``.
         names_processes: False if the file does not identify processes, so that the reader assigned them.
-        reinterpret: a function that rereads the file with additional ``--field`` values; None if nothing is ambiguous.
+        reinterpret: a function of further ``--field`` values and an ``--order``; None if nothing is ambiguous.
         is_parsed: whether a reader made the history, so that `model` and `checkers` come from data, not from a program.
         reread: a function that reads the file for a user-defined model; None if that would give the same events.
         is_line_order: whether the order of the events counts even where their times are equal.
@@ -232,10 +225,10 @@ class History:
     is_line_order: bool = False
     ordered_clients: Mapping[int, int] | None = None
     is_parsed: bool = False
-    unused: tuple[Unused, ...] = ()
+    assumptions: tuple[Assumption, ...] = ()
     ignored: frozenset[str] = frozenset()
     names_processes: bool = True
-    reinterpret: Callable[[Sequence[str]], History] | None = None
+    reinterpret: Callable[..., History] | None = None
 
     def __init__(  # noqa: PLR0913  (all but the first by name, each with a default)
         self,
@@ -279,6 +272,15 @@ class History:
         """
         with collector_paused():
             return pair(self)
+
+    @property
+    def unused(self) -> tuple[Assumption, ...]:
+        """An alias of `assumptions`."""
+        return self.assumptions
+
+    @unused.setter
+    def unused(self, assumptions: tuple[Assumption, ...]) -> None:
+        self.assumptions = assumptions
 
     def with_lines(self, lines: Sequence[Op]) -> History:
         """Return a copy of this history with different events."""
@@ -370,7 +372,7 @@ def paired_places(history: History) -> Iterator[tuple[int, int | None]]:
             open_calls[process] = place
             continue
         call_place = open_calls.pop(process, None)
-        if call_place is None or op.type not in _TYPES:
+        if call_place is None or op.type not in TYPES:
             raise unpaired(history, op)
         yield call_place, place
     for call_place in open_calls.values():
@@ -388,7 +390,7 @@ def _complete(history: History, order: Sequence[int], call_place: int, place: in
     if op.type != "fail":
         raise HistoryError(
             f"{_where(history, op)}: type {op.type!r} of process {op.process} is unknown: use one of "
-            f"{', '.join(_TYPES)}"
+            f"{', '.join(TYPES)}"
         )
     if is_mismatch(op, bare=history.bare_mismatch):
         return _operation(history, order, call_place, place, "mismatch")
@@ -511,7 +513,7 @@ def backwards(where: str, before: Op, op: Op) -> HistoryError:
     """The error of a line whose time is before that of the line before it."""
     return HistoryError(
         f"{where}: time_ns {op.time_ns} is earlier than the previous line's {before.time_ns}: sort the "
-        "history by time, or omit time_ns to use the line order"
+        "history by time, or use --order time"
     )
 
 
@@ -530,10 +532,10 @@ def invoked_twice(history: History, first: Op, second: Op) -> HistoryError:
 
 def unpaired(history: History, op: Op) -> HistoryError:
     """The error of a completion that nothing was invoked for."""
-    if op.type not in _TYPES:
+    if op.type not in TYPES:
         return HistoryError(
             f"{_where(history, op)}: type {op.type!r} of process {op.process} is unknown: use one of "
-            f"{', '.join(_TYPES)}"
+            f"{', '.join(TYPES)}"
         )
     return HistoryError(
         f"{_where(history, op)}: process {op.process} completes {op.f!r} with {op.type!r} but has "
@@ -555,3 +557,8 @@ def collector_paused() -> Iterator[None]:
     finally:
         if was_on:
             gc.enable()
+
+
+def refusal(history: History, sentence: str) -> AmbiguousHistoryError:
+    """Build the error that refuses a history, with the name of its file."""
+    return AmbiguousHistoryError(f"{history.source}: {sentence}" if history.source else sentence)

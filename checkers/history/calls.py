@@ -6,6 +6,7 @@ only a failed operation wrote and somebody read is an aborted read.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Hashable, Sequence
 from typing import Any, Literal
 
@@ -75,11 +76,13 @@ def completed_steps(call: Call) -> Any:
     """Return the micro-operations of an ``ok`` transaction, including invoked writes that its completion leaves out.
 
     Raises:
-        UnknownFormError: the completion lacks a write, and its steps cannot be matched with the invoked ones.
+        UnknownFormError: the completion lacks a read, or its steps cannot be matched with the invoked ones.
     """
     asked, answered = call.argument, call.result
     if not is_transaction(asked) or not (is_transaction(answered) or answered in ([], ())):
         return answered
+    if _lacks_reads(asked, answered):
+        raise unknown_form(call, f"an answer to each read of its invocation, {show(hashable(asked), 60)}")
     writes, listed = ([step for step in steps if _target(step)[0] != "r"] for steps in (asked, answered))
     if len(writes) <= len(listed) and all(
         step[-1] is None or (_target(step) == _target(other) and same(step[-1], other[-1]))
@@ -98,14 +101,16 @@ def completed_steps(call: Call) -> Any:
                 left.pop()
         elif left:
             steps.append(left.pop())
-        elif left is not None:  # it is not known which reads of this key were answered
-            left.append(step)
-            break
     if any(answers.values()):
         raise unknown_form(
             call, f"the steps of its invocation, {show(hashable(asked), 60)}, or only its reads"
         )
     return steps
+
+
+def _lacks_reads(asked: Sequence[Any], answered: Sequence[Any]) -> bool:
+    invoked, listed = list(map(_target, asked)), list(map(_target, answered))
+    return invoked != listed and any(kind == "r" for kind, _ in Counter(invoked) - Counter(listed))
 
 
 def _target(step: Sequence[Any]) -> tuple[str, Hashable]:

@@ -10,7 +10,7 @@ from itertools import repeat
 from typing import Any, overload
 
 from splitbrain.checkers.compiled import IS_COMPILED
-from splitbrain.checkers.compiled.arrays import is_rising
+from splitbrain.checkers.compiled.arrays import first_of_each, is_rising
 from splitbrain.checkers.compiled.events import EventTable
 from splitbrain.checkers.compiled.pairing import Pairs
 from splitbrain.checkers.history import History, Op, collector_paused
@@ -39,6 +39,10 @@ class Events(Sequence[Op]):
     def samples(self) -> list[Op]:
         """See `History.samples`."""
         return [self[place] for place in self.table.sample_places()]
+
+    def one_of_each_label(self) -> list[Op]:
+        """Return an event for each combination of type, operation, error and node."""
+        return [*map(self._decode, first_of_each(self.table.label.column())), *self.encoded.values()]
 
     def __len__(self) -> int:
         return self.table.label.size

@@ -6,19 +6,25 @@ from collections.abc import Collection, Mapping
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import READS, History
+from splitbrain.checkers.history import READS, WRITES, History
 from splitbrain.checkers.history.calls import calls_of, completed_steps
 
+#: Operations whose answer only says whether they took effect.
+ACKNOWLEDGED = WRITES | {"cas", "enqueue", "offer", "push", "release", "unlock"}
+#: Operations for which the answer ``false`` means that they did not take effect.
+REFUSABLE = ACKNOWLEDGED | {"append", "acquire", "lock", "txn"}
 #: Names that mean the same to every model.
 SPELLINGS: Mapping[str, str] = {
     "lock": "acquire",
     "unlock": "release",
+    "offer": "enqueue",
+    "del": "delete",
     "read-init": "read",
     **dict.fromkeys(("increment", "incr", "inc", "incrby"), "add"),
     **dict.fromkeys(("decrement", "decr", "dec", "decrby"), "subtract"),
     "contains?": "contains",
 }
-_SYNONYMS = {**SPELLINGS, "get": "read", "put": "write", "read": "get", "set": "write"}
+_SYNONYMS = {**SPELLINGS, "get": "read", "put": "write", "read": "get", "set": "write", "poll": "dequeue"}
 FINAL_READ = "final-read"
 
 

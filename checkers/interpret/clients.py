@@ -7,7 +7,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import Op, Unused
+from splitbrain.checkers.history import Op
+from splitbrain.checkers.history.assumptions import Assumption
 from splitbrain.checkers.interpret.extras import Interpretation
 from splitbrain.checkers.interpret.vocabulary import OPERATIONS
 from splitbrain.checkers.verdict.words import counted
@@ -33,10 +34,11 @@ def number_clients(lines: Sequence[Op], ignored: frozenset[str]) -> Interpretati
     numbers = {name: number for number, name in enumerate(names, first)}
     others = Counter(op.process for op in named if op.process not in numbers)
     unused = tuple(
-        Unused(f"{counted(count, 'line')} of the non-client process {name}") for name, count in others.items()
+        Assumption(f"{counted(count, 'line')} of the non-client process {name}")
+        for name, count in others.items()
     )
     if not numbers:
-        return Interpretation(lines, unused=unused)
+        return Interpretation(lines, assumptions=unused)
     listed = ", ".join(
         f'client "{name}" is process {number}' for name, number in list(numbers.items())[:_NAMED]
     )

@@ -20,10 +20,18 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.checkers.formats.positions import Where
-from splitbrain.checkers.history import READS, WRITES, HistoryError, ModelTerms, Op, Unused
+from splitbrain.checkers.history import READS, WRITES, HistoryError, ModelTerms, Op
+from splitbrain.checkers.history.assumptions import (
+    EITHER,
+    INVALID,
+    VALID,
+    Assumption,
+    by_fields,
+    field_options,
+)
 from splitbrain.checkers.history.calls import hashable
-from splitbrain.checkers.history.usage import EITHER, VALID, field_options
-from splitbrain.checkers.history.values import freeze, same, show
+from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, REFUSABLE
+from splitbrain.checkers.history.values import FALSE, freeze, same, show
 from splitbrain.checkers.interpret import vocabulary
 from splitbrain.checkers.interpret.field_table import (
     CONDITIONAL,
@@ -38,14 +46,9 @@ from splitbrain.checkers.interpret.field_table import (
     outcome_of_flag,
 )
 from splitbrain.checkers.interpret.fields import EXTRA_ROLES, MEANINGS, RESERVED, FieldMapping, Source, word
+from splitbrain.checkers.interpret.records import TAKE_VALUES
 from splitbrain.checkers.interpret.unused_fields import UnusedFields
-from splitbrain.checkers.interpret.vocabulary import (
-    ACKNOWLEDGED,
-    OPERATIONS,
-    REFUSABLE,
-    leaf,
-    outcome_of,
-)
+from splitbrain.checkers.interpret.vocabulary import OPERATIONS, leaf, outcome_of
 
 EXTRA_FIELDS_MAX = 256
 _ROLE_NAMES = {
@@ -64,7 +67,7 @@ class Interpretation(NamedTuple):
 
     lines: Sequence[Op]
     notes: tuple[str, ...] = ()
-    unused: tuple[Unused, ...] = ()
+    assumptions: tuple[Assumption, ...] = ()
 
 
 def column_for(columns: dict[str, list[Any]], name: str, count: int) -> list[Any]:
@@ -158,7 +161,7 @@ class _Fields(FieldTable):
                 self.need_all_values(name)
         self.source = source
         self.notes: list[str] = []
-        self.doubts: list[Unused] = []
+        self.doubts: list[Assumption] = []
         self.version: Sequence[Any] | None = None
         #: Columns that are false where a read found no key. They are applied after the answers.
         self.absences: list[Sequence[Any]] = []
@@ -316,9 +319,15 @@ class _Fields(FieldTable):
         self.absences.append(found)
 
     def _set_found(self, column: Sequence[Any]) -> None:
+        reporting = {self.lines[place].f for place in self.answered() if column[place] is True} & {
+            "delete",
+            "remove",
+        }
         for place in self.answered():
             op = self.lines[place]
-            if op.f == "contains" and isinstance(column[place], bool):
+            if (op.f == "contains" or (op.f in reporting and not self.terms)) and isinstance(
+                column[place], bool
+            ):
                 self.lines[place] = replace(op, value=column[place])
             elif (op.f in TAKERS or (self.terms and op.value in EMPTY)) and word(column[place]) in {
                 "false",
@@ -356,10 +365,14 @@ class _Fields(FieldTable):
         self._take("found", found.__contains__, self._set_found)
         for column in self.absences:
             self._set_found(column)
+        stores_false = FALSE in self._written
+        refusable = (
+            CONDITIONAL if stores_false else CONDITIONAL | {"enqueue", "offer", "push", "release", "unlock"}
+        )
         refused = {
             p: "refused"
             for p in self.answered()
-            if self.lines[p].f in CONDITIONAL and self.lines[p].value is False
+            if self.lines[p].f in refusable and self.lines[p].value is False
         }
         if self.terms is None:
             self._set_outcomes("value", refused)
@@ -395,7 +408,7 @@ class _Fields(FieldTable):
                 if value is not None and self.lines[completed].type == "ok" and outcome_of(value) is None:
                     subject = f"the value {show(freeze(value), 30)} of the write on {self.where(completed)}"
                     self.doubts.append(
-                        Unused(subject, ("invalid",), remedy="record the value in the write's invocation too")
+                        Assumption(subject, INVALID, remedy="record the value in the write's invocation too")
                     )
                     return
 
@@ -432,9 +445,31 @@ class _Fields(FieldTable):
             echoes = self._echoed_writes(self.columns[name])
             for place in self.answered():
                 rest[place] = None if place in echoes else self._take_result(place, self.columns[name][place])
+            self._take_results_of_updates(name, rest)
             self.columns[name] = rest
             if all(value is None for value in rest):
                 del self.columns[name]
+
+    def _take_results_of_updates(self, name: str, rest: list[Any]) -> None:
+        """Make the values that updates return their results. One that was never written may still be a status."""
+        updates = [place for place in self.answered() if self.lines[place].f in ACKNOWLEDGED]
+        returning = {
+            self.lines[place].f
+            for place in updates
+            if not isinstance(rest[place], bool | None) and outcome_of(rest[place]) is None
+        }
+        if self._written <= {None}:  # the field may rather hold the written values
+            returning -= TAKE_VALUES
+        if returning:
+            self.need_all_lines()
+        for place in updates:
+            value = self.columns[name][place]
+            if self.lines[place].f not in returning or isinstance(value, bool):
+                continue
+            if hashable(value) in self._written:
+                rest[place] = None
+            if rest[place] is None or outcome_of_code(name, value) is None or type(value) is int:
+                self.lines[place] = replace(self.lines[place], value=value)
 
     def _echoed_writes(self, column: Sequence[Any]) -> set[int]:
         """Return the completions of writes if each repeats its argument, so that a boolean there is no outcome."""
@@ -534,10 +569,10 @@ class _Fields(FieldTable):
             if all(
                 lines[place].type != "info" for place in self.clients
             ):  # else timeouts are reported otherwise
-                self._doubt(name, writes[0], ("invalid",), (failed, unknown), ignored)
+                self._doubt(name, writes[0], INVALID, (failed, unknown), ignored)
         elif reads and all(lines[place].f in READS for place in outcomes):
             outcomes.update(dict.fromkeys(reads, "absent"))
-            self._doubt(name, reads[0], ("invalid",), (absent, failed), ignored)
+            self._doubt(name, reads[0], INVALID, (absent, failed), ignored)
         elif reads and leaf(name) == "ok" and not any(lines[place].value in EMPTY for place in found):
             self._doubt(name, reads[0], VALID, (failed, absent), ignored)
 
@@ -545,8 +580,12 @@ class _Fields(FieldTable):
         self, name: str, place: int, overturns: tuple[str, ...], mappings: tuple[str, ...], other: str
     ) -> None:
         self.doubts.append(
-            Unused(
-                self.subject(name, place), overturns, mappings, field_options([other]), is_partly_used=True
+            Assumption(
+                self.subject(name, place),
+                overturns,
+                by_fields(mappings),
+                field_options([other]),
+                "is ambiguous",
             )
         )
 

@@ -24,7 +24,7 @@ EMPTY = (None, "", 0)
 #: Operations that a correct system may refuse.
 CONDITIONAL = frozenset({"cas", "acquire", "lock"})
 #: Operations that return a value.
-TAKERS = READS | {"dequeue", "pop", "generate", "contains", "drain"}
+TAKERS = READS | {"dequeue", "pop", "poll", "peek", "size", "generate", "contains", "drain"}
 
 _UNSET: Any = object()
 

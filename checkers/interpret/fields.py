@@ -9,6 +9,7 @@ Rules of this module
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
@@ -25,17 +26,22 @@ LAYOUT_ROLES = (
     "new",
     "call",
     "return",
+    "duration",
+    "id",
     "time",
     "index",
     "node",
     "revision",
 )
 EXTRA_ROLES = ("key", "argument", "old", "result", "outcome", "error", "found", "version", "final")
+#: These take the text of an error in place of a field; see `checkers.interpret.errors`.
+ERROR_ROLES = ("absent", "mismatch")
 MEANINGS = ("ok", "fail", "info", "mismatch", "absent")
 #: Prefix of the name under which a field of `EXTRA_ROLES` passes through a reader.
 RESERVED = "@@"
 
 _ANY_WORD = "*"
+_ROLE_WITH_UNIT = re.compile("(?:call|return|duration)_[mun]?s")
 #: A deeper or larger map is a value, not a group of fields.
 _DEPTH, _NESTED_FIELDS = 2, 16
 
@@ -76,6 +82,7 @@ class FieldMapping(msgspec.Struct, frozen=True):
     sources: tuple[Source, ...] = ()
     ignored: frozenset[str] = frozenset()
     terms: ModelTerms | None = None
+    errors: tuple[tuple[str, str], ...] = ()
 
     def extended(self, texts: Iterable[str]) -> FieldMapping:
         """Return the mapping with these options added.
@@ -86,14 +93,16 @@ class FieldMapping(msgspec.Struct, frozen=True):
         >>> FieldMapping().extended(["f=Input.Op:0=get"]).sources
         (Source(role='f', path='input.op', words={'0': 'get'}),)
         """
-        sources, ignored = list(self.sources), set(self.ignored)
+        sources, ignored, errors = list(self.sources), set(self.ignored), list(self.errors)
         for text in texts:
             role, _, rest = text.partition("=")
             if role == "ignore" and rest:
                 ignored.update(map(_path, rest.split(",")))
+            elif role in ERROR_ROLES and rest:
+                errors.append((role, rest))
             else:
                 sources.append(_source(text, role, rest))
-        return FieldMapping(tuple(sources), frozenset(ignored), self.terms)
+        return FieldMapping(tuple(sources), frozenset(ignored), self.terms, tuple(errors))
 
     @property
     def needs_records(self) -> bool:
@@ -137,7 +146,7 @@ class FieldMapping(msgspec.Struct, frozen=True):
                 rest[RESERVED + one.path] = value
                 if one.path == "value":
                     rest["value"] = value
-            elif value is not None or one.role in {"call", "return"}:
+            elif value is not None or one.role.startswith(("call", "return", "duration")):
                 _pop(rest, one.role, set())
                 rest[one.role] = one.translate(value)
         return rest
@@ -162,10 +171,11 @@ def _path(text: str) -> str:
 def _source(text: str, role: str, rest: str) -> Source:
     path, _, listed = rest.removeprefix(":").partition(":")
     pairs = [pair.partition("=") for pair in listed.split(",") if listed]
-    if role not in (*LAYOUT_ROLES, *EXTRA_ROLES) or not path or not all(meaning for _, _, meaning in pairs):
+    is_role = role in (*LAYOUT_ROLES, *EXTRA_ROLES) or _ROLE_WITH_UNIT.fullmatch(role)
+    if not is_role or not path or not all(meaning for _, _, meaning in pairs):
         raise HistoryError(
             f"--field {text!r} is not ROLE=FIELD or ROLE=FIELD:WORD=MEANING,...: the roles are "
-            f"{', '.join((*LAYOUT_ROLES, *EXTRA_ROLES))} and ignore"
+            f"{', '.join((*LAYOUT_ROLES, *EXTRA_ROLES, *ERROR_ROLES))} and ignore"
         )
     words = {word(name): meaning for name, _, meaning in pairs}
     wrong = next((one for one in words.values() if one not in MEANINGS), None) if role == "outcome" else None

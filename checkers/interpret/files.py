@@ -4,7 +4,7 @@ Rules of this module
     1. A file is unpacked and decoded (`checkers.formats.unpack`), its format is found by looking at it, and one reader
        takes it. What all formats have in common is done once, in `checkers.interpret.reading`: the order of events,
        operations whose process or invocation was left out, keys that stand in values.
-    2. Where a file can be read in two ways, none is guessed: the `HistoryError` names the cause and the option.
+    2. Where a file can be read in two ways, the choice is returned in `History.assumptions`.
 """
 
 from __future__ import annotations
@@ -21,6 +21,11 @@ from typing import IO, Any
 import msgspec
 
 from splitbrain.checkers.formats import stores, unpack
+from splitbrain.checkers.formats.jsonl import (
+    is_cut,
+    split_header,
+)
+from splitbrain.checkers.formats.parsed import Header
 from splitbrain.checkers.history import (
     CheckerCall,
     History,
@@ -28,23 +33,13 @@ from splitbrain.checkers.history import (
     ModelTerms,
     NoHistoryError,
     Op,
-    Unused,
     collector_paused,
 )
-from splitbrain.checkers.history.usage import VALID, explained_field_options, field_options
-from splitbrain.checkers.interpret import etcd, plume, scanning, table
+from splitbrain.checkers.history.assumptions import VALID, Assumption, field_options
+from splitbrain.checkers.interpret import etcd, readers, scanning
+from splitbrain.checkers.interpret.detection import FORMATS, HEAD_BYTES, detect_format, format_of_head
 from splitbrain.checkers.interpret.fields import FieldMapping, Fields, mapping_of
-from splitbrain.checkers.interpret.jepsen import is_log, is_old_edn, line_in_edn, read_edn, read_jepsen_log
-from splitbrain.checkers.interpret.jsonl import (
-    Header,
-    decode_line,
-    is_cut,
-    line_in_json,
-    line_in_jsonl,
-    read_json,
-    read_jsonl,
-    split_header,
-)
+from splitbrain.checkers.interpret.native import decode_line
 from splitbrain.checkers.interpret.order import ORDERS
 from splitbrain.checkers.interpret.reading import Reading
 from splitbrain.checkers.interpret.records import TAKE_VALUES, field_of
@@ -64,11 +59,9 @@ __all__ = [
     "write_history",
 ]
 
-FORMATS = ("jsonl", "json", "edn", "jepsen-log", "csv", "plume")
 
 DIGITS_MAX = 4300  # of an integer that Python reads
 _TOO_MANY_DIGITS = re.compile(rb"(?<![0-9])[0-9]{%d}" % (DIGITS_MAX + 1))
-_SNIFF_BYTES = 65_536
 _STANDARD_INPUT = "-"
 
 _encoder = msgspec.json.Encoder(decimal_format="number")
@@ -136,7 +129,7 @@ def read_history(
         folder = Path(path).is_dir() or stores.is_archive(Path(path))
         files = stores.only_history(Path(path), source) if folder else (Path(path),)
     except OSError as error:
-        raise _unreadable(source, error) from None
+        raise unreadable(source, error) from None
     return read_files(files, format, order=order, fields=fields)
 
 
@@ -153,7 +146,7 @@ def read_files(
     history, is_scanned = (
         _stream(files[0], format, source, order, mapping) if len(files) == 1 else (None, False)
     )
-    texts = _texts(files, source) if history is None else []
+    texts = read_texts(files, source) if history is None else []
     if format in {"auto", "json", "jsonl"} and any(etcd.has_operations(text.data) for text in texts):
         is_wanted = field_of(etcd.WATCH_FILE) not in mapping.ignored
         watches = [file for file in unread if file.name == etcd.WATCH_FILE and is_wanted]
@@ -167,7 +160,7 @@ def read_files(
     for file in unread:
         if field_of(file.name) not in history.ignored:
             remedy = f"give --field ignore={file.name} to check the rest"
-            history.unused += (Unused(f"the file {_short_name(file)}", VALID, remedy=remedy),)
+            history.assumptions += (Assumption(f"the file {_short_name(file)}", VALID, remedy=remedy),)
     return history
 
 
@@ -181,12 +174,11 @@ def _stream(
                 return None, False
             file, head = opened
             if form == "auto":
-                form = _form_of(head[:_SNIFF_BYTES].decode("utf-8", "replace")) or form
-            return _scan(
-                file, form, source, order, mapping, lambda: unpack.read_text(path, source).data
-            ), True
+                form = format_of_head(head[:HEAD_BYTES].decode("utf-8", "replace")) or form
+            history = _scan(file, form, source, order, mapping, lambda: unpack.read_text(path, source).data)
+            return history, form != "auto"
     except OSError as error:
-        raise _unreadable(str(path), error) from None
+        raise unreadable(str(path), error) from None
 
 
 def _scan(
@@ -197,9 +189,7 @@ def _scan(
     @cache
     def where(place: int) -> str:
         try:
-            if form in _LINE_FINDERS:
-                return _LINE_FINDERS[form](text(), place)
-            return _READERS[form](text(), source, mapping).where(place)
+            return readers.position(text(), form, mapping, place)
         except (OSError, ValueError, LookupError, StopIteration):  # the file has changed since
             return f"operation {place}"
 
@@ -208,7 +198,7 @@ def _scan(
         if reading is None:
             return None
         try:
-            history = _history_of(reading, source, order, mapping)
+            history = history_from(reading, source, order, mapping)
         except HistoryError:  # the general reader has the values of all fields for its suggestions
             return None
     if mapping.terms is None and not (reading.regular and reading.is_as_recorded(uses_keys=True)):
@@ -227,20 +217,21 @@ def _reread(
     try:
         return _parse(text(), form, source, order, mapping_of(mapping, terms))
     except OSError as error:
-        raise _unreadable(source, error) from None
+        raise unreadable(source, error) from None
 
 
 def _short_name(file: unpack.Place) -> str:
     return "/".join(Path(str(file)).parts[-2:])
 
 
-def _texts(files: Sequence[unpack.Place], source: str) -> list[unpack.Text]:
+def read_texts(files: Sequence[unpack.Place], source: str) -> list[unpack.Text]:
+    """Read files whose total size is within the limit for one."""
     texts = []
     for file in files:
         try:
             texts.append(unpack.read_text(file, str(file)))
         except OSError as error:
-            raise _unreadable(str(file), error) from None
+            raise unreadable(str(file), error) from None
         if sum(len(text.data) for text in texts) > unpack.TEXT_BYTES_MAX:
             raise unpack.long_text(source)
     return texts
@@ -269,12 +260,13 @@ def _read_report(
             yield from etcd.records_of(text.data, _short_name(file), source)
 
     with collector_paused():
-        watched = records(watches, _texts(watches, source))
+        watched = records(watches, read_texts(watches, source))
         reading = etcd.read_report(records(files, texts), watched, source, mapping.ignored)
         return reading.history(source, "auto", mapping)
 
 
-def _unreadable(source: str, error: OSError) -> Exception:
+def unreadable(source: str, error: OSError) -> Exception:
+    """Return the error for a file that cannot be read."""
     if error.errno == errno.ENOMEM:  # of mmap: nothing is wrong with the file
         return MemoryError()
     return HistoryError(f"{source}: cannot be read ({error.strerror}): give the path of a history")
@@ -300,15 +292,14 @@ def _parse(
     if not data or data.isspace():
         raise NoHistoryError(f"{source}: the input is empty; check that the run recorded any operations")
     if form == "auto":
-        form = _sniff(data, source, mapping)
-    reader = _READERS.get(form)
-    if reader is None:
+        form = detect_format(data, source, mapping)
+    if form not in FORMATS:
         raise HistoryError(f"{source}: unknown format {form!r}: use auto, {', '.join(FORMATS)}")
     try:
         with collector_paused():
             history = _scan(io.BytesIO(data), form, source, order, mapping, lambda: data) if scans else None
             if history is None:
-                history = _history_of(reader(data, source, mapping), source, order, mapping)
+                history = history_from(readers.read(data, form, source, mapping), source, order, mapping)
                 if mapping.terms is None:
                     history.reread = partial(_reread, lambda: text, form, source, order, mapping)
     except ValueError as error:
@@ -329,11 +320,11 @@ def _parse(
     return history
 
 
-def _history_of(reading: Reading, source: str, order: str, mapping: FieldMapping) -> History:
+def history_from(reading: Reading, source: str, order: str, mapping: FieldMapping) -> History:
     """Build the history. If it lacks its processes or values, the error suggests the fields that may hold them."""
     try:
         history = reading.history(source, order, mapping)
-        if mapping.terms is None or (history.unused and all(op.value is None for op in history.samples)):
+        if mapping.terms is None or (history.assumptions and all(op.value is None for op in history.samples)):
             _expect_values(history, source)
     except HistoryError as error:
         suggested = [] if reading.regular else suggest_missing(reading.lines, reading.extras)
@@ -352,7 +343,7 @@ def _expect_values(history: History, source: str) -> None:
     writes = False
     for op in history.samples:
         is_write = op.f in TAKE_VALUES and type(op.process) is int
-        if op.value is not None and (is_write or not history.unused):
+        if op.value is not None and (is_write or not history.assumptions):
             return
         writes = writes or is_write
     if writes:
@@ -360,75 +351,3 @@ def _expect_values(history: History, source: str) -> None:
             f"{source}: the history has writes, but no line has a field named value; store the values "
             "written and read in a field with that name"
         )
-
-
-def _sniff(data: bytes, source: str, mapping: FieldMapping) -> str:
-    head = data[:_SNIFF_BYTES]
-    if b"\0" in head:
-        hint = (
-            "; in a Jepsen run, use the history.edn in the same directory"
-            if head.startswith(b"JEPSEN")
-            else ""
-        )
-        hint = "; unpack this tar archive, or pack a zip file" if head[257:262] == b"ustar" else hint
-        raise NoHistoryError(
-            f"{source}: this is a binary file, not a history; the supported formats are "
-            f"{', '.join(FORMATS)}{hint}"
-        )
-    text = head.decode("utf-8", "replace")
-    form = _form_of(text)
-    if form is not None:
-        return form
-    if table.header_of(text, mapping):
-        return "csv"
-    if is_log(data.decode("utf-8", "replace")):  # after much else
-        return "jepsen-log"
-    first = text.strip().partition("\n")[0]
-    if table.is_row(first):
-        raise NoHistoryError(
-            f"{source}: the table has no header row (it begins with {first[:40]!r}); add a first row "
-            "of column names, such as process,type,f,value"
-        )
-    suggested = table.suggest_columns(text)
-    if suggested:
-        raise HistoryError(
-            f"{source}: the table's column names are not recognized; map them with {explained_field_options(suggested)}"
-        )
-    raise NoHistoryError(
-        f"{source}: unrecognized history format: the text begins with {first[:40]!r}. Expected JSON, "
-        "EDN, a Jepsen log or CSV; see docs/history-format.md. Remove any text before the history, or "
-        "use --format"
-    )
-
-
-def _form_of(text: str) -> str | None:
-    """The format that the begin of a text tells."""
-    body = re.sub(r"\A(?:\s|;[^\n]*+)*+", "", text)
-    forms: tuple[tuple[str, Callable[[], object]], ...] = (
-        ("jepsen-log", lambda: "jepsen.util" in text and is_log(text)),
-        ("json", lambda: re.match(r'\[\s*\{\s*"', body) or (re.match(r'\{\s*"', body) and _over_lines(body))),
-        ("jsonl", lambda: re.match(r'\{\s*"', body)),
-        ("edn", lambda: re.match(r"(?:#_\s*\S+\s*)*[\[(]?\s*(?:#[\w.:]+\s*)?\{\s*:|[\[(]\s*[\])]", body)),
-        ("edn", lambda: is_old_edn(body)),
-        ("plume", lambda: plume.is_plume(body)),
-        ("jepsen-log", lambda: is_log(text)),
-        ("csv", lambda: table.header_of(text)),
-    )
-    return next((form for form, fits in forms if fits()), None)
-
-
-def _over_lines(body: str) -> bool:
-    """Whether the first object goes on after its line, as programs write it for people."""
-    first, _, rest = body.partition("\n")
-    return first.rstrip().endswith(("{", "[", ",")) and rest[:1] in {" ", "\t", '"', "}"}
-
-
-_LINE_FINDERS = {"jsonl": line_in_jsonl, "json": line_in_json, "edn": line_in_edn}
-_READERS: dict[str, Callable[[bytes, str, FieldMapping], Reading]] = {
-    "jsonl": read_jsonl,
-    "json": read_json,
-    "edn": read_edn,
-    "jepsen-log": read_jepsen_log,
-    "csv": table.read_table,
-    "plume": plume.read_plume,
-}

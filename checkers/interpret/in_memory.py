@@ -11,18 +11,22 @@ from __future__ import annotations
 import datetime as dt
 import io
 import json
+import os
 from collections.abc import Iterable, Mapping
 from decimal import Decimal
+from pathlib import Path
 from typing import IO, Any, TypeAlias
 
 from splitbrain.checkers.formats.unpack import unpack
 from splitbrain.checkers.history import History, HistoryError, Op
 from splitbrain.checkers.history.values import freeze, number, show
 from splitbrain.checkers.interpret.clients import number_clients
-from splitbrain.checkers.interpret.fields import Fields
+from splitbrain.checkers.interpret.fields import FieldMapping, Fields, mapping_of
 from splitbrain.checkers.interpret.files import parse_history
+from splitbrain.checkers.interpret.joining import read_joined
+from splitbrain.checkers.interpret.reading import Metadata, Reading
 
-Lines: TypeAlias = Iterable[Op] | Iterable[Mapping[str, Any]] | IO[Any]
+Lines: TypeAlias = Iterable[Op] | Iterable[Mapping[str, Any]] | Iterable[str | Path] | IO[Any]
 """What `history_of` takes."""
 
 _GIVE = "give a sequence of splitbrain.Op objects or dicts, an open file, or a path"
@@ -46,16 +50,38 @@ def history_of(given: Lines, fields: Fields = ()) -> History:
     if not isinstance(given, Iterable):
         raise HistoryError(f"{_text(given)} is not a history: {_GIVE}")
     lines: tuple[Any, ...] = tuple(given)
+    if lines and all(isinstance(line, str | Path) for line in lines) and os.path.exists(lines[0]):  # noqa: PTH110 - never raises
+        return read_joined(lines, fields=fields)
     kind: type = Mapping if lines and isinstance(lines[0], Mapping) else Op
     for place, line in enumerate(lines):
         if not isinstance(line, kind):
             raise HistoryError(f"line {place} of the history is {_text(line)}: {_GIVE}")
     if kind is Mapping:
         return _of_dicts(lines, fields)
-    clients = number_clients(lines, frozenset())
+    ignored = mapping_of(fields).ignored
+    clients = number_clients(lines, ignored)
     history = History.of(clients.lines)
-    history.notes, history.unused = clients.notes, clients.unused
+    history.notes, history.assumptions, history.ignored = clients.notes, clients.assumptions, ignored
     return history
+
+
+def interpreted(history: History) -> History:
+    """Interpret events that a program has made, such as those of a run, as their file would be."""
+    reading = Reading(
+        history.lines,
+        "memory",
+        where="event {}".format,
+        timed=history.timed,
+        bare_mismatch=history.bare_mismatch,
+        told=Metadata(
+            model=history.model, initial=history.initial, checkers=history.checkers, is_native=True
+        ),
+    )
+    found = reading.history(history.source, "lines", FieldMapping(ignored=history.ignored))
+    other = history.with_lines(found.lines)
+    other.notes, other.reinterpret = (*history.notes, *found.notes), found.reinterpret
+    other.assumptions = tuple(dict.fromkeys((*history.assumptions, *found.assumptions)))
+    return other
 
 
 def _of_file(file: Any, fields: Fields) -> History:

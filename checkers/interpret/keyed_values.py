@@ -18,6 +18,9 @@ from splitbrain.checkers.history import READS, Op, is_transaction
 KEYED = (
     "every value is a [key, value] pair, as in Jepsen's independent tests, so each key is checked separately"
 )
+#: The name in ``--field ignore=`` that leaves the pairs as they are, and that option.
+PAIRS = "pairs"
+WHOLE_VALUES = f"ignore={PAIRS}"
 _WITHOUT_ARGUMENT = frozenset({"acquire", "release", "lock", "unlock", "dequeue", "pop", "drain", "generate"})
 
 

@@ -15,18 +15,18 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers.compiled import events, layout_scanner, layouts
+from splitbrain.checkers.compiled import events, layout_scanner, layouts, timestamps
 from splitbrain.checkers.compiled.arrays import (
     Column,
     counting,
     full,
     group_order,
     group_starts,
-    is_rising,
     take,
 )
 from splitbrain.checkers.compiled.layout_scanner import (
     HAS_NAMES,
+    HAS_TIMES,
     HAS_WORDS,
     IS_DATA,
     IS_GROUP,
@@ -36,14 +36,16 @@ from splitbrain.checkers.compiled.layout_scanner import (
 )
 from splitbrain.checkers.compiled.lexer import Lexer
 from splitbrain.checkers.compiled.span_order import NO_RETURN, Schedule
+from splitbrain.checkers.formats.parsed import Parsed
 from splitbrain.checkers.formats.positions import Where
 from splitbrain.checkers.history import Op
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.interpret import etcd, spans
 from splitbrain.checkers.interpret.clients import may_be_client, number_clients
+from splitbrain.checkers.interpret.event_lists import has_id
 from splitbrain.checkers.interpret.field_table import Columns
 from splitbrain.checkers.interpret.fields import EXTRA_ROLES, RESERVED, FieldMapping
-from splitbrain.checkers.interpret.maps import read_maps
+from splitbrain.checkers.interpret.maps import read_events
 from splitbrain.checkers.interpret.operands import (
     LAYOUTS_MAX,
     CodedColumn,
@@ -54,7 +56,14 @@ from splitbrain.checkers.interpret.operands import (
 from splitbrain.checkers.interpret.reading import Reading
 from splitbrain.checkers.interpret.records import Record, field_of, is_client, plain, says_nothing
 from splitbrain.checkers.interpret.span_fields import REQUESTS, RESPONSES
-from splitbrain.checkers.interpret.times import moments
+from splitbrain.checkers.interpret.span_times import (
+    SECOND,
+    RecordedTimes,
+    decode_times,
+    duration_units,
+    take_times,
+)
+from splitbrain.checkers.interpret.times import holds_times
 from splitbrain.checkers.interpret.vocabulary import is_annotation, leaf, outcome_of
 
 _MARK = "730198645271"
@@ -69,6 +78,7 @@ def _traits(path: str, mapping: FieldMapping) -> int:
     if sources:
         renamed = [source for source in sources if source.role not in EXTRA_ROLES]
         is_data = not any(source.words or source.role in {"type", "f", "node"} for source in renamed)
+        traits |= HAS_TIMES * (is_data and all(holds_times(source.role) for source in sources))
         return traits | IS_DATA * is_data | HAS_NAMES * any(source.role == "process" for source in renamed)
     if path in mapping.ignored:
         return traits | IS_DATA | IS_SKIMMED
@@ -77,6 +87,8 @@ def _traits(path: str, mapping: FieldMapping) -> int:
         traits |= IS_GROUP
     if leaf(path) in spans.INTERPRETED_NAMES or path in {"node", "final"}:
         return traits
+    if holds_times(path):
+        return traits | IS_DATA | HAS_TIMES
     is_in_value = mapping.terms is not None or top in {"result", "answer"}
     if is_annotation(path) and not spans.is_known(path) and not is_in_value:
         traits |= IS_SKIMMED
@@ -90,6 +102,9 @@ def _placeholder(token: int) -> Any:
         layouts.ANY_INTEGER: number,
         layouts.ANY_FRACTION: float(f"{_MARK}.5"),
         layouts.ANY_TEXT: str(number),
+        timestamps.DECIMAL_TIME: float(f"{_MARK}.5"),
+        timestamps.ZONED_DATE: str(number),
+        timestamps.LOCAL_DATE: str(number),
         layouts.ANY_LIST: [number],
         layouts.ANY_PAIR: [number],
         layouts.ANY_MAP: {_MARK: number},
@@ -107,6 +122,8 @@ class ScannedRecords:
         self._paths: list[tuple[int, str, str]] = []
         #: By the identity of each placeholder, the position of its field, and the placeholder to keep it alive.
         self._placeholders: dict[int, tuple[int, Any]] = {}
+        #: By identity, the tokens of the placeholders for times, whose text the scanner has not kept.
+        self._times: dict[int, int] = {}
 
     def __len__(self) -> int:
         return self._layouts.layout.size
@@ -142,6 +159,8 @@ class ScannedRecords:
                 raise UnusualError
             if (value := _placeholder(token)) is not None:
                 self._placeholders[id(value)] = position, value
+                if token <= timestamps.DECIMAL_TIME:
+                    self._times[id(value)] = token
             elif token == layouts.GROUP:
                 value = groups[path] = {}
             else:
@@ -162,7 +181,7 @@ class ScannedRecords:
         rows = [{field_of(name): value for name, value in record.items()} for record in records]
         if etcd.is_request(rows[0].get("input")):
             raise UnusualError
-        calls, returns = self._span_times(spans.recorded_times(rows))
+        calls, returns = self._span_times(take_times(rows))
         indexes, clients = self._clients(rows)
         found, rests, notes = spans.take_spans(
             rows, self._form, "", str, self._mapping.terms, values_of=self._values_of
@@ -194,11 +213,16 @@ class ScannedRecords:
             extras=extras,
             is_whole=True,
             names_processes=clients != [None],
-            is_sorted=True,
+            has_statuses=spans.has_statuses(rows),
+            is_complete=True,
         )
 
     def _read_events(self, records: Sequence[Record], where: Where) -> Reading:
-        reading = read_maps(records, self._form, "", str, mapping=FieldMapping(terms=self._mapping.terms))
+        rows = list(map(plain, records))
+        is_unnamed = {row.get("f") is None for row in rows} == {True, False}
+        if is_unnamed or any(row.get("process") is None and has_id(row) for row in rows):  # see `event_lists`
+            raise UnusualError
+        reading = read_events(Parsed(rows, self._form, str), "", self._mapping)
         for row in map(plain, records):
             is_merged = row.get("result") is not None and isinstance(row.get("value"), list)
             is_read_or_txn = field_of(row.get("f")) != "cas" and self._mapping.terms is None
@@ -211,7 +235,7 @@ class ScannedRecords:
         if not any(type(op.process) is int for op in reading.lines):
             clients = number_clients(reading.lines, self._mapping.ignored)
             reading = (
-                reading if clients.unused else replace(reading, lines=clients.lines, notes=clients.notes)
+                reading if clients.assumptions else replace(reading, lines=clients.lines, notes=clients.notes)
             )
         table, templates, places = self._table, reading.lines, self._every_record
         table.index.adopt(
@@ -222,11 +246,7 @@ class ScannedRecords:
             _integers(self._codes(op.process if type(op.process) is int else 0 for op in templates))
         )
         extras = self._fill(places, self._layouts.layout.column(), templates, reading.extras)
-        times = None
-        if reading.times and any(time is not None for time in reading.times):
-            times = CodedColumn(table, self._codes(reading.times))
-            if all(map(says_nothing, times)):  # then another field may have the times
-                raise UnusualError
+        times, unit = self._event_times(reading)
         is_complete = any(op.type == "invoke" and is_client(op) for op in templates) and not any(
             type(op.process) is not int and (is_client(op) or may_be_client(op)) for op in templates
         )
@@ -236,20 +256,9 @@ class ScannedRecords:
             times=times,
             where=where,
             extras=extras,
-            is_sorted=is_complete and self._is_in_order(reading, times),
+            unit=unit,
+            is_complete=is_complete,
         )
-
-    def _is_in_order(self, reading: Reading, times: CodedColumn | None) -> bool:
-        """Whether `checkers.interpret.order` would leave the events as they are, without a note."""
-        if reading.numbered or (times is None and not reading.timed):
-            return is_rising(self._table.index.column(), 1)
-        if reading.timed or times is None:
-            return is_rising(self._table.time.column(), 0)
-        integers = times.codes[:]
-        if None not in (reading.times or ()) and layouts.decode_integers(integers):
-            return is_rising(integers, 0)
-        known = [time for time in moments(list(times), reading.unit) if time is not None]
-        return len(known) == len(times) and known == sorted(known)
 
     def _take_notes(self, templates: Sequence[Op]) -> dict[int, Op]:
         """Move the events whose process is no number out of the columns."""
@@ -280,7 +289,7 @@ class ScannedRecords:
         return {name: CodedColumn(table, codes(_essence(name, column))) for name, column in extras.items()}
 
     def _position(self, value: Any) -> int | None:
-        if id(value) in self._placeholders:
+        if id(value) in self._placeholders and id(value) not in self._times:
             return self._placeholders[id(value)][0]
         if not isinstance(value, list | dict) and _MARK in str(value):
             raise UnusualError
@@ -314,17 +323,72 @@ class ScannedRecords:
     def _decode(self, codes: Column) -> list[Any]:
         return list(map(self._table.decode_value, codes))
 
-    def _span_times(self, times: spans.RecordedTimes) -> tuple[Column, Column]:
-        calls, returns = self._codes(times.calls), self._codes(times.returns)
-        if times.call_unit == times.return_unit and layout_scanner.decode_plain_times(
-            calls, returns, times.call_unit or 1
-        ):
-            return calls, returns
-        written = times._replace(calls=self._decode(calls), returns=self._decode(returns))
-        called, returned = spans.decode_times(written, "", str)
+    def _event_times(self, reading: Reading) -> tuple[Sequence[Any] | None, int]:
+        """Return the time of each record, and its unit."""
+        written = list(reading.times or ())
+        if all(time is None for time in written):
+            return None, 0
+        kind = self._kind_of_times(written)
+        if kind is not None and None not in written:
+            unit = reading.unit or (SECOND if kind is float else 1)
+            if times := self._nanoseconds(written, unit, self._first_time(written) if kind is str else 0):
+                return times, 0
+        coded = CodedColumn(self._table, self._codes(written))
+        if all(map(says_nothing, coded)):  # then another field may have the times
+            raise UnusualError
+        return coded, reading.unit
+
+    def _span_times(self, times: RecordedTimes) -> tuple[Column, Column]:
+        units = self._units(times)
+        if units is not None:
+            origin = self._first_time(times.calls) if self._kind_of_times(times.calls) is str else 0
+            calls = self._nanoseconds(times.calls, units[0], origin)
+            returns = self._nanoseconds(times.returns, units[1], 0 if times.duration_field else origin)
+            if calls and returns and timestamps.settle_returns(calls, returns, bool(times.duration_field)):
+                return calls, returns
+        written = times._replace(
+            calls=self._decode(self._codes(times.calls)), returns=self._decode(self._codes(times.returns))
+        )
+        called, returned = decode_times(written, "", str)
         if max(called) >= NO_RETURN:
             raise UnusualError
         return array("q", called), array("q", (NO_RETURN if time is None else time for time in returned))
+
+    def _units(self, times: RecordedTimes) -> tuple[int, int] | None:
+        """Return the units of calls and returns; None unless the scanner has read all as integers."""
+        if not times.duration_field:
+            kind = self._kind_of_times([*times.calls, *times.returns])
+            unit = times.call_unit or (SECOND if kind is float else 1)
+            return (unit, unit) if kind is not None and times.call_unit == times.return_unit else None
+        call_kind, kind = self._kind_of_times(times.calls), self._kind_of_times(times.returns)
+        if call_kind is None or kind is None or kind is str:
+            return None
+        first = self._first_time(times.calls) // (SECOND if id(times.calls[0]) in self._times else 1)
+        return duration_units(times, (call_kind, kind), first, "")
+
+    def _kind_of_times(self, written: Sequence[Any]) -> type | None:
+        """Return `str` for dates of one kind, `float` for decimals, `int` for integers, and None for anything else."""
+        kinds = {self._times.get(id(time), type(time)) for time in written if time is not None}
+        if kinds in ({timestamps.ZONED_DATE}, {timestamps.LOCAL_DATE}):
+            return str
+        return int if kinds <= {int} else float if kinds <= {int, timestamps.DECIMAL_TIME} else None
+
+    def _time_operands(self, written: Sequence[Any]) -> Column:
+        positions = {key: position for key, (position, _) in self._placeholders.items()}
+        return array(
+            "q", (operand_of(time, self._layouts, lambda one: positions.get(id(one))) for time in written)
+        )
+
+    def _first_time(self, written: Sequence[Any]) -> int:
+        return self._layouts.codes(full(1, 0), full(1, 0), self._time_operands(written[:1]))[0] >> 2
+
+    def _nanoseconds(self, written: Sequence[Any], unit: int, origin: int) -> Column | None:
+        """Return a time for each record, given that of each layout's record; None if one is out of range."""
+        by_token = {None: unit, timestamps.DECIMAL_TIME: unit // SECOND or -SECOND // unit}
+        factors = array("q", (by_token.get(self._times.get(id(time)), 1) for time in written))
+        layout = self._layouts.layout.column()
+        codes = self._layouts.codes(self._every_record, layout, self._time_operands(written))
+        return codes if timestamps.scale_times(codes, layout, factors, origin) else None
 
     def _clients(self, rows: Sequence[Record]) -> tuple[Column, list[Any]]:
         codes = self._codes(map(spans.recorded_client, rows))

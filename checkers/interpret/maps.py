@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import replace
 from types import NoneType
 from typing import Any
 
-from splitbrain.checkers.formats.positions import Position, Where
-from splitbrain.checkers.history import HistoryError, Op, Unused
-from splitbrain.checkers.history.usage import EITHER, explained_field_options
+from splitbrain.checkers.formats.parsed import NO_HEADER, Header, Parsed
+from splitbrain.checkers.formats.positions import Position
+from splitbrain.checkers.history import HistoryError, Op
+from splitbrain.checkers.history.assumptions import EITHER, Assumption, explained_field_options
+from splitbrain.checkers.interpret.event_lists import as_operations, name_completions
 from splitbrain.checkers.interpret.extras import column_for
-from splitbrain.checkers.interpret.fields import NO_MAPPING, FieldMapping, leaves
-from splitbrain.checkers.interpret.reading import Reading
+from splitbrain.checkers.interpret.fields import FieldMapping, leaves
+from splitbrain.checkers.interpret.reading import Metadata, Reading
 from splitbrain.checkers.interpret.recorded import move_to_values
 from splitbrain.checkers.interpret.records import FIELDS, Record, field_of, operation, plain, says_nothing
 from splitbrain.checkers.interpret.spans import is_span, read_spans
@@ -20,42 +22,32 @@ from splitbrain.checkers.interpret.suggestions import suggest_layout
 from splitbrain.checkers.interpret.times import column_of, columns_in
 
 
-def read_maps(
-    records: Sequence[Record],
-    form: str,
-    source: str,
-    where: Where,
-    *,
-    mapping: FieldMapping = NO_MAPPING,
-    where_inside: Where = "operation {}".format,
-    fault: Callable[[int, HistoryError], HistoryError] = lambda _, error: error,
-) -> Reading:
-    """The history that the maps tell.
-
-    Args:
-        records: one for each line, or for each operation with both of its times (`checkers.interpret.spans`).
-        form: name of the format.
-        source: name of the file, for messages.
-        where: what to call the record of a place in messages.
-        mapping: the user's names of fields.
-        where_inside: the same for the operations of a file that is one map around them.
-        fault: a better error for the record of that place, where the reader knows one.
+def read_parsed(parsed: Parsed, source: str, mapping: FieldMapping) -> Reading:
+    """Turn the records of a parser into events.
 
     Raises:
         HistoryError: a record is no operation.
     """
-    inside = _inside(records)
-    if inside is not None:
-        reading = read_maps(inside, form, source, where_inside, mapping=mapping)
-        return _with_envelope(reading, records[0], mapping)
-    records = mapping.apply(records, source)
+    inside = _inside(parsed.records)
+    if inside is None:
+        reading = _read_records(parsed, source, mapping)
+    else:
+        reading = read_parsed(Parsed(inside, parsed.format, parsed.where_inside), source, mapping)
+        reading = _with_envelope(reading, parsed.records[0], mapping)
+    reading = replace(reading, bare_mismatch=parsed.format in {"edn", "jepsen-log"})
+    return with_header(reading, parsed.header).cut_off(parsed.truncation)
+
+
+def _read_records(parsed: Parsed, source: str, mapping: FieldMapping) -> Reading:
+    operations = as_operations(parsed, source, mapping)
+    parsed = operations or parsed._replace(records=mapping.apply(parsed.records, source))
+    records = parsed.records
     try:
         if records and is_span(records[0]):
-            return read_spans(records, form, source, where, mapping.terms)
+            return read_spans(records, parsed.format, source, parsed.where, mapping.terms)
         fields = [plain(record) for record in records]
-        if mapping.terms is not None:
-            move_to_values(fields, mapping.terms, form)
-        return _read_events(fields, form, source, where, fault)
+        name_completions(fields)
+        return read_events(parsed._replace(records=fields), source, mapping)
     except HistoryError as error:
         suggested = suggest_layout(records)
         if not suggested:
@@ -64,13 +56,25 @@ def read_maps(
         raise HistoryError(f"{error}; or map the file's fields and values with {options}") from None
 
 
-def _read_events(
-    fields: Sequence[dict[str, Any]],
-    form: str,
-    source: str,
-    where: Where,
-    fault: Callable[[int, HistoryError], HistoryError],
-) -> Reading:
+def with_header(reading: Reading, header: Header) -> Reading:
+    """Override the format's defaults with the values in the header."""
+    implied = reading.told
+    told = Metadata(
+        model=header.model or (None if header.checkers else implied.model),
+        initial=implied.initial if header.initial is None else header.initial,
+        checkers=header.checkers or (() if header.model else implied.checkers),
+        is_native=header is not NO_HEADER,
+    )
+    unused = (Assumption(f'the field "{name}" of the header') for name in header.others)
+    return replace(reading, told=told, assumptions=(*reading.assumptions, *unused))
+
+
+def read_events(parsed: Parsed, source: str, mapping: FieldMapping) -> Reading:
+    """Turn records that are single events, already mapped and `plain`, into a reading. It changes them."""
+    fields: Any = parsed.records
+    form, where = parsed.format, parsed.where
+    if mapping.terms is not None:
+        move_to_values(fields, mapping.terms, form)
     times, unit = _times(fields)
     if not all(
         type(one.get("time")) in {int, NoneType} for one in fields
@@ -82,7 +86,7 @@ def _read_events(
         try:
             lines.append(operation(one, place, Position(source, where, place)))
         except HistoryError as error:
-            raise fault(place, error) from None
+            raise (None if mapping.needs_records else parsed.syntax_error(place)) or error from None
     numbered = not any(says_nothing(one.get("index")) for one in fields)
     times_ns = [None if says_nothing(time) else time for time in (one.get("time_ns") for one in fields)]
     reading = Reading(
@@ -118,7 +122,7 @@ def _with_envelope(reading: Reading, envelope: Record, mapping: FieldMapping) ->
     }
     initial = fields.pop("initial", None)
     unused = [
-        Unused(
+        Assumption(
             f"the top-level field {name}",
             EITHER if name.startswith("init") else (),
             remedy=f"give its value with --initial, and add --field ignore={name}",
@@ -127,7 +131,7 @@ def _with_envelope(reading: Reading, envelope: Record, mapping: FieldMapping) ->
         if name not in mapping.ignored
     ]
     told = reading.told if initial is None else replace(reading.told, initial=initial)
-    return replace(reading, told=told, unused=(*reading.unused, *unused))
+    return replace(reading, told=told, assumptions=(*reading.assumptions, *unused))
 
 
 def _times(fields: Sequence[dict[str, Any]]) -> tuple[list[Any], int]:

@@ -1,191 +1,315 @@
-"""The order of events, where the lines of a file stand in another one.
-
-People sort what they export: by process, by key, newest first. The order of a history is real time, so lines are put
-back into it where the file says what it is.
+"""The order of events, which the lines of a file need not have: people sort what they export, and join logs.
 
 Rules of this module
-    1. An ``index`` that each line has, each another one, is the order.
-    2. Else times are, where the lines were clearly sorted by something else: the times fall from line to line, or the
-       lines stand in blocks of one process, key, f, type or node and times rise within each block. Equal times are
-       then concurrent.
-    3. Times are not believed where a process would complete what it has not begun, and the lines have no such fault.
-    4. Else the order of the lines is. Times that go back a little here and there are of several clocks.
-    5. Where some lines have no time, the order of the lines is, and a note says so. It is refused where rule 2 says of
-       the other lines that they were sorted by something else.
+    1. A unique ``index`` on each line states the order.
+    2. Otherwise the candidates are the order of the lines and that of the times, in which equal times are concurrent.
+       An order in which a process completes what it has not invoked is no candidate.
+    3. Neither is that of lines that are clearly arranged by something else: newest first, or in runs of rising times
+       that share no process, key, f, type or node.
+    4. If both remain and differ, the choice is an assumption.
+    5. Joined logs may use the same process numbers. Where that keeps the times from being an order, a process whose
+       times start again gets a new number.
 """
 
 from __future__ import annotations
 
-import itertools
-import operator
-from collections.abc import Callable, Sequence
+from array import array
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
+from functools import cached_property
+from itertools import chain
 from typing import NamedTuple
 
-import msgspec
+from msgspec.structs import replace
 
+from splitbrain.checkers.compiled import events
+from splitbrain.checkers.compiled.arrays import Column, counting, inverse, is_rising, sort_order, take
+from splitbrain.checkers.compiled.event_order import (
+    alternates,
+    first_fall,
+    first_tie,
+    is_grouped,
+    split_processes,
+)
+from splitbrain.checkers.formats.positions import Where
 from splitbrain.checkers.history import HistoryError, Op
+from splitbrain.checkers.history.assumptions import EITHER, INVALID, Alternative, Assumption
+from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.values import freeze
+from splitbrain.checkers.interpret.records import is_client
 
 ORDERS = ("auto", "index", "time", "lines")
-_COLUMNS = ("process", "key", "f", "type", "node")
+_BY_TIME = Alternative(order="time", meaning="if all times are from one clock")
+_BY_LINES = Alternative(order="lines", meaning="if each line was written when its event happened")
 
 
 class Ordered(NamedTuple):
-    """Lines in the order of events; whether it is that of their ``time_ns``; a note where they were moved."""
+    """Events in their order.
+
+    Attributes:
+        timed: whether that is the order of their ``time_ns``.
+        is_renumbered: whether their indexes were replaced with their places in the file.
+    """
 
     lines: Sequence[Op]
-    by_time: bool = False
-    note: str = ""
+    timed: bool
+    notes: tuple[str, ...] = ()
+    assumptions: tuple[Assumption, ...] = ()
+    is_renumbered: bool = False
 
 
-def in_order(
-    lines: Sequence[Op],
-    times: Callable[[], Sequence[int | None]],
-    *,
-    numbered: bool,
-    order: str,
-    source: str,
-    where: Callable[[int], str],
-) -> Ordered:
-    """The lines in the order of events.
+class FileOrder:
+    """Events as they stand in a file, as objects or in columns.
 
     Args:
-        lines: as they stood in the file.
-        times: gives one for each, None for a line that has none; called only where times may count.
-        numbered: whether each line had an index.
-        order: one of `ORDERS`.
-        source: name of the file, for messages.
-        where: what to call the line of a place in messages.
-
-    Raises:
-        HistoryError: what the order was to be taken from is not there.
+        numbered: whether each has an index.
+        timed: whether each has a ``time_ns``.
     """
-    if order not in ORDERS:
-        raise HistoryError(f"{source}: unknown order {order!r}: use one of {', '.join(ORDERS)}")
-    if order == "lines" or len(lines) < 2:
-        return Ordered(lines)
-    numbers = [op.index for op in lines] if numbered else []
-    if numbers and numbers[0] == numbers[1] and len(set(numbers)) == 1:
-        # Some programs write 0 or -1 where there is none.
-        lines = [msgspec.structs.replace(op, index=place) for place, op in enumerate(lines)]
-        numbers = []
-    if order in {"auto", "index"} and numbers:
-        if _rises(numbers):
-            return Ordered(lines)
-        if len(set(numbers)) == len(lines):
-            return Ordered(_sorted(lines, numbers), note=_note(numbers, "index", source))
-    told = [] if order == "index" else _with_notes(lines, times())
-    known = [time for time in told if time is not None]
-    if order == "index" or (order == "time" and len(known) < len(lines)):
-        raise HistoryError(f"{source}: not every line has a unique {order}: choose another --order")
-    if not known:
-        return Ordered(lines)
-    if len(known) < len(lines):
-        return _by_lines(lines, told, source, where)
-    return _by_time(lines, known, source, always=order == "time")
+
+    def __init__(
+        self, lines: Sequence[Op], source: str, where: Where, *, numbered: bool, timed: bool
+    ) -> None:
+        self._lines, self._source, self._where = lines, source, where
+        self._numbered, self._timed = numbered, timed
+        self._table = lines.table if isinstance(lines, Events) else None
+
+    def ordered(self, order: str, read_times: Callable[[], Sequence[int | None]]) -> Ordered:
+        """Apply the rules of the module, or the order that the user chose.
+
+        Raises:
+            HistoryError: the file lacks what that order needs.
+        """
+        if order not in ORDERS:
+            raise HistoryError(f"{self._source}: unknown order {order!r}: use one of {', '.join(ORDERS)}")
+        if len(self._lines) < 2:
+            return Ordered(self._lines, self._timed)
+        if order == "lines":
+            return self._unmoved()._replace(
+                timed=self._timed and is_rising(_comparable(self._field("time_ns")), 0)
+            )
+        if order != "time" and self._numbered and not self._repeats_indexes:
+            return self._by_index()
+        if order == "index" and self._numbered and is_rising(self._indexes, 0):
+            return self._unmoved()
+        times = () if order == "index" else self._field("time_ns") if self._timed else read_times()
+        times = _with_notes(self._lines, times)
+        known = times if isinstance(times, array) else [time for time in times if time is not None]
+        if len(known) == len(self._lines):
+            return self._by_time(known, is_chosen=order == "time")
+        if order != "auto":
+            raise HistoryError(f"{self._source}: not every line has a unique {order}: choose another --order")
+        return self._partly_timed(times) if known else self._unmoved()
+
+    def _field(self, name: str) -> Sequence[int]:
+        if self._table is None:
+            return [getattr(op, name) for op in self._lines]
+        return (self._table.index if name == "index" else self._table.time).column()
+
+    @cached_property
+    def _indexes(self) -> Column:
+        return _comparable(self._field("index"))
+
+    @cached_property
+    def _repeats_indexes(self) -> bool:
+        if not self._numbered or is_rising(self._indexes, 1):
+            return False
+        return not is_rising(take(self._indexes, sort_order(self._indexes)), 1)
+
+    @cached_property
+    def _processes(self) -> Column:
+        if self._table is not None:
+            return self._table.process.column()
+        return _codes(op.process if type(op.process) is int else 0 for op in self._lines)
+
+    @cached_property
+    def _labels(self) -> Column:
+        if self._table is not None:
+            return self._table.label.column()
+        return array(
+            "q",
+            (
+                events.NOTE
+                if type(op.process) is not int
+                else events.INVOKE
+                if op.type == "invoke"
+                else events.OK
+                for op in self._lines
+            ),
+        )
+
+    def _places(self) -> Column:
+        return counting(0, len(self._lines))
+
+    def _unmoved(self, *assumptions: Assumption) -> Ordered:
+        if not self._repeats_indexes:
+            return Ordered(self._lines, self._timed, (), assumptions)
+        if assumptions or min(self._indexes) == max(
+            self._indexes
+        ):  # some programs write 0 or -1 for no index
+            return self._moved(self._places(), self._field("time_ns"))._replace(assumptions=assumptions)
+        return Ordered(list(self._lines), self._timed)  # pairing objects reports the repetition
+
+    def _moved(self, order: Column, times: Sequence[int], split: Column | None = None) -> Ordered:
+        """Return the events in another order, with these times, and with the processes of rule 5 if there are any."""
+        indexes = self._places() if self._repeats_indexes else self._field("index")
+        shift = 0
+        if split is not None and self._table is None:
+            shift = max(op.process if type(op.process) is int else 0 for op in self._lines) - max(
+                self._processes
+            )
+
+        def moved(place: int) -> Op:
+            op = self._lines[place]
+            process = (
+                op.process
+                if split is None or split[place] == self._processes[place]
+                else split[place] + shift
+            )
+            return replace(op, index=indexes[place], time_ns=times[place], process=process)
+
+        lines: Sequence[Op]
+        if isinstance(self._lines, Events) and isinstance(times, array) and isinstance(indexes, array):
+            table = self._lines.table.reordered(order, indexes, times, split or self._processes)
+            places = inverse(order) if self._lines.encoded else order
+            lines = Events(
+                table, dict(sorted((places[place], moved(place)) for place in self._lines.encoded))
+            )
+        else:
+            lines = list(map(moved, order))
+        return Ordered(lines, self._timed, is_renumbered=self._repeats_indexes)
+
+    def _by_index(self) -> Ordered:
+        fall = first_fall(self._indexes)
+        if fall < 0:
+            return self._unmoved()
+        moved = self._moved(sort_order(self._indexes), self._field("time_ns"))
+        return moved._replace(notes=(self._note("index", self._field("index"), fall),))
+
+    def _note(self, name: str, keys: Sequence[int], fall: int) -> str:
+        return (
+            f"{self._source}: events were sorted by {name}, because the file has them out of order (it lists {name} "
+            f"{keys[fall - 1]} above {name} {keys[fall]}); use --order lines to keep the file's order"
+        )
+
+    def _by_time(self, times: Sequence[int], *, is_chosen: bool) -> Ordered:
+        keys = _comparable(times)
+        fall = first_fall(keys)
+        if fall < 0 and is_chosen and (self._repeats_indexes or not self._timed):
+            return self._moved(self._places(), times)._replace(timed=True)
+        if fall < 0:
+            return self._unmoved(*self._on_ties(keys, times))
+        is_reversed = is_rising(keys[::-1], 0)
+        order = self._places()[::-1] if is_reversed else sort_order(keys)
+        times_pair, split = self._pairing(order, keys)
+        lines_pair = alternates(self._places(), self._processes, self._labels)
+        subject = f"the order of events (time {times[fall]} stands below time {times[fall - 1]})"
+        if lines_pair and not times_pair and not is_chosen:
+            chosen = "was taken from the lines, because by its times a process would complete what it has not invoked"
+            return self._unmoved(Assumption(subject, chosen=chosen))
+        is_clear = is_chosen or (times_pair and not lines_pair)
+        is_clear = is_clear or (split is None and (is_reversed or self._is_grouped(keys)))
+        if not is_clear and not self._timed:
+            return self._unmoved(
+                Assumption(subject, EITHER, (_BY_TIME,), _BY_LINES.option, "was taken from the lines")
+            )
+        doubt = Assumption(subject, EITHER, (_BY_LINES,), _BY_TIME.option, "was taken from the times")
+        notes = [] if is_chosen else [self._note("time", times, fall)]
+        notes += [] if split is None else ["a process whose times start again got a new number from there on"]
+        moved = self._moved(order, times, split)
+        return moved._replace(timed=True, notes=tuple(notes), assumptions=() if is_clear else (doubt,))
+
+    def _pairing(self, order: Column, keys: Column) -> tuple[bool, Column | None]:
+        """Return whether the events pair in the order of their times, and the processes if that needs rule 5."""
+        if alternates(order, self._processes, self._labels):
+            return True, None
+        split = split_processes(keys, self._processes, self._labels, max(self._processes) + 1)
+        return (True, split) if alternates(order, split, self._labels) else (False, None)
+
+    def _on_ties(self, keys: Column, times: Sequence[int]) -> Iterator[Assumption]:
+        """The order of the lines is the stricter one, so a pass under it holds for both."""
+        if self._timed or keys[0] == keys[-1] or is_rising(keys, 1):
+            return
+        if (tie := first_tie(keys, self._processes, self._labels)) >= 0:
+            yield Assumption(
+                f"the order of events with equal times (such as {times[tie]})",
+                INVALID,
+                (Alternative(order="time", meaning="if such events are concurrent"),),
+                _BY_LINES.option,
+                "was taken from the lines",
+            )
+
+    def _is_grouped(self, keys: Column) -> bool:
+        """Apply rule 3 to the events of clients."""
+        lines, table = self._lines, self._table
+        if table is None or not isinstance(lines, Events):
+            places = array("q", (place for place, op in enumerate(lines) if is_client(op)))
+            names = ("process", "key", "f", "type", "node")
+            columns: Iterable[tuple[Column, int]] = (
+                (_codes(freeze(getattr(op, name)) for op in lines), -1) for name in names
+            )
+        else:
+            notes = {place for place, op in lines.encoded.items() if not is_client(op)}
+            places = array("q", (n for n in range(len(lines)) if n not in notes)) if notes else self._places()
+            masks = (
+                events.WORD_MASK << events.F_SHIFT,
+                events.TYPE_MASK,
+                events.WORD_MASK << events.NODE_SHIFT,
+            )
+            columns = chain(
+                [(self._processes, -1)],
+                ((self._labels, mask) for mask in masks),
+                ((array("q", map(table.identity, codes)), -1) for codes in [table.key.column()]),
+            )
+        times = take(keys, places)
+        return not is_rising(times, 0) and any(
+            is_grouped(times, take(column, places), mask) for column, mask in columns
+        )
+
+    def _partly_timed(self, times: Sequence[int | None]) -> Ordered:
+        """Keep the order of the lines, unless the lines that have a time show that it is another one."""
+        timed = [
+            (op, time)
+            for op, time in zip(self._lines, times, strict=True)
+            if time is not None and is_client(op)
+        ]
+        known, without = [time for _, time in timed], self._where(times.index(None))
+        part = FileOrder([op for op, _ in timed], self._source, self._where, numbered=False, timed=False)
+        found = part.ordered("auto", lambda: known)
+        if found.timed or any(one.overturns == EITHER for one in found.assumptions):
+            fall = first_fall(_comparable(known))
+            raise HistoryError(
+                f"{self._source}: the lines are not in time order (time {known[fall - 1]} comes before time "
+                f"{known[fall]}) and cannot be sorted, because {without} has no time; give each line a time, or use "
+                "--order lines to keep the file's order"
+            )
+        note = (
+            f"{self._source}: events were taken in line order, because the time is missing on {times.count(None)} of "
+            f"{len(times)} lines (first on {without})"
+        )
+        return self._unmoved()._replace(notes=(note,))
+
+
+def _comparable(values: Sequence[int]) -> Column:
+    """Return the values as a column, or their ranks if they do not fit into 64 bits."""
+    try:
+        return values if isinstance(values, array) else array("q", values)
+    except OverflowError:
+        ranks = {value: rank for rank, value in enumerate(sorted(set(values)))}
+        return array("q", map(ranks.__getitem__, values))
+
+
+def _codes(values: Iterable[Hashable]) -> Column:
+    codes: dict[Hashable, int] = {}
+    return array("q", (codes.setdefault(value, len(codes)) for value in values))
 
 
 def _with_notes(lines: Sequence[Op], times: Sequence[int | None]) -> Sequence[int | None]:
     """The times, where a line that is no client's and has none gets that of the line before it."""
-    if None not in times:
+    if isinstance(times, array) or None not in times:
         return times
     told = list(times)
     last = next((time for time in times if time is not None), None)
     for place, op in enumerate(lines):
-        if told[place] is None and _is_note(op):
+        if told[place] is None and not is_client(op):
             told[place] = last
         last = last if told[place] is None else told[place]
     return told
-
-
-def _is_note(op: Op) -> bool:
-    """Whether the line is nobody's operation; a process that was left out is an empty name here."""
-    return type(op.process) is str and op.process != ""
-
-
-def _by_lines(
-    lines: Sequence[Op], times: Sequence[int | None], source: str, where: Callable[[int], str]
-) -> Ordered:
-    """By rule 5."""
-    timed = [
-        (op, time) for op, time in zip(lines, times, strict=True) if time is not None and not _is_note(op)
-    ]
-    ops, known = [op for op, _ in timed], [time for _, time in timed]
-    without = where(times.index(None))
-    sorted_ = not _rises(known) and _sorted_by_another(ops, known)
-    if sorted_ and (_alternates(_sorted(ops, known)) or not _alternates(ops)):  # else by rule 3
-        one, other = next(pair for pair in itertools.pairwise(known) if pair[0] > pair[1])
-        raise HistoryError(
-            f"{source}: the lines are not in time order (time {one} comes before time {other}) and "
-            f"cannot be sorted, because {without} has no time; give each line a time, or use --order "
-            "lines to keep the file's order"
-        )
-    missing = sum(time is None for time in times)
-    return Ordered(
-        lines,
-        note=f"{source}: events were taken in line order, because the time is missing on {missing} of "
-        f"{len(lines)} lines (first on {without})",
-    )
-
-
-def _by_time(lines: Sequence[Op], times: Sequence[int], source: str, *, always: bool) -> Ordered:
-    """By rules 2 to 4."""
-    if _rises(times) or not (always or _sorted_by_another(lines, times)):
-        return Ordered(lines)
-    note, stood = _note(times, "time", source), lines
-    if _rises(times[::-1]):
-        lines, times = lines[::-1], times[::-1]
-    timed = [
-        op if op.time_ns == time else msgspec.structs.replace(op, time_ns=time)
-        for op, time in zip(lines, times, strict=True)
-    ]
-    moved = _sorted(timed, times)
-    if not always and not _alternates(moved) and _alternates(stood):
-        return Ordered(stood)
-    return Ordered(moved, by_time=True, note=note)
-
-
-def _alternates(lines: Sequence[Op]) -> bool:
-    """Whether each process completes what it has begun before it begins the next."""
-    begun: set[int | str] = set()
-    for op in lines:
-        if type(op.process) is not int:
-            continue
-        if (op.type == "invoke") == (op.process in begun):
-            return False
-        begun ^= {op.process}
-    return True
-
-
-def _sorted(lines: Sequence[Op], keys: Sequence[int]) -> Sequence[Op]:
-    return [lines[n] for n in sorted(range(len(keys)), key=keys.__getitem__)]
-
-
-def _note(keys: Sequence[int], name: str, source: str) -> str:
-    place = next(n for n, (one, other) in enumerate(itertools.pairwise(keys), 1) if one > other)
-    return (
-        f"{source}: events were sorted by {name}, because the file has them out of order (it lists {name} "
-        f"{keys[place - 1]} above {name} {keys[place]}); use --order lines to keep the file's "
-        "order"
-    )
-
-
-def _rises(keys: Sequence[int]) -> bool:
-    return all(map(operator.le, keys, itertools.islice(keys, 1, None)))
-
-
-def _sorted_by_another(lines: Sequence[Op], times: Sequence[int]) -> bool:
-    """Whether the lines were sorted by something else than their times, which do not rise."""
-    return _rises(times[::-1]) or any(_in_blocks(lines, times, column) for column in _COLUMNS)
-
-
-def _in_blocks(lines: Sequence[Op], times: Sequence[int], column: str) -> bool:
-    """Whether equal values of the column stand together, in more than one block, with rising times in each."""
-    seen = set()
-    get = operator.attrgetter(column)
-    for value, block in itertools.groupby(range(len(lines)), key=lambda n: freeze(get(lines[n]))):
-        places = list(block)
-        if value in seen or not _rises(times[places[0] : places[-1] + 1]):
-            return False
-        seen.add(value)
-    return len(seen) > 1

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -11,29 +11,33 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.formats.positions import Where, locate
-from splitbrain.checkers.history import CheckerCall, History, HistoryError, ModelTerms, Op, Unused
+from splitbrain.checkers.history import CheckerCall, History, HistoryError, Op
+from splitbrain.checkers.history.assumptions import Assumption
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.interpret.clients import number_clients
+from splitbrain.checkers.interpret.errors import assumptions_on_errors, with_stated_meanings
 from splitbrain.checkers.interpret.extras import Interpretation, interpret
 from splitbrain.checkers.interpret.field_table import Columns
-from splitbrain.checkers.interpret.fields import NO_MAPPING, FieldMapping
-from splitbrain.checkers.interpret.keyed_values import KEYED, apart, by_key
-from splitbrain.checkers.interpret.order import Ordered, in_order
+from splitbrain.checkers.interpret.fields import NO_MAPPING, RESERVED, FieldMapping
+from splitbrain.checkers.interpret.keyed_values import KEYED, PAIRS, apart, by_key
+from splitbrain.checkers.interpret.order import FileOrder
 from splitbrain.checkers.interpret.recorded import may_have_keys, with_keys
 from splitbrain.checkers.interpret.records import complete, is_client, named_txn
 from splitbrain.checkers.interpret.times import NoTimeError, moments
 
 #: Processes are left out on all lines of clients or on none, so the first lines tell.
 _SAMPLE = 100
+_Locator = Callable[[int, str], str | None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Metadata:
-    """What a file says of its history beside the operations."""
+    """What a file says of its history beside the operations; it `is_native` if it has splitbrain's header."""
 
     model: str | None = None
     initial: Any = None
     checkers: tuple[CheckerCall, ...] = ()
+    is_native: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +46,7 @@ class Reading:
 
     Attributes:
         lines: the operations; a process may be missing, see `checkers.interpret.records.complete`.
-        format: one of `checkers.formats.FORMATS`.
+        format: one of `checkers.interpret.files.FORMATS`.
         times: of each line, as it was written; None where they are in the lines already, or nowhere.
         unit: nanoseconds of the unit of plain numbers among the times, 0 where nothing names it.
         where: what to call the line of a place in messages.
@@ -57,9 +61,10 @@ class Reading:
         extras: the fields that are not those of `Op`, for `checkers.interpret.extras`.
         is_whole: whether an invocation and its completion come from one record.
         names_processes: see `History`.
-        unused: other input that the reader did not use; see `checkers.history.usage`.
+        assumptions: see `History`.
+        has_statuses: whether the file states the outcomes of operations.
         is_skimmed: whether the file has extra fields whose values were not kept.
-        is_sorted: whether the lines are `Events` that are complete and in order, with a number for each client.
+        is_complete: whether the lines are `Events` that are complete, with a number for each client.
     """
 
     lines: Sequence[Op]
@@ -77,32 +82,67 @@ class Reading:
     extras: Columns = field(default_factory=dict)
     is_whole: bool = False
     names_processes: bool = True
-    unused: tuple[Unused, ...] = ()
+    assumptions: tuple[Assumption, ...] = ()
+    has_statuses: bool = True
     is_skimmed: bool = False
-    is_sorted: bool = False
+    is_complete: bool = False
 
     def history(self, source: str, order: str, mapping: FieldMapping = NO_MAPPING) -> History:
-        """The history: with its extra fields applied, in the order of events, complete, with keys and values apart."""
-        if self.regular:
-            history = self.ordered(source, order)
-        else:
-            interpreted = self._interpreted(source, mapping)
-            regular = (
-                interpreted.as_regular() if mapping.terms is None and order in {"auto", "lines"} else None
-            )
-            interpreted = regular or replace(interpreted, lines=list(interpreted.lines))
+        """Interpret the events: apply extra fields, order them, fill in omissions, and examine their errors."""
+        reading, locator = self, self._locator()
+        if not self.regular:
+            reading = self._interpreted(source, mapping)
             if mapping.terms is not None:
-                interpreted = interpreted.with_times()
-            history = interpreted.ordered(source, order, mapping.terms)
-        history.ignored = mapping.ignored
-        if any(unused.mappings for unused in history.unused):
-            history.reinterpret = lambda more: self.history(source, order, mapping.extended(more))
+                reading = replace(reading, lines=list(reading.lines)).with_times()
+            reading, locator = reading.ordered(source, order)
+            is_usual = mapping.terms is None and PAIRS not in mapping.ignored
+            reading = (is_usual and reading.as_regular()) or reading.completed(source, mapping, locator)
+        history = History(
+            with_stated_meanings(reading.lines, mapping),
+            source=source,
+            timed=reading.timed,
+            bare_mismatch=self.bare_mismatch,
+            model=self.told.model,
+            initial=self.told.initial,
+            checkers=self.told.checkers,
+            format=self.format,
+            notes=reading.notes,
+            truncated=self.truncated,
+            locate=locator,
+        )
+        history.is_parsed, history.ignored, history.assumptions = (
+            self.format != "memory",
+            mapping.ignored,
+            reading.assumptions,
+        )
+        history.names_processes = self.names_processes and all(
+            op.process != "" for op in self.lines[:_SAMPLE]
+        )
+        if (
+            not (self.told.is_native or self.bare_mismatch) or self.is_whole
+        ):  # else the format defines its failures
+            has_statuses = self.has_statuses or any(
+                one.role in {"outcome", "error"} for one in mapping.sources
+            )
+            flags = {name.removeprefix(RESERVED) for name in self.extras}
+            history.assumptions += tuple(assumptions_on_errors(history, flags, has_statuses=has_statuses))
+        if any(one.alternatives for one in history.assumptions) or (mapping.terms and KEYED in history.notes):
+            history.reinterpret = lambda more, other="": self.history(
+                source, other or order, mapping.extended(more)
+            )
         return history
+
+    def cut_off(self, truncation: str) -> Reading:
+        """Return the reading of a file whose end is missing, if there is a note that says so."""
+        return replace(self, notes=(*self.notes, truncation), truncated=True) if truncation else self
+
+    def _locator(self) -> _Locator:
+        return partial(locate, self.lines, self.where)
 
     def _interpreted(self, source: str, mapping: FieldMapping) -> Reading:
         """Return the reading with numbers for named clients, and with its extra fields applied."""
         clients, extras = Interpretation(self.lines), None
-        if self.is_sorted:
+        if self.is_complete:
             from splitbrain.checkers.interpret import sampling  # noqa: PLC0415 - most files do not need it
 
             extras = sampling.interpret_columns(
@@ -118,7 +158,7 @@ class Reading:
             self,
             lines=extras.lines,
             notes=(*self.notes, *clients.notes, *extras.notes),
-            unused=(*self.unused, *clients.unused, *extras.unused),
+            assumptions=(*self.assumptions, *clients.assumptions, *extras.assumptions),
         )
 
     def is_as_recorded(self, *, uses_keys: bool) -> bool:
@@ -128,8 +168,8 @@ class Reading:
             self.is_skimmed or KEYED in self.notes or (uses_keys and may_have_keys(self.lines.samples))
         )
 
-    def as_regular(self) -> Reading | None:
-        """Move keys out of the values of sorted `Events`; None if `ordered` would change them in another way."""
+    def as_regular(self, *, in_place: bool = False) -> Reading | None:
+        """Move keys out of the values of sorted `Events`; None if `completed` would change them in another way."""
         events = self.lines
         if not isinstance(events, Events):
             return None
@@ -138,9 +178,12 @@ class Reading:
             return None
         if split is None:
             return replace(self, regular=True)
-        events.table.split_keys()
+        table = events.table
+        if not in_place:  # another interpretation may start from the same table
+            table = table.variant(table.label.column(), table.key.column()[:], table.value.column()[:])
+        table.split_keys()
         encoded = {place: apart(op) if is_client(op) else op for place, op in events.encoded.items()}
-        return replace(self, lines=Events(events.table, encoded), regular=True, notes=(*self.notes, KEYED))
+        return replace(self, lines=Events(table, encoded), regular=True, notes=(*self.notes, KEYED))
 
     def with_times(self) -> Reading:
         """Return the reading with its `times` in the lines, if every line has one."""
@@ -151,44 +194,32 @@ class Reading:
                 return replace(self, lines=[msgspec.structs.replace(op, time_ns=time) for op, time in pairs])
         return self
 
-    def ordered(self, source: str, order: str, terms: ModelTerms | None = None) -> History:
-        """The history of the lines as they are, without regard to extra fields."""
-        found = Ordered(self.lines)
-        notes: tuple[str, ...] = ()
-        locator = partial(locate, self.lines, self.where)
-        if not self.regular:
-            found = in_order(
-                self.lines,
-                lambda: self._moments(source),
-                numbered=self.numbered,
-                order=order,
-                source=source,
-                where=self.where,
-            )
-            is_timed = self.timed or found.by_time
-            whole, notes = complete(History(found.lines, source=source, timed=is_timed, locate=locator))
-            apart = by_key(whole) if terms is None else with_keys(whole) if terms.uses_keys else None
-            is_renamed = terms is None or (terms.mentions("txn") and terms.allows_shorthand_for("read"))
-            found = found._replace(lines=named_txn(apart or whole) if is_renamed else apart or whole)
-            notes = notes if apart is None else (*notes, KEYED)
-        history = History(
-            found.lines,
-            source=source,
-            timed=self.timed or found.by_time,
-            bare_mismatch=self.bare_mismatch,
-            model=self.told.model,
-            initial=self.told.initial,
-            checkers=self.told.checkers,
-            format=self.format,
-            notes=(*self.notes, *filter(None, (found.note,)), *notes),
-            truncated=self.truncated,
-            locate=locator,
+    def ordered(self, source: str, order: str) -> tuple[Reading, _Locator]:
+        """Return the reading in the order of events, and the function that finds an event in the file."""
+        in_file = FileOrder(self.lines, source, self.where, numbered=self.numbered, timed=self.timed)
+        found, where = in_file.ordered(order, partial(self._moments, source)), self.where
+        reading = replace(
+            self,
+            lines=found.lines,
+            timed=found.timed,
+            notes=(*self.notes, *found.notes),
+            assumptions=(*self.assumptions, *found.assumptions),
         )
-        history.is_parsed = True
-        history.unused = self.unused
-        is_nameless = not self.regular and any(op.process == "" for op in self.lines[:_SAMPLE])
-        history.names_processes = self.names_processes and not is_nameless
-        return history
+        is_by_place = found.is_renumbered or (
+            isinstance(self.lines, Events) and not (self.numbered or self.is_whole)
+        )
+        return reading, (lambda index, _type: where(index)) if is_by_place else self._locator()
+
+    def completed(self, source: str, mapping: FieldMapping, locator: _Locator) -> Reading:
+        """Return the reading with its omissions filled in, and with keys and values apart."""
+        lines, notes = complete(History(list(self.lines), source=source, timed=self.timed, locate=locator))
+        terms = mapping.terms
+        if PAIRS not in mapping.ignored and (terms is None or terms.uses_keys):
+            split = by_key(lines) if terms is None else with_keys(lines)
+            lines, notes = (lines, notes) if split is None else (split, (*notes, KEYED))
+        if terms is None or (terms.mentions("txn") and terms.allows_shorthand_for("read")):
+            lines = named_txn(lines)
+        return replace(self, lines=lines, notes=(*self.notes, *notes))
 
     def _moments(self, source: str) -> Sequence[int | None]:
         """When each line was, None where it does not say.
@@ -196,8 +227,6 @@ class Reading:
         Raises:
             HistoryError: a time cannot be read.
         """
-        if self.timed:
-            return [op.time_ns for op in self.lines]
         try:
             return moments(self.times or (), self.unit)
         except NoTimeError as error:

@@ -11,7 +11,7 @@ Rules of this module
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Any
 
@@ -93,7 +93,7 @@ TRANSACTIONS_ALONE = f"{ALONE}; transactions are checked with that limitation"
 _SINGLE = frozenset({"r", "read", "w", "write", "append"})
 
 #: Operations that put a value somewhere.
-TAKE_VALUES = frozenset({"write", "put", "append", "add", "enqueue", "push"})
+TAKE_VALUES = frozenset({"write", "put", "append", "add", "enqueue", "offer", "push"})
 
 Record = Mapping[Any, Any]
 
@@ -223,12 +223,6 @@ def process_of(value: Any) -> int | str:
 def is_client(op: Op) -> bool:
     """Whether the line is of a client, whose process may have been left out."""
     return type(op.process) is int or op.process == _NOBODY
-
-
-def column(texts: Sequence[str | None], read: Callable[[str], Any]) -> list[Any]:
-    """What the texts say; each distinct one is read once."""
-    said = {text: None if text is None else read(text) for text in set(texts)}
-    return [said[text] for text in texts]
 
 
 def complete(history: History) -> tuple[Sequence[Op], tuple[str, ...]]:

@@ -30,7 +30,8 @@ from splitbrain.checkers.compiled.layouts import (
 )
 from splitbrain.checkers.compiled.pairing import Pairs
 from splitbrain.checkers.formats.positions import Where
-from splitbrain.checkers.history import Op, Unused
+from splitbrain.checkers.history import Op
+from splitbrain.checkers.history.assumptions import Assumption
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.values import freeze
 from splitbrain.checkers.interpret.extras import (
@@ -67,7 +68,7 @@ def interpret_columns(
     is_mapped = any(source.role in EXTRA_ROLES for source in mapping.sources)
     if not is_mapped and all(map(is_annotation, codes)) and not needs_interpretation(lines.samples):
         names = (name for name, column in codes.items() if _is_on_clients(column, lines))
-        return Interpretation(lines, unused=tuple(Unused(f'the field "{name}"') for name in names))
+        return Interpretation(lines, assumptions=tuple(Assumption(f'the field "{name}"') for name in names))
     with suppress(SampleError, UnusualError):
         return _Sampler(lines, codes, mapping).interpret(where, is_whole=is_whole)
     return None

@@ -1,4 +1,4 @@
-"""Streams JSON lines, EDN and Plume's format into columns (`checkers.history.events`), in bounded buffers.
+"""Streams JSON, EDN, CSV and Plume's format into columns (`checkers.history.events`), in bounded buffers.
 
 The result is the one that the general reader of the format would give. Where that is not certain, there is none: the
 general reader then takes the whole file, and handles it or says what is wrong. A single record that the scanner does
@@ -14,6 +14,7 @@ is scanned once more, with the values of its extra fields.
 
 from __future__ import annotations
 
+import io
 import re
 from collections.abc import Callable, Iterator
 from contextlib import suppress
@@ -28,17 +29,22 @@ from splitbrain.checkers.compiled.events import EventTable
 from splitbrain.checkers.compiled.lexer import Lexer
 from splitbrain.checkers.compiled.plume import PlumeScanner
 from splitbrain.checkers.compiled.scanner import Scanner
+from splitbrain.checkers.formats import jsonl
 from splitbrain.checkers.formats.edn import read_forms
+from splitbrain.checkers.formats.parsed import NO_HEADER, Header
 from splitbrain.checkers.formats.positions import Where
+from splitbrain.checkers.formats.table import JsonRows, rows_of
 from splitbrain.checkers.formats.unpack import LINE_BYTES_MAX, has_line_limit
-from splitbrain.checkers.history import Op, Unused
+from splitbrain.checkers.history import History, Op
+from splitbrain.checkers.history.assumptions import Assumption
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.values import number
-from splitbrain.checkers.interpret import jsonl, plume
+from splitbrain.checkers.interpret import native, plume, table
 from splitbrain.checkers.interpret.clients import may_be_client
 from splitbrain.checkers.interpret.extras import needs_interpretation
 from splitbrain.checkers.interpret.fields import FieldMapping, has_only
-from splitbrain.checkers.interpret.maps import add_extras
+from splitbrain.checkers.interpret.keyed_values import PAIRS
+from splitbrain.checkers.interpret.maps import add_extras, with_header
 from splitbrain.checkers.interpret.operands import UnusualError
 from splitbrain.checkers.interpret.reading import Metadata, Reading
 from splitbrain.checkers.interpret.records import FIELDS, field_of, is_client, operation, plain
@@ -63,10 +69,12 @@ def scan(file: IO[bytes], form: str, where: Where, mapping: FieldMapping, order:
         file.seek(start)
         with suppress(*_GIVING_UP):
             reading = reader.read(file)
+            if isinstance(reader, _MapReader) and reading.is_complete and reader.is_in_order(reading, order):
+                reading = reading.as_regular(in_place=True) or reading
             if (
                 mapping.terms is None
-                or not reading.regular
-                or reading.is_as_recorded(uses_keys=mapping.terms.uses_keys)
+                or not isinstance(reader, _MapReader | _PlumeReader)
+                or (reading.regular and reading.is_as_recorded(uses_keys=mapping.terms.uses_keys))
             ):
                 return reading
     return None
@@ -74,8 +82,8 @@ def scan(file: IO[bytes], form: str, where: Where, mapping: FieldMapping, order:
 
 def _readers(form: str, where: Where, mapping: FieldMapping, order: str) -> Iterator[_Reader]:
     """Yield the readers to try, the fastest first. Interpreted, they are slower than the general reader of JSON."""
-    skims, is_usual = mapping.terms is None, order in {"auto", "lines"} and not mapping.needs_records
-    if is_usual and form == plume.FORMAT:
+    skims, is_usual = mapping.terms is None, not mapping.needs_records and PAIRS not in mapping.ignored
+    if is_usual and form == plume.FORMAT and order in {"auto", "lines"}:
         yield _PlumeReader(where)
     if is_usual and form == "jsonl" and IS_COMPILED:
         yield _JsonReader(where, mapping.ignored, skims=skims)
@@ -83,11 +91,13 @@ def _readers(form: str, where: Where, mapping: FieldMapping, order: str) -> Iter
         yield _EdnReader(where, mapping.ignored, skims=skims)
     if form in {"edn", "jsonl", "json"} and IS_COMPILED:
         yield _LayoutReader(where, form, mapping)
+    if form == "csv" and IS_COMPILED:
+        yield _TableReader(where, mapping)
     if is_usual and form == "edn" and mapping.terms is None:
         yield _EdnReader(where, mapping.ignored, skims=False, is_last_resort=True)
 
 
-def _read_header(file: IO[bytes]) -> jsonl.Header:
+def _read_header(file: IO[bytes]) -> Header:
     """Pass the header of JSON lines, if there is one."""
     start = file.tell()
     first = file.readline(BUFFER_BYTES)
@@ -99,9 +109,9 @@ def _read_header(file: IO[bytes]) -> jsonl.Header:
     return header
 
 
-def _lexer(table: EventTable, form: str) -> Lexer:
+def _lexer(events: EventTable, form: str) -> Lexer:
     parse_string = _parse_edn_string if form == "edn" else msgspec.json.decode
-    return Lexer(table, form == "edn", form != "jsonl", parse_string, number)
+    return Lexer(events, form == "edn", form in {"edn", "json"}, parse_string, number)
 
 
 def _parse_edn_string(literal: bytes) -> Any:
@@ -120,6 +130,9 @@ class _Reader:
         self.encoded: dict[int, Op] = {}
 
     def read(self, file: IO[bytes]) -> Reading:
+        return self.read_buffers(file.read)
+
+    def read_buffers(self, read: Callable[[int], bytes]) -> Reading:
         head, rest, is_last = b"", b"", False
         line_bytes = (
             0  # the scanner consumes blanks and whole records, so `rest` may be shorter than the line
@@ -127,7 +140,7 @@ class _Reader:
         while not is_last:
             if len(rest) > LINE_BYTES_MAX:
                 raise UnusualError
-            chunk = file.read(max(BUFFER_BYTES, len(rest)))
+            chunk = read(max(BUFFER_BYTES, len(rest)))
             head, is_last, newline = head or chunk, not chunk, chunk.find(b"\n")
             line_bytes += len(chunk) if newline < 0 else newline
             if line_bytes > LINE_BYTES_MAX and has_line_limit(head):
@@ -184,8 +197,8 @@ class _LayoutReader(_Reader):
         self.count_at_bracket = 0
 
     def read(self, file: IO[bytes]) -> Reading:
-        header = _read_header(file) if self.form == "jsonl" else jsonl.Header("history")
-        return jsonl.with_header(super().read(file), header)
+        header = _read_header(file) if self.form == "jsonl" else NO_HEADER
+        return with_header(super().read(file), header)
 
     def read_record(self, data: bytes, at: int) -> int:
         first, count = data[at : at + 1], len(self.records)
@@ -201,10 +214,46 @@ class _LayoutReader(_Reader):
 
     def reading(self) -> Reading:
         scanner = self.records.scanner
-        allowed = {"jsonl": [b""], "json": [b"[]"] * scanner.is_closed, "edn": [b"", b"[]", b"()"]}[self.form]
+        allowed = {"json": [b"[]"] * scanner.is_closed, "edn": [b"", b"[]", b"()"]}.get(self.form, [b""])
         if self.brackets not in allowed or self.count_at_bracket not in {0, len(self.records)}:
             raise UnusualError
         return self.records.reading(self.where)
+
+
+class _TableReader(_LayoutReader):
+    def __init__(self, where: Where, mapping: FieldMapping) -> None:
+        super().__init__(where, "csv", mapping)
+        self.mapping = mapping
+
+    def read(self, file: IO[bytes]) -> Reading:
+        start = file.tell()
+        found = table.header_of(file.read(BUFFER_BYTES).decode(errors="replace"), self.mapping)
+        if found is None:
+            raise UnusualError
+        file.seek(start)
+        head, separator = [file.readline(BUFFER_BYTES).decode() for _ in range(found[0] + 1)], found[1]
+        names = table.names_in(head[-1], separator)
+        is_odd = any(line.count('"') % 2 or "\r" in line.rstrip() or not line.endswith("\n") for line in head)
+        if is_odd or len(set(names)) < len(names) or not self._ends_whole(file, names, separator):
+            raise UnusualError
+        rows = JsonRows(file, names, separator)
+        reading = self.read_buffers(rows.read)
+        samples = History(reading.lines).samples if rows.has_null_words else ()
+        if any(op.type == "invoke" and op.value is None and table.may_write(op.f) for op in samples):
+            raise UnusualError
+        return reading
+
+    @staticmethod
+    def _ends_whole(file: IO[bytes], names: list[str], separator: str) -> bool:
+        start = file.tell()
+        file.seek(max(start, file.seek(0, io.SEEK_END) - BUFFER_BYTES))
+        _, newline, tail = file.read().rpartition(b"\n")
+        file.seek(start)
+        last = [row for _, row in rows_of([tail.decode()], separator, 0, "")]
+        rows = (row for _, row in rows_of(map(bytes.decode, file), separator, 0, ""))
+        is_whole = not tail or bool(newline and last and table.ends_whole(names, rows, last[0]))
+        file.seek(start)
+        return is_whole
 
 
 class _MapReader(_Reader):
@@ -267,15 +316,20 @@ class _MapReader(_Reader):
             raise UnusualError
         return Events(self.table, self.encoded)
 
-    def regular(self, reading: Reading, events: Events) -> Reading | None:
-        """Return the finished reading, if `Reading.history` would change nothing in it but the keys in values."""
-        table, samples = self.table, events.samples
-        is_ordered = is_rising(table.index.column(), 1) and (
-            self.scanner.indexed
-            or (self.scanner.timed in {0, len(events)} and is_rising(table.time.column(), 0))
+    def is_in_order(self, reading: Reading, order: str) -> bool:
+        """Whether `checkers.interpret.order` would leave the events as they are, without an assumption."""
+        times = self.table.time.column()
+        by_time = not self.scanner.timed or is_rising(times, 0 if reading.timed else 1)
+        is_stated = order == "auto" and reading.numbered
+        return (
+            order in {"auto", "lines"} and is_rising(self.table.index.column(), 1) and (is_stated or by_time)
         )
+
+    def complete(self, reading: Reading, events: Events) -> Reading | None:
+        """Return the reading, if nothing is left to interpret but the order and the keys in values."""
+        samples, has_times = events.samples, self.scanner.timed == len(events)
         if (
-            not is_ordered
+            (self.scanner.timed and not has_times and not self.scanner.indexed)
             or any(type(op.process) is not int and (is_client(op) or may_be_client(op)) for op in samples)
             or not any(op.type == "invoke" and is_client(op) for op in samples)
         ):
@@ -283,16 +337,18 @@ class _MapReader(_Reader):
         if self.scanner.paths.size:
             self.note_skimmed()
             unused = tuple(
-                Unused(f'the field "{path}"') for path in self.annotations if not self._is_ignored(path)
+                Assumption(f'the field "{path}"') for path in self.annotations if not self._is_ignored(path)
             )
-            reading = replace(reading, unused=unused, is_skimmed=True)
-        return None if needs_interpretation(samples) else reading.as_regular()
+            reading = replace(reading, assumptions=unused, is_skimmed=True)
+        times = self.table.time.column() if has_times and reading.format == "edn" else None
+        reading = replace(reading, times=times, numbered=self.scanner.indexed > 0, is_complete=True)
+        return None if needs_interpretation(samples) else reading
 
 
 class _JsonReader(_MapReader):
     def __init__(self, where: Where, ignored: frozenset[str], *, skims: bool) -> None:
         super().__init__(where, "jsonl", ignored, skims=skims)
-        self.header = jsonl.Header("history")
+        self.header = NO_HEADER
 
     def read(self, file: IO[bytes]) -> Reading:
         self.header = _read_header(file)
@@ -302,7 +358,7 @@ class _JsonReader(_MapReader):
         end = data.find(b"\n", at)
         if end < 0:
             return -1
-        found = jsonl.decode_usual_line(data[at:end], self.table.label.size, self.annotations.keys())
+        found = native.decode_usual_line(data[at:end], self.table.label.size, self.annotations.keys())
         if found is None or self.is_too_slow():
             raise UnusualError
         op, has_index, has_time = found
@@ -312,10 +368,10 @@ class _JsonReader(_MapReader):
     def reading(self) -> Reading:
         events = self.events()
         is_timed = count_of(self.table.time.column(), 0) < len(events)
-        reading = self.regular(Reading(events, "jsonl", where=self.where, timed=is_timed), events)
+        reading = self.complete(Reading(events, "jsonl", where=self.where, timed=is_timed), events)
         if reading is None or self.scanner.timed not in {0, len(events)}:
             raise UnusualError
-        return jsonl.with_header(reading, self.header)
+        return with_header(reading, self.header)
 
 
 class _EdnReader(_MapReader):
@@ -373,9 +429,9 @@ class _EdnReader(_MapReader):
             raise UnusualError
         reading = Reading(events, "edn", where=self.where, bare_mismatch=True)
         is_of_notes = all(place in self.encoded and not is_client(events[place]) for place in self.extras)
-        regular = self.regular(reading, events) if is_of_notes else None
-        if regular is not None:
-            return regular
+        complete = self.complete(reading, events) if is_of_notes else None
+        if complete is not None:
+            return complete
         if not self.is_last_resort or self.scanner.timed not in {0, len(events)}:
             raise UnusualError
         extras: dict[str, list[Any]] = {}

@@ -107,3 +107,11 @@ def _unlike_usual_codes(arguments: Mapping[int, list[Any]], results: list[Any], 
 
 def _any_ends_with(texts: set[str], endings: set[str]) -> bool:
     return any(text[-size:] in endings for size in set(map(len, endings)) for text in texts)
+
+
+def first_of(fields: Mapping[str, Any], names: Sequence[str]) -> Any:
+    """Return the value of the first of these fields that has one."""
+    for name in names:
+        if (value := fields.get(name)) is not None:
+            return value
+    return None

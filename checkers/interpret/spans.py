@@ -27,14 +27,15 @@ from splitbrain.checkers.compiled.span_order import (
 )
 from splitbrain.checkers.formats.positions import Position, Where
 from splitbrain.checkers.history import READS, HistoryError, ModelTerms, Op, OpType
-from splitbrain.checkers.history.usage import field_options
+from splitbrain.checkers.history.assumptions import field_options
+from splitbrain.checkers.history.synonyms import ACKNOWLEDGED
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.interpret import etcd, recorded
 from splitbrain.checkers.interpret.extras import column_for
 from splitbrain.checkers.interpret.field_table import RESULT_NAMES, Columns
 from splitbrain.checkers.interpret.fields import RESERVED, leaves
 from splitbrain.checkers.interpret.reading import Reading
-from splitbrain.checkers.interpret.records import FIELDS, OUTCOMES, TYPES, Record, field_of, process_of
+from splitbrain.checkers.interpret.records import FIELDS, OUTCOMES, Record, field_of, process_of
 from splitbrain.checkers.interpret.span_fields import (
     ANSWERS,
     ARGUMENTS,
@@ -48,15 +49,19 @@ from splitbrain.checkers.interpret.span_fields import (
     RESPONSES,
     ValuesOf,
     expect_usual_codes,
+    first_of,
     only_value,
     usual_name,
 )
-from splitbrain.checkers.interpret.times import NoTimeError, column_of, end_of, moments
-from splitbrain.checkers.interpret.vocabulary import ACKNOWLEDGED, leaf, outcome_of
+from splitbrain.checkers.interpret.span_times import decode_times, take_times
+from splitbrain.checkers.interpret.times import column_of, duration_of, end_of
+from splitbrain.checkers.interpret.vocabulary import leaf, outcome_of
 
-_CLIENTS = ("process", "clientid", "client_id", "client", "thread", "worker")
+CLIENTS = ("process", "clientid", "client_id", "client", "thread", "worker")
 _STATES = ("status", "outcome", "success", "type")
-_KNOWN = FIELDS.union(("input", "result"), _CLIENTS, NAMES, ARGUMENTS, ANSWERS, ERRORS, _STATES, OLD, NEW)
+_KNOWN = FIELDS.union(("input", "result"), CLIENTS, NAMES, ARGUMENTS, ANSWERS, ERRORS, _STATES, OLD, NEW)
+#: Recorders also write these after a timeout, so together with an error they leave the outcome unknown.
+_VAGUE_FAILURES = frozenset({"failed", "failure", "false"})
 _GROUPS = (*REQUESTS, *RESPONSES)
 
 
@@ -72,7 +77,6 @@ _ANSWER_PATHS = _paths(RESPONSES, ANSWERS)
 _ERROR_PATHS = _paths(RESPONSES, ERRORS)
 #: The names of the fields whose values a reader interprets, rather than copying them into events.
 INTERPRETED_NAMES = frozenset((*NAMES, *_STATES, *ERRORS))
-_ENDS = (True, False)  # whether it is the call
 
 
 class Span(NamedTuple):
@@ -111,19 +115,13 @@ def is_span(record: Record) -> bool:
     """Whether the record is a whole operation, rather than its begin or its end."""
     fields = {field_of(name): value for name, value in record.items()}
     ends = {end.is_call for end in map(end_of, fields) if end is not None}
-    return len(ends) == len(_ENDS) and fields.get("type") != "invoke"
+    has_end = False in ends or any(map(duration_of, fields))
+    return True in ends and has_end and fields.get("type") != "invoke"
 
 
 def is_known(name: str) -> bool:
     """Whether a field of that name says anything, of an operation or of its begin or end."""
     return name in _KNOWN or column_of(name) is not None or end_of(name) is not None
-
-
-def _first(fields: Mapping[str, Any], names: Sequence[str]) -> Any:
-    for name in names:
-        if (value := fields.get(name)) is not None:
-            return value
-    return None
 
 
 def read_spans(
@@ -138,7 +136,7 @@ def read_spans(
     if terms is None and etcd.is_request(rows[0].get("input")):
         located = (etcd.Located(record, where(place)) for place, record in enumerate(records))
         return etcd.read_report(located, (), source)
-    calls, returns = decode_times(recorded_times(rows), source, where)
+    calls, returns = decode_times(take_times(rows), source, where)
     clients = [client_of(recorded_client(row)) for row in rows]
     spans, rests, notes = take_spans(rows, form, source, where, terms)
     lines = _lines(clients, spans, calls, returns)
@@ -150,6 +148,7 @@ def read_spans(
         notes=notes,
         extras=extra_columns(rests, lines),
         is_whole=True,
+        has_statuses=has_statuses(rows),
         names_processes=any(client is not None for client in clients),
     )
 
@@ -191,7 +190,7 @@ def take_spans(
 def _flatten(row: Mapping[str, Any]) -> dict[str, Any]:
     """The fields of a record, except its client and times, with those of its request and response by their paths."""
     fields: dict[str, Any] = {}
-    client = next((name for name in _CLIENTS if row.get(name) is not None), None)
+    client = next((name for name in CLIENTS if row.get(name) is not None), None)
     for name, value in row.items():
         if value is None or name == client or end_of(name) is not None:
             continue
@@ -213,11 +212,18 @@ def _flatten(row: Mapping[str, Any]) -> dict[str, Any]:
 def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Columns:
     """The fields left by `_take_span`: those of a request on the invocation, those of a response on the completion."""
     columns: dict[str, list[Any]] = {}
+    filled = {
+        (op.f, name) for op in lines if op.type == "ok" for name, value in rests[op.index].items() if value
+    }
     for place, op in enumerate(lines if any(rests) else ()):
         others = RESPONSES if op.type == "invoke" else REQUESTS
         for name, value in rests[op.index].items():
             group, _, inner = name.partition(".")
-            is_answer = group in RESPONSES and op.f not in ACKNOWLEDGED and op.f not in READS
+            is_answer = (
+                group in RESPONSES
+                and op.f not in READS
+                and (op.f not in ACKNOWLEDGED or (op.f, name) in filled)
+            )
             is_zero = value == "" or (type(value) is int and value == 0 and not is_answer)
             is_filler = is_zero and (inner or group) in _KNOWN  # Go writes every field of a struct
             if not (inner and group in others) and not is_filler:
@@ -234,71 +240,8 @@ def _take(fields: dict[str, Any], paths: Sequence[str]) -> Any:
 
 
 def _is_read(fields: Mapping[str, Any]) -> bool:
-    f = _first(fields, _ASKED_PATHS)
+    f = first_of(fields, _ASKED_PATHS)
     return f == 0 or field_of(f) in READS
-
-
-class RecordedTimes(NamedTuple):
-    """The times of operations as they were written, and the nanoseconds of their units; 0 if no name has a unit."""
-
-    calls: list[Any]
-    returns: list[Any]
-    call_unit: int
-    return_unit: int
-
-
-def recorded_times(rows: Sequence[Mapping[str, Any]]) -> RecordedTimes:
-    """Pick the fields that hold the times."""
-    names = dict.fromkeys(name for row in rows for name in row)
-    (call_names, call_unit), (return_names, return_unit) = (_columns(names, is_call=one) for one in _ENDS)
-    called = [_first(row, call_names) for row in rows]
-    returned = [_first(row, return_names) for row in rows]
-    return RecordedTimes(called, returned, call_unit, return_unit)
-
-
-def decode_times(written: RecordedTimes, source: str, where: Where) -> tuple[list[int], list[int | None]]:
-    """Return the nanoseconds of the calls and of the returns; None if an operation did not return."""
-    called, returned, call_unit, return_unit = written
-    times = [*called, *(call if ret is None else ret for call, ret in zip(called, returned, strict=True))]
-    try:
-        if call_unit == return_unit:
-            both = moments(times, call_unit)
-        else:
-            begun, ended = moments(called, call_unit), moments(returned, return_unit)
-            both = [*begun, *(begun[n] if ret is None else ended[n] for n, ret in enumerate(returned))]
-    except NoTimeError as error:
-        raise HistoryError(
-            f"{source}: {where(error.place % len(called))} {error}: write times as numbers or like "
-            "2026-12-20T10:00:00.010"
-        ) from None
-    known = [time for time in both if time is not None]
-    if len(known) < len(both):
-        place = both.index(None)
-        what, told = "call" if place < len(called) else "return", show(freeze(times[place]), 40)
-        raise HistoryError(
-            f"{source}: {where(place % len(called))} has no {what} time (it has {told}); give each "
-            "operation a call time, and leave its return time empty only if it never returned"
-        )
-    calls, ends = known[: len(called)], known[len(called) :]
-    rets = [
-        None if told is None or end >= NO_RETURN else end for told, end in zip(returned, ends, strict=True)
-    ]
-    for place, (call, ret) in enumerate(zip(calls, rets, strict=True)):
-        if ret is not None and ret < call:
-            if ret > 0:
-                raise HistoryError(
-                    f"{source}: {where(place)} returned at {ret}, before its call at {call}: correct it"
-                )
-            rets[place] = None  # 0 or -1, where a program has no time
-    return calls, rets
-
-
-def _columns(names: Iterable[str], *, is_call: bool) -> tuple[list[str], int]:
-    """The names of those with the times of calls, or of returns, the one that counts first, and its unit."""
-    found = [(end, name) for name in names if (end := end_of(name)) is not None and end.is_call == is_call]
-    found.sort(key=lambda one: one[0].rank)
-    unit = found[0][0].unit if found else 0
-    return [name for end, name in found if end.unit == unit], unit
 
 
 def _take_span(fields: dict[str, Any], written: set[str], where: Position, notes: dict[str, None]) -> Span:
@@ -308,14 +251,14 @@ def _take_span(fields: dict[str, Any], written: set[str], where: Position, notes
         _take(fields, _KEY_PATHS),
         fields.pop("revision") if type(fields.get("revision")) is int else None,
     )
-    is_refused = fields.get("success") is False
+    is_refused, is_stated = fields.get("success") is False, _states_failure(fields)
     kind, error = _ending(fields, where)
     if f in READS:
         answers = [
             path for path in _ANSWER_PATHS if path in fields and not _is_outcome(path, fields[path], written)
         ]
         result = _take(fields, answers)
-        if outcome_of(error) == "absent":
+        if outcome_of(error) == "absent" and not is_stated:
             return Span(f, key, revision=revision)
         return Span(f, key, None, result, kind, error, revision)
     argument = _take(fields, _WRITTEN_PATHS)
@@ -325,7 +268,7 @@ def _take_span(fields: dict[str, Any], written: set[str], where: Position, notes
             argument = [_take(fields, _OLD_PATHS), argument if new is None else new]
     if f == "cas" and error is None and is_refused:
         return Span(f, key, argument, None, "fail", "mismatch")
-    if f == "cas" and kind == "info" and outcome_of(error) == "mismatch":
+    if f == "cas" and kind == "info" and not is_stated and outcome_of(error) == "mismatch":
         return Span(f, key, argument, None, "fail", "mismatch")
     return Span(f, key, argument, argument, kind, error, revision)
 
@@ -333,11 +276,13 @@ def _take_span(fields: dict[str, Any], written: set[str], where: Position, notes
 def _recorded_span(values: recorded.Values, fields: dict[str, Any], where: Position) -> Span:
     """Add the outcome to an operation for a user-defined model. The fields that it uses are removed."""
     revision = fields.pop("revision") if type(fields.get("revision")) is int else None
-    is_refused = fields.get("success") is False
+    is_refused, is_stated = fields.get("success") is False, _states_failure(fields)
     kind, error = _ending(fields, where)
-    if outcome_of(error) == "absent" and values.argument in (None, ""):
+    if outcome_of(error) == "absent" and not is_stated and values.argument in (None, ""):
         return Span(values.f, values.key, values.argument, revision=revision)
-    if (error is None and is_refused) or (kind == "info" and outcome_of(error) == "mismatch"):
+    if (error is None and is_refused) or (
+        kind == "info" and not is_stated and outcome_of(error) == "mismatch"
+    ):
         if values.f == "cas":
             return Span(values.f, values.key, values.argument, result=False, revision=revision)
         kind, error = "fail", "mismatch"
@@ -377,11 +322,17 @@ def _ending(fields: dict[str, Any], where: Position) -> tuple[OpType, str | None
     ]
     error = next((one for one in errors if one not in ("", False, 0) and outcome_of(one) != "ok"), None)
     told = None if error is None else str(error)
-    if state in TYPES:
-        return TYPES[state], told
+    if state in OUTCOMES and state not in _VAGUE_FAILURES:
+        return OUTCOMES[state], told
     if state in {"absent", "mismatch"}:
         return "info", "not_found" if state == "absent" else state
     return ("info" if told is not None else OUTCOMES.get(state, "ok")), told
+
+
+def _states_failure(fields: Mapping[str, Any]) -> bool:
+    """Whether a status says more than that there was an error, so that the text of the error cannot override it."""
+    states = {field_of(fields[name]) for name in _STATES if name in fields} - {"error", "exception", "false"}
+    return any(OUTCOMES.get(state) in {"fail", "info"} for state in states)
 
 
 def _may_be_error(path: str, value: Any) -> bool:
@@ -461,9 +412,14 @@ def assign_processes(schedule: Schedule, indexes: Column, clients: Sequence[Any]
     return [*numbers, *range(unused, unused + schedule.process_count - len(clients))]
 
 
+def has_statuses(rows: Sequence[Mapping[str, Any]]) -> bool:
+    """Whether the records state their outcomes, rather than only having an error or none."""
+    return any(field_of(str(row[name])) in OUTCOMES for row in rows for name in _STATES if name in row)
+
+
 def recorded_client(row: Mapping[str, Any]) -> Any:
     """Return the value of the field that names the client."""
-    return _first(row, _CLIENTS)
+    return first_of(row, CLIENTS)
 
 
 def client_of(value: Any) -> Hashable:

@@ -11,14 +11,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import READS, HistoryError, Op
-from splitbrain.checkers.history.usage import AmbiguousHistoryError, field_options
+from splitbrain.checkers.history import READS, AmbiguousHistoryError, HistoryError, Op
+from splitbrain.checkers.history.assumptions import field_options
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.interpret import vocabulary
 from splitbrain.checkers.interpret.clients import may_be_client
 from splitbrain.checkers.interpret.extras import EXTRA_FIELDS_MAX
 from splitbrain.checkers.interpret.fields import FieldMapping, leaves
-from splitbrain.checkers.interpret.jsonl import decode_line, extra_fields
+from splitbrain.checkers.interpret.native import decode_line, extra_fields
 from splitbrain.checkers.interpret.times import NoTimeError, column_of, moments
 from splitbrain.checkers.interpret.unused_fields import could_matter
 
@@ -44,6 +44,8 @@ class LineReader:
         self._last_index: int | None = None
         self._is_numbered = False
         self._last_time: Any = None
+        self._completers: set[int | str] = set()  # the processes with a completion at that time
+        self._has_ties = False
 
     def read(self, number: int, line: bytes) -> tuple[Op, bool]:
         """Return the operation on a line, and whether it has a ``time_ns``.
@@ -97,6 +99,12 @@ class LineReader:
             raise HistoryError(
                 f"{where} has an earlier time than the line above it: sort the lines by time, or {_OFFLINE}"
             )
+        if time is None or time != self._last_time or self._is_numbered:
+            self._completers.clear()
+        if op.type != "invoke":
+            self._completers.add(op.process)
+        elif len(self._completers) > (op.process in self._completers):
+            self._has_ties = True
         self._last_time = self._last_time if time is None else time
 
     def _check_extras(self, op: Op, extras: dict[str, Any], where: str) -> None:
@@ -112,11 +120,16 @@ class LineReader:
                 self.unused[name] = None
 
     def check_violation(self) -> None:
-        """Refuse a violation that a field which was not used could explain, as the key of the operations.
+        """Refuse a violation that equal times could explain, or an unused field as the key of the operations.
 
         Raises:
-            AmbiguousHistoryError: there is such a field.
+            AmbiguousHistoryError: there are such times, or such a field.
         """
+        if self._has_ties:
+            raise AmbiguousHistoryError(
+                f"{self.source}: the history is invalid in the order of its lines, but events with equal times may be "
+                f"concurrent: {_OFFLINE}, or give --field ignore=time"
+            )
         names = [
             name
             for name in self.unused

@@ -12,7 +12,7 @@ from splitbrain.checkers.interpret import vocabulary
 from splitbrain.checkers.interpret.fields import RESERVED, leaves, word
 from splitbrain.checkers.interpret.records import OUTCOMES, TAKE_VALUES, TYPES, Record
 from splitbrain.checkers.interpret.spans import is_known, is_span
-from splitbrain.checkers.interpret.times import end_of
+from splitbrain.checkers.interpret.times import columns_in, duration_of, end_of
 
 _SAMPLE = 2000
 _INVOCATIONS = frozenset({"invoke", "invocation", "call", "begin", "start", "request", "req", "send"})
@@ -66,6 +66,8 @@ def _type(columns: _Columns) -> list[str]:
 
 def _times(columns: _Columns) -> list[str]:
     """The two numeric fields of which the second follows the first most closely, relative to their range."""
+    if any(map(duration_of, columns)) and (times := columns_in(columns)):
+        return [f"call={times[0].name}"]
     numeric = {
         name: values
         for name, values in columns.items()

@@ -3,8 +3,7 @@
 Rules of this module
     1. The separator is the one that makes the header's names ours; lines above the header and empty rows are passed
        over.
-    2. A cell is JSON where it can be read as that, else a word; an empty one is null. ``nil``, ``None``, ``NULL`` and
-       ``NaN`` are null too, unless somebody wrote just that word.
+    2. Words such as ``nil`` and ``NULL`` are null, unless an operation writes just that word.
     3. A last row without a newline may have lost its end. It counts only where it has as many cells as another one, and
        its value is closed by a bracket or is known from before, and no longer one begins with it.
 """
@@ -13,19 +12,20 @@ from __future__ import annotations
 
 import csv
 import io
-import json
-from collections.abc import Sequence
-from dataclasses import replace
+import itertools
+from collections.abc import Iterable, Sequence
 from typing import Any
 
 from splitbrain.checkers.formats import nesting
+from splitbrain.checkers.formats.parsed import Parsed
+from splitbrain.checkers.formats.table import NULL_WORDS, is_too_deep, rows_of, value_of
 from splitbrain.checkers.formats.unpack import text_of
 from splitbrain.checkers.history import HistoryError
-from splitbrain.checkers.history.values import number
+from splitbrain.checkers.interpret.event_lists import may_be_event_list
+from splitbrain.checkers.interpret.field_table import TAKERS
 from splitbrain.checkers.interpret.fields import NO_MAPPING, FieldMapping
-from splitbrain.checkers.interpret.maps import read_maps
-from splitbrain.checkers.interpret.reading import Reading
-from splitbrain.checkers.interpret.records import FIELDS, TYPES, field_of
+from splitbrain.checkers.interpret.records import FIELDS, TYPES, Record, field_of
+from splitbrain.checkers.interpret.span_fields import name_field
 from splitbrain.checkers.interpret.spans import is_known, is_span
 from splitbrain.checkers.interpret.suggestions import suggest_layout
 from splitbrain.checkers.verdict.words import counted
@@ -33,8 +33,6 @@ from splitbrain.checkers.verdict.words import counted
 _SEPARATORS = ",;\t|"
 _HEADER_LINES = 20
 _NEEDED = 3
-_NOTHING = frozenset({"nil", "None", "NULL", "NaN", "nan", "<NA>"})
-_CELL_BYTES_MAX = 1 << 30
 
 
 def header_of(text: str, mapping: FieldMapping = NO_MAPPING) -> tuple[int, str] | None:
@@ -42,10 +40,14 @@ def header_of(text: str, mapping: FieldMapping = NO_MAPPING) -> tuple[int, str] 
     for place, line in enumerate(text.split("\n", _HEADER_LINES)[:_HEADER_LINES]):
         for separator in _SEPARATORS:
             roles = {source.path: source.role for source in mapping.sources}
-            names = [roles.get(name, name) for name in _names(line, separator)]
+            names = [roles.get(name, name) for name in names_in(line, separator)]
             ours = FIELDS.intersection(names)
             events = len(ours) >= _NEEDED and "type" in ours and bool(ours & {"f", "value"})
-            if events or (len(set(names)) > _NEEDED and is_span(dict.fromkeys(names, ""))):
+            if (
+                events
+                or may_be_event_list(names)
+                or (len(set(names)) > _NEEDED and is_span(dict.fromkeys(names, "")))
+            ):
                 return place, separator
     return None
 
@@ -67,7 +69,8 @@ def is_row(line: str) -> bool:
     return any(len(row) >= _NEEDED and TYPES.keys() & {cell.strip(' ":') for cell in row} for row in rows)
 
 
-def _names(line: str, separator: str) -> list[str]:
+def names_in(line: str, separator: str) -> list[str]:
+    """Return the names of the columns, if the line is a header."""
     if separator not in line:
         return []
     try:
@@ -76,8 +79,8 @@ def _names(line: str, separator: str) -> list[str]:
         return []
 
 
-def read_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
-    """The history in a table.
+def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Parsed:
+    """Return the records of a table.
 
     Raises:
         HistoryError: it is none; with the row.
@@ -90,35 +93,36 @@ def read_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> 
             "with these column names"
         )
     place, separator = found
-    csv.field_size_limit(_CELL_BYTES_MAX)
-    try:
-        rows = list(csv.reader(io.StringIO(text, newline=""), delimiter=separator))[place:]
-    except csv.Error as error:
-        raise HistoryError(f"{source}: the file is not valid CSV ({error}); export it again") from None
-    if not rows:
+    filled = list(rows_of(io.StringIO(text, newline=""), separator, place, source))
+    if not filled:
         raise HistoryError(f"{source}: the CSV file has a quote that is never closed; export it again")
-    names = [field_of(name) for name in rows[0]]
-    filled = [
-        (number, row) for number, row in enumerate(rows[1:], place + 2) if any(cell.strip() for cell in row)
-    ]
-    notes: tuple[str, ...] = ()
-    if not text.endswith("\n") and len(filled) > 1 and not _is_whole(names, [row for _, row in filled]):
+    names = [field_of(name) for name in filled.pop(0)[1]]
+    truncation = ""
+    if (
+        not text.endswith("\n")
+        and len(filled) > 1
+        and not ends_whole(names, (row for _, row in filled), filled[-1][1])
+    ):
         filled.pop()
         lost = "the last row has no newline and may be truncated"
-        notes = (
-            f"{source}: {lost}, so only the {counted(len(filled), 'complete row')} before it could be checked",
+        truncation = (
+            f"{source}: {lost}, so only the {counted(len(filled), 'complete row')} before it could be checked"
         )
     for line, row in filled:
-        if any(len(cell) > nesting.DEPTH_MAX and _is_too_deep(cell) for cell in row):
+        if any(map(is_too_deep, row)):
             raise nesting.too_deep(source, line)
     names = _each_once(names, filled, source)
-    records = _records(names, [row for _, row in filled])
-    reading = read_maps(records, "csv", source, lambda place: f"row {filled[place][0]}", mapping=mapping)
-    return replace(reading, notes=(*reading.notes, *notes), truncated=True) if notes else reading
+    records = _records(names, [row for _, row in filled], mapping)
+    numbers = [line for line, _ in filled]
+    return Parsed(records, "csv", lambda place: f"row {numbers[place]}", truncation=truncation)
 
 
-def _is_too_deep(cell: str) -> bool:
-    return cell.lstrip()[:1] in ("[", "{") and nesting.too_deep_line(cell.encode()) is not None
+def row_in_table(data: bytes, mapping: FieldMapping, place: int) -> str:
+    """Name the row of a record."""
+    text = text_of(data, "")
+    start, separator = header_of(text, mapping) or (0, ",")
+    rows = rows_of(io.StringIO(text, newline=""), separator, start + 1, "")
+    return f"row {next(itertools.islice(rows, place, None))[0]}"
 
 
 def _each_once(names: Sequence[str], rows: Sequence[tuple[int, Sequence[str]]], source: str) -> list[str]:
@@ -149,47 +153,42 @@ def _each_once(names: Sequence[str], rows: Sequence[tuple[int, Sequence[str]]], 
     return once
 
 
-def _is_whole(names: Sequence[str], rows: Sequence[Sequence[str]]) -> bool:
-    """Whether the last row is, by rule 3."""
-    *before, last = rows
-    if all(len(row) != len(last) for row in before):
-        return False
-    at = len(last) - 1
+def ends_whole(names: Sequence[str], rows: Iterable[Sequence[str]], last: Sequence[str]) -> bool:
+    """Whether the last of the rows is complete, by rule 3."""
+    before, at = (row for row, _ in itertools.pairwise(rows)), len(last) - 1
     if at >= len(names) or names[at] != "value" or last[at][-1:] in {"]", "}", '"'}:
-        return True
-    known = {row[at] for row in before if len(row) > at}
+        return any(len(row) == len(last) for row in before)
     if not last[at]:  # so that only those that ask and answer alike tell
-        alike = [n for n, name in enumerate(names[:at]) if name in {"type", "f"}]
-        return any(len(row) > at and not row[at] and all(row[n] == last[n] for n in alike) for row in before)
-    return last[at] in known and not any(one != last[at] and one.startswith(last[at]) for one in known)
+        alike = [at, *(n for n, name in enumerate(names[:at]) if name in {"type", "f"})]
+        return any(len(row) == len(last) and all(row[n] == last[n] for n in alike) for row in before)
+    similar = {(row[at], len(row)) for row in before if len(row) > at and row[at].startswith(last[at])}
+    return (last[at], len(last)) in similar and all(value == last[at] for value, _ in similar)
 
 
-def _records(names: Sequence[str], rows: Sequence[Sequence[str]]) -> list[dict[str, Any]]:
-    records = [{name: _value(cell) for name, cell in zip(names, row, strict=False)} for row in rows]
+def _records(
+    names: Sequence[str], rows: Sequence[Sequence[str]], mapping: FieldMapping = NO_MAPPING
+) -> list[dict[str, Any]]:
+    records = [{name: value_of(cell) for name, cell in zip(names, row, strict=False)} for row in rows]
+    having = (record for record in records if any(map(_is_null_word, record.values())))
     written = {
-        record.get("value") for record in records if _asks(record) and isinstance(record.get("value"), str)
+        one["value"] for one in map(mapping.renamed, having) if _is_null_word(one.get("value")) and _asks(one)
     }
     for record in records:
         for name, value in record.items():
-            if isinstance(value, str) and value in _NOTHING and value not in written:
+            if _is_null_word(value) and value not in written:
                 record[name] = None
     return records
 
 
-def _asks(record: dict[str, Any]) -> bool:
-    return str(record.get("type", "invoke")).strip().removeprefix(":").lower() == "invoke"
+def _is_null_word(value: Any) -> bool:
+    return isinstance(value, str) and value in NULL_WORDS
 
 
-def _value(cell: str) -> Any:
-    """By rule 2."""
-    text = cell.strip()
-    if not text:
-        return None
-    if text in {"True", "False", "TRUE", "FALSE"}:  # as pandas and spreadsheets write them
-        return text[0] == "T"
-    if text[0] not in '-0123456789"[{tfn':  # nothing else begins JSON
-        return text
-    try:
-        return json.loads(text, parse_float=number, parse_int=number, parse_constant=str)
-    except ValueError:
-        return text
+def _asks(record: Record) -> bool:
+    is_invocation = field_of(str(record.get("type", "invoke"))) == "invoke"
+    return is_invocation and may_write(field_of(name_field(record)[1]))
+
+
+def may_write(f: str) -> bool:
+    """Whether an operation may store its argument, so that a word for null in its place is a text."""
+    return f not in TAKERS and f not in {"delete", "cas", "acquire", "release", "lock", "unlock"}

@@ -15,6 +15,7 @@ import datetime as dt
 import itertools
 import operator
 import re
+from array import array
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from decimal import Decimal
@@ -47,6 +48,7 @@ _RETURNS = (
     "return", "returned", "ret", "end", "ended", "complete", "completed", "finish", "finished", "respond", "responded",
 )  # fmt: skip
 _END = re.compile(rf"({'|'.join((*_CALLS, *_RETURNS))})(?:_?(?:at|time|timestamp))?{_UNIT_OF_NAME}")
+_LENGTH = re.compile(rf"(duration|dur|latency|elapsed|took)(?:_?time)?{_UNIT_OF_NAME}")
 
 _NUMBER = re.compile(r"[+-]?[0-9]{1,30}(?:\.[0-9]{1,30})?(?:[eE][+-]?[0-9]{1,2})?")
 _DECIMAL_COMMA = re.compile(r"[+-]?[0-9]{1,30},[0-9]{1,30}")
@@ -136,6 +138,22 @@ def end_of(name: str) -> End | None:
     return End(words is _CALLS, words.index(word), _unit_of(match))
 
 
+@lru_cache(1 << 10)
+def duration_of(name: str) -> Column | None:
+    """Return the column if the name is that of an operation's duration.
+
+    >>> duration_of("latency_us"), duration_of("timeout")
+    (Column(name='latency_us', unit=1000), None)
+    """
+    match = _LENGTH.fullmatch(name)
+    return None if match is None else Column(name, _unit_of(match))
+
+
+def holds_times(name: str) -> bool:
+    """Whether the name is that of a time or a duration."""
+    return any(find(name) is not None for find in (column_of, end_of, duration_of))
+
+
 def _unit_of(match: re.Match[str]) -> int:
     """Nanoseconds of the unit in the name of a column, 0 where it has none."""
     return _UNITS.get(match.group(2) or match.group(3), 0)
@@ -157,9 +175,9 @@ def moments(times: Sequence[Any], unit: int = 0) -> Sequence[int | None]:
     Raises:
         NoTimeError: one cannot be read.
     """
-    if all(type(time) is int for time in times):
+    if isinstance(times, array) or all(type(time) is int for time in times):
         return [time * unit for time in times] if unit else times
-    told = [number(time.strip()) if _is_number(time) else time for time in times]
+    told = list(map(as_number, times))
     for place, time in enumerate(told):
         if (
             type(time) is Decimal and time.adjusted() > _EXPONENT_MAX
@@ -177,8 +195,9 @@ def moments(times: Sequence[Any], unit: int = 0) -> Sequence[int | None]:
         return _any(told, unit)
 
 
-def _is_number(time: Any) -> bool:
-    return isinstance(time, str) and _NUMBER.fullmatch(time.strip()) is not None
+def as_number(time: Any) -> Any:
+    """Return the number that a text spells, and any other value as it is."""
+    return number(time.strip()) if isinstance(time, str) and _NUMBER.fullmatch(time.strip()) else time
 
 
 def _scaled(numbers: Sequence[Any], unit: int) -> list[int | None]:
@@ -186,10 +205,12 @@ def _scaled(numbers: Sequence[Any], unit: int) -> list[int | None]:
     known = [one for one in numbers if one is not None]
     if not unit:
         unit = 1 if all(one == int(one) for one in known) else 10**9
-    return [
-        None if one is None else round(one * unit) if isinstance(one, float) else int(one * unit)
-        for one in numbers
-    ]
+    return [None if one is None else _billionths(one) * unit // 10**9 for one in numbers]
+
+
+def _billionths(value: float | Decimal) -> int:
+    """Scale a number as it was written, without the error of binary floats."""
+    return value * 10**9 if type(value) is int else (int(Decimal(str(value)) * 10**10) + 5) // 10
 
 
 def _iso(times: Sequence[Any]) -> list[int | None] | None:
@@ -224,7 +245,7 @@ def _any(times: Sequence[Any], unit: int) -> Sequence[int | None]:
         return _scaled(found, unit)
     if kind == "clock":
         return _over_midnight(found, times)
-    return [None if one is None else one - first for one in found]
+    return found if kind == "duration" else [None if one is None else one - first for one in found]
 
 
 def _expect_one_kind(read: Mapping[int, _Time], times: Sequence[Any]) -> None:

@@ -1,7 +1,7 @@
 """Fields that no reader used, and the roles that their names and values leave possible.
 
 A field that has the shape of an outcome, an argument, an answer, a version or a key gets the mappings that would read
-it as one. `checkers.history.usage` tries them, so a wrong guess here costs a refusal and never a verdict.
+it as one. `checkers.judge.trials` tries them, so a wrong guess here costs a refusal and never a verdict.
 """
 
 from __future__ import annotations
@@ -11,8 +11,8 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from splitbrain.checkers.history import READS, WRITES, Op, Unused
-from splitbrain.checkers.history.usage import EITHER, field_options
+from splitbrain.checkers.history import READS, WRITES, Op
+from splitbrain.checkers.history.assumptions import EITHER, INVALID, Assumption, by_fields, field_options
 from splitbrain.checkers.history.values import same
 from splitbrain.checkers.interpret import vocabulary
 from splitbrain.checkers.interpret.field_table import (
@@ -42,12 +42,12 @@ _CODE_NAMES = frozenset({*RESULT_NAMES, "status", "state", "outcome", "code", "r
 class UnusedFields(FieldTable):
     """The fields that are left after `checkers.interpret.extras` has applied the others."""
 
-    def unused(self) -> Iterator[Unused]:
+    def unused(self) -> Iterator[Assumption]:
         """Yield each field with the mappings that could fit it."""
         answered = self.answered()
         for name, column in self.columns.items():
             if vocabulary.is_annotation(name) or self._is_constant(name):
-                yield Unused(f'the field "{name}"')
+                yield Assumption(f'the field "{name}"')
                 continue
             place, mappings = self._as_outcome(name, answered)
             mappings = [
@@ -60,15 +60,15 @@ class UnusedFields(FieldTable):
             overturns: tuple[str, ...] = EITHER
             if self._could_be_key(name):
                 is_named = vocabulary.is_key_name(name) or vocabulary.is_scope_name(name)
-                overturns = EITHER if mappings or is_named else ("invalid",)
+                overturns = EITHER if mappings or is_named else INVALID
                 mappings.insert(0 if is_named else len(mappings), f"key={name}")
             if not mappings:
-                yield Unused(f'the field "{name}"')
+                yield Assumption(f'the field "{name}"')
                 continue
             if place is None:
                 place = next(place for place in self.clients if column[place] is not None)
-            yield Unused(
-                self.subject(name, place), overturns, tuple(mappings), field_options([f"ignore={name}"])
+            yield Assumption(
+                self.subject(name, place), overturns, by_fields(mappings), field_options([f"ignore={name}"])
             )
 
     def _is_constant(self, name: str) -> bool:

@@ -6,21 +6,45 @@ import re
 from functools import lru_cache
 from typing import Any
 
-from splitbrain.checkers.history import READS, WRITES
+from splitbrain.checkers.history import READS
+from splitbrain.checkers.history.synonyms import REFUSABLE
 from splitbrain.checkers.interpret.records import OUTCOMES, field_of
 
-#: Operations whose answer only says whether they took effect.
-ACKNOWLEDGED = WRITES | {"cas", "enqueue", "push", "release", "unlock"}
-#: Operations for which the answer ``false`` means that they did not take effect.
-REFUSABLE = ACKNOWLEDGED | {"append", "acquire", "lock", "txn"}
 OPERATIONS = (
     READS
     | REFUSABLE
     | {"set", "delete", "add", "subtract", "increment", "remove", "contains", "dequeue", "pop", "final-read"}
+    | {"poll", "peek", "size"}
 )
 
-_ABSENT = re.compile(r"no_?(such_?)?key|not_?found|not_?exist|^404$|^enoent$")
-_MISMATCH = re.compile(r"mismatch|precondition|^err_?version$|^412$")
+#: These match the whole of a text or of one of its clauses, reduced to its letters.
+_AROUND = "(?:err|error|status|http)?(?:the)?(?:{})(?:error|exception)?"
+_NOT_THERE = "(?:is|was|does)?(?:not|nt)(?:found|exists?)"
+_ITEM = "(?:key|value|item|entry|record|row|object|document)"
+_NO_KEY = re.compile(_AROUND.format(f"no(?:such)?key(?:found)?|{_ITEM}{_NOT_THERE}"))
+_NOT_FOUND = re.compile(_AROUND.format(f"{_NOT_THERE}|enoent"))
+_MISMATCH = re.compile(
+    _AROUND.format(
+        "(?:cas|compare|value|version|revision|etag)*mismatch(?:ed)?|(?:failed)?precondition(?:failed)?|errversion"
+    )
+)
+_TELLING = re.compile("key|found|exist|enoent|mismatch|precondition|version")
+#: The name of a key inside a message: a quoted text, a word with a digit, or one between "key" and "not".
+_DATA = re.compile(r"""(?<![a-z])'[^']*'|"[^"]*"|[a-z]*\d[a-z\d]*|(?<=key_)[^_]+(?=_(?:not|does))""")
+#: Errors of the network, the cluster or the client, which say nothing about the data.
+_UNRELATED = re.compile(
+    r"time_?d?_?out|deadline|connect|conn(?:_|re)|socket|pipe|eof|network|unreach|unavail|transport|dial|reset|closed|"
+    r"leader|primary|master|quorum|majority|elect|replica|shard|region|cluster|partition|peer|member|host|server|route|"
+    r"(?<![a-z])(?:term|epoch|node|io|dns|tls)(?![a-z])|session|checksum|protocol|cancel|interrupt|abort|crash|kill|"
+    r"shut|stopped|down|busy|overload|throttl|limit|too_many|retry|again|internal|maybe|indeterm|refused|denied|auth|"
+    r"no_(?:response|reply|answer)|(?<!\d)5\d\d(?!\d)|^(?:true|1|error|unknown(?:_error)?)$"
+)
+_HINTS = {
+    "absent": re.compile(
+        r"found|find|exist|missing|absent|such|empty|nil|null|no_?(?:value|row|node|data)|key|404"
+    ),
+    "mismatch": re.compile(r"match|condition|compar|expect|differ|cas|version|412"),
+}
 _FAILURE = re.compile(
     r"^[45]\d\d$|^_\d+$|fail|err|abort|roll_?(?:ed_?)?back|reject|refus|den(?:y|ied)|conflict|cancel|discard|drop|"
     r"expire|unavailable|deadline|exceeded|time_?d?_?out|^(?:no|not)_|^n[oa]c?k$"
@@ -28,7 +52,7 @@ _FAILURE = re.compile(
 _STATUS_NAME = re.compile(r"(?:^|_)(?:status|state|outcome|result|code|rc)(?:$|_)")
 _FLAG_PREFIX = re.compile(r"^(?:is|was|has|did|cas)_|\?$")
 _FLAG_NAMES = {"swapped": "ok", "ok": "ok", "err": "info", "timedout": "info"}
-_FOUND_NAMES = frozenset({"found", "exists", "present"})
+_FOUND_NAMES = frozenset({"found", "exists", "existed", "present"})
 #: Names of fields that describe how an operation was served, and never what it did.
 _ANNOTATION = re.compile(
     r"(?:^|_)(?:latency|duration|elapsed|took|rtt|time|timestamp|ts|at|ns|us|ms|index|seq|sequence|position|link|"
@@ -67,7 +91,34 @@ def _outcome_of_word(text: str) -> str | None:
     name = field_of(text)
     if name in OUTCOMES:
         return None if name in {"true", "false", "invoke"} else OUTCOMES[name]
-    return "absent" if _ABSENT.search(name) else "mismatch" if _MISMATCH.search(name) else None
+    if name in {"404", "412"}:
+        return "absent" if name == "404" else "mismatch"
+    if not _TELLING.search(name):  # most texts are data
+        return None
+    clauses = [re.sub("[^a-z]", "", clause) for clause in re.split("[:=,;(]", _DATA.sub("", name))]
+    if any(map(_NO_KEY.fullmatch, clauses)) or _NOT_FOUND.fullmatch("".join(clauses)):
+        return "absent"
+    return "mismatch" if any(map(_MISMATCH.fullmatch, clauses)) and not _UNRELATED.search(name) else None
+
+
+def is_unrelated_error(text: str) -> bool:
+    """Whether an error is known to say nothing about the data.
+
+    >>> [is_unrelated_error(text) for text in ("leader not found", "i/o timeout", "server: no such key", "E17")]
+    [True, True, False, False]
+    """
+    outcome = outcome_of(text)
+    return outcome == "info" or (outcome not in _HINTS and _UNRELATED.search(field_of(text)) is not None)
+
+
+def hints_at(meaning: str, text: str) -> bool:
+    """Whether an error has a word that goes with the meaning ``absent`` or ``mismatch``."""
+    return outcome_of(text) == meaning or _HINTS[meaning].search(field_of(text)) is not None
+
+
+def is_acknowledgment(result: Any) -> bool:
+    """Whether the result of an update only says that it succeeded."""
+    return result is True or result in ("", [], (), {}) or outcome_of(result) == "ok"
 
 
 def suggests_failure(word: str) -> bool:

@@ -27,8 +27,8 @@ from splitbrain.checkers.history import CheckerCall, CheckerCallError, History
 from splitbrain.checkers.history.calls import UnknownFormError, calls_of
 from splitbrain.checkers.history.synonyms import in_terms_of
 from splitbrain.checkers.history.ties import with_client_order
-from splitbrain.checkers.history.usage import Use
 from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.models.effects import Use
 from splitbrain.checkers.plugins.user_checker import CheckerObject, is_own, run_own
 from splitbrain.checkers.transactions import NOT_UNIQUE
 from splitbrain.checkers.transactions.isolation import ANOMALIES
@@ -52,9 +52,10 @@ class CheckerEntry:
         needs: operations without which it decides nothing.
         is_linearizability: whether it checks linearizability, and so takes the argument ``confirm``.
         uses_real_time: whether it needs to know when operations began.
-        uses: the parts of operations that it looks at, where it leaves some out (`checkers.history.usage`).
+        uses: the parts of operations that it looks at, where it leaves some out (`checkers.judge.usage`).
         inferred: options whose default it does not assume: it takes them from the history, or asks for them.
         is_search: whether it searches for an order of its own, and so takes the argument ``budget``.
+        judges_prefixes: whether no later operation can undo a violation, so that a run may stop at it.
     """
 
     summary: str
@@ -68,6 +69,7 @@ class CheckerEntry:
     uses: Mapping[str, Use] | None = None
     inferred: Collection[str] = ()
     is_search: bool = False
+    judges_prefixes: bool = False
 
 
 def _deferred(module: str, name: str) -> Callable[..., Verdict]:
@@ -82,6 +84,7 @@ def _deferred(module: str, name: str) -> Callable[..., Verdict]:
 
 
 _ADDITIONS = {"add": Use.ARGUMENT, "subtract": Use.ARGUMENT}
+_SET_UPDATES = {"add": Use.ARGUMENT, "remove": Use.ARGUMENT}
 
 
 CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
@@ -92,6 +95,7 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             {"model": "strict-serializable", "allow": ""},
             ("txn", "append", "read"),
             any_name=True,
+            judges_prefixes=True,
         ),
         "rw-register": CheckerEntry(
             "transactions that read and write registers, against a consistency model (as Elle)",
@@ -99,18 +103,22 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             {"model": "strict-serializable", "allow": ""},
             ("txn", "read", "write"),
             any_name=True,
+            judges_prefixes=True,
         ),
         "set": CheckerEntry(
             "every acknowledged element is in the last read",
             _deferred("workloads.sets", "check_set"),
             {},
             ("add", "broadcast", "read", "remove"),
+            uses=_SET_UPDATES,
         ),
         "set-full": CheckerEntry(
             "an element stays visible once it was read or acknowledged; measures stale reads",
             _deferred("workloads.sets", "check_set_full"),
             {"linearizable": True},
             ("add", "broadcast", "read", "remove"),
+            uses=_SET_UPDATES,
+            judges_prefixes=True,
         ),
         "bank": CheckerEntry(
             "the balances of a bank always add up",
@@ -118,6 +126,8 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             {"total": 100, "accounts": 0, "negative": False},
             ("read", "transfer"),
             inferred=("total",),
+            judges_prefixes=True,
+            uses={"transfer": Use.ARGUMENT},
         ),
         "counter": CheckerEntry(
             "every read of a counter is within its bounds",
@@ -125,6 +135,7 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             {},
             ("add", "subtract", "read"),
             uses=_ADDITIONS,
+            judges_prefixes=True,
         ),
         "eventual-set": CheckerEntry(
             "every node converges to all acknowledged elements",
@@ -132,6 +143,7 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             {},
             ("add", "broadcast", "read", "final-read"),
             needs=("final-read",),
+            uses=_SET_UPDATES,
         ),
         "eventual-counter": CheckerEntry(
             "every node converges to a possible sum",
@@ -160,42 +172,51 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             {},
             ("generate",),
             uses_real_time=False,
+            judges_prefixes=True,
         ),
         "queue": CheckerEntry(
             "only enqueued elements are dequeued, in order",
             _deferred("workloads.queues", "check_queue"),
             {"fifo": False, "redelivery": False},
             ("enqueue", "dequeue", "drain"),
+            uses={"enqueue": Use.ARGUMENT},
+            judges_prefixes=True,
         ),
         "total-queue": CheckerEntry(
             "each enqueued element is dequeued exactly once",
             _deferred("workloads.queues", "check_total_queue"),
             {"redelivery": False},
             ("enqueue", "dequeue", "drain"),
+            uses={"enqueue": Use.ARGUMENT},
         ),
         "log": CheckerEntry(
             "Kafka-style logs: consistent offsets and ordered polls",
             _deferred("workloads.logs", "check_log"),
             {"whole": False},
             LOG_OPERATIONS,
+            judges_prefixes=True,
         ),
         "watch": CheckerEntry(
             "a watcher sees every change once, in order",
             _deferred("workloads.watches", "check_watch"),
             {},
             ("write", "watch"),
+            judges_prefixes=True,
         ),
         "lease": CheckerEntry(
             "a key exists for as long as its lease lasts",
             _deferred("workloads.leases", "check_lease"),
             {"ttl_ms": 2000},
             ("hold", "renew", "drop", "look"),
+            judges_prefixes=True,
         ),
         "session": CheckerEntry(
             "read-your-writes, monotonic reads and writes, writes-follow-reads",
             _deferred("workloads.sessions", "check_sessions"),
             {"guarantees": "+".join(GUARANTEES)},
             ("append", "read"),
+            judges_prefixes=True,
+            uses={"append": Use.ARGUMENT},
         ),
         "causal": CheckerEntry(
             "registers are causally consistent",
@@ -203,6 +224,8 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             {"convergence": True},
             ("read", "write"),
             uses_real_time=False,
+            uses={"write": Use.ARGUMENT},
+            judges_prefixes=True,
         ),
         "sequential": CheckerEntry(
             "one order of all operations fits a model and keeps each process's order",
@@ -217,30 +240,38 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             _deferred("workloads.monotonic", "check_monotonic"),
             {"order": "realtime", "unique": True},
             any_name=True,
+            judges_prefixes=True,
         ),
         "causal-reverse": CheckerEntry(
             "no read sees a write without those that ended before it",
             _deferred("workloads.forks", "check_causal_reverse"),
             {},
             ("read", "write"),
+            uses={"write": Use.ARGUMENT},
+            judges_prefixes=True,
         ),
         "long-fork": CheckerEntry(
             "no two reads see two writes in opposite orders",
             _deferred("workloads.forks", "check_long_fork"),
             {},
             ("read", "write", "txn"),
+            judges_prefixes=True,
+            uses={"write": Use.ARGUMENT},
         ),
         "g2": CheckerEntry(
             "of two inserts that exclude each other one succeeds",
             _deferred("workloads.forks", "check_g2"),
             {},
             ("insert",),
+            judges_prefixes=True,
+            uses={"insert": Use.ARGUMENT},
         ),
         "revisions": CheckerEntry(
             "revisions never repeat and never go backwards",
             _deferred("workloads.revisions", "check_revisions"),
             {"reads": "key"},
             any_name=True,
+            judges_prefixes=True,
         ),
         etcd.CHECKER: CheckerEntry(
             "a report of etcd's robustness tests is linearizable, and its watches keep etcd's guarantees",
@@ -256,6 +287,7 @@ CHECKERS: Mapping[str, CheckerEntry] = MappingProxyType(
             ("txn",),
             any_name=True,
             is_linearizability=True,
+            judges_prefixes=True,
         ),
     }
 )

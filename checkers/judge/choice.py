@@ -29,11 +29,18 @@ from splitbrain.checkers.history import (
     is_transaction,
     why_empty,
 )
+from splitbrain.checkers.history.assumptions import (
+    Alternative,
+    Assumption,
+    explained_field_options,
+    option_of,
+)
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.synonyms import FINAL_READ, SPELLINGS, in_terms_of
-from splitbrain.checkers.history.usage import explained_field_options, unused_parts
+from splitbrain.checkers.judge.usage import REPORTING_SET, UnusedPart, unused_parts
 from splitbrain.checkers.models import model_by_name, uses_of
+from splitbrain.checkers.models.registers import REPORTING_KV
 
 #: The name of a model, or a checker with its options.
 Target = str | CheckerCall
@@ -45,12 +52,12 @@ _MODEL_BY_FS: tuple[tuple[frozenset[str], str], ...] = (
     (frozenset({"get", "put", "read", "write", "cas", "delete"}), "kv"),
     (frozenset({"get", "read", "versioned-put"}), "versioned-kv"),
     (frozenset({"txn"}), "multi-register"),
-    (frozenset({"enqueue", "dequeue"}), "fifo-queue"),
-    (frozenset({"push", "pop"}), "stack"),
+    (frozenset({"enqueue", "dequeue", "peek", "size"}), "fifo-queue"),
+    (frozenset({"push", "pop", "peek", "size"}), "stack"),
     (frozenset({"acquire", "release"}), "mutex"),
     (frozenset({"acquire", "renew", "release"}), "lease"),
     (frozenset({"read", "append"}), "append-list"),
-    (frozenset({"read", "get", "add", "remove", "contains"}), "set"),
+    (frozenset({"read", "get", "add", "remove", "contains", "size"}), "set"),
     (frozenset({"read", "get", "add", "subtract", "write", "put", "set", "cas"}), "counter"),
 )
 #: Operations that only one workload has, and its checker (docs/workloads.md).
@@ -77,20 +84,14 @@ _WEAKER_ISOLATION = (
 _EVENTUAL_SET = CheckerCall("set-full", {"linearizable": False})
 
 
-class Rival(msgspec.Struct, frozen=True):
-    """Another reasonable way to check the history.
-
-    Attributes:
-        target: the model or checker.
-        meaning: the assumption behind it, as a clause that starts with "if".
-        against: the verdict of the chosen target at which it is tried.
-        is_decisive: see rule 3.
-    """
-
-    target: Target
-    meaning: str
-    against: str = "invalid"
-    is_decisive: bool = False
+def _rival(
+    target: Target, meaning: str, against: str = "invalid", *, is_decisive: bool = False
+) -> Assumption:
+    """Return the assumption that another target does not apply; it is tried at the verdict `against`."""
+    subject = "what the operations mean" if is_decisive else "the guarantee"
+    return Assumption(
+        subject, (against,), (Alternative(target=target, meaning=meaning),), is_advice=not is_decisive
+    )
 
 
 class Choice(msgspec.Struct, frozen=True):
@@ -107,25 +108,16 @@ class Choice(msgspec.Struct, frozen=True):
 
     target: Target
     why: str
-    rivals: tuple[Rival, ...] = ()
+    rivals: tuple[Assumption, ...] = ()
     convention: str | None = None
     fallback: str | None = None
     test: StoredTest | None = None
 
-
-def option_of(target: Target) -> str:
-    """Spell a target as an option of the command line.
-
-    >>> option_of("kv"), option_of(CheckerCall("set-full", {"linearizable": False}))
-    ('--model kv', '--checker set-full:linearizable=false')
-    """
-    if isinstance(target, str):
-        return f"--model {target}"
-    options = ",".join(
-        f"{name}={str(value).lower() if isinstance(value, bool) else value}"
-        for name, value in target.options.items()
-    )
-    return f"--checker {target.name}{':' if options else ''}{options}"
+    @property
+    def assumptions(self) -> tuple[Assumption, ...]:
+        """The rivals, each with the option that confirms the choice."""
+        option = option_of(self.target) if self.rivals else ""
+        return tuple(replace(one, chosen=f"was taken from {option}", remedy=option) for one in self.rivals)
 
 
 def choose(history: History) -> Choice:
@@ -173,6 +165,23 @@ def default_model(history: History) -> tuple[str, str]:
     )
 
 
+def choose_sequential(history: History) -> Choice:
+    """Choose for a check of sequential consistency.
+
+    Raises:
+        HistoryError: no model fits the operations.
+    """
+    from splitbrain.checkers.workloads import sequential  # noqa: PLC0415 - few ask
+
+    if any(is_transaction(op.value) for op in history.samples):
+        return Choice(CheckerCall(transaction_checker(history), {"model": sequential.NAME}), "")
+    if default_model(history)[0] in {"register", "cas-register"}:  # they let a read of null pass
+        strict: Any = sequential.default_register(history)
+        return Choice(strict, "")
+    choice = choose(history) if history.model is not None else choose_by_shape(history)
+    return replace(choice, rivals=tuple(one for one in choice.rivals if not one.is_advice))
+
+
 def transaction_checker(history: History) -> str:
     """Return the checker for the transactions of a history: of lists if any appends, else of registers."""
     appends = (
@@ -208,6 +217,8 @@ class _Shape:
         self.history = history
         self.fs = sorted(history.client_fs())
         self.names = {SPELLINGS.get(f, f) for f in self.fs}
+        if {"enqueue", "poll"} <= self.names:  # else it is the poll of a log
+            self.names = self.names - {"poll"} | {"dequeue"}
 
     def choice(self) -> Choice:
         if not self.fs and why_empty(self.history) is not None:
@@ -220,6 +231,8 @@ class _Shape:
             model = "kv"
         if model is None or (model == "multi-register" and self._sends()):
             return self._workload()
+        if names <= {*READS, *WRITES, "set", "cas", "delete"} and self._has_evident_results("kv"):
+            return self._plain(REPORTING_KV, "; in this model, put and delete return what the key held")
         refine = {
             "register": self._register,
             "cas-register": self._register,
@@ -231,7 +244,7 @@ class _Shape:
         }.get(model, self._plain)
         return refine(model)
 
-    def _plain(self, target: Target, more: str = "", *rivals: Rival) -> Choice:
+    def _plain(self, target: Target, more: str = "", *rivals: Assumption) -> Choice:
         return Choice(target, _fits(target, self.fs, more), rivals)
 
     def _workload(self) -> Choice:
@@ -239,7 +252,7 @@ class _Shape:
         if checker is None and self._sends():
             checker = CheckerCall("log")
         if checker is not None:
-            stricter = Rival(CheckerCall("set-full"), "if every read must be up to date", "valid")
+            stricter = _rival(CheckerCall("set-full"), "if every read must be up to date", "valid")
             return self._plain(checker, "", *([stricter] if checker == _EVENTUAL_SET else []))
         from splitbrain.checkers.judge.catalogue import checkers_that_know  # noqa: PLC0415 - most histories need no catalogue
 
@@ -277,13 +290,13 @@ class _Shape:
         name = transaction_checker(self.history)
         level = "strong-session-serializable" if self.history.format == "plume" else "strict-serializable"
         weaker = [
-            Rival(CheckerCall(name, {"model": model}), "if your system promises only that isolation level")
+            _rival(CheckerCall(name, {"model": model}), "if your system promises only that isolation level")
             for model in _WEAKER_ISOLATION
             if model != level
         ]
         choice = self._plain(CheckerCall(name, {"model": level}), "", *weaker)
         if self.history.format == "plume":
-            causal = Rival(
+            causal = _rival(
                 CheckerCall(name, {"model": "causal"}),
                 "if your system promises only that isolation level",
                 "unknown",
@@ -296,7 +309,7 @@ class _Shape:
             # Knossos spells steps so; its tests start with values that they do not record.
             meaning = "if a read of null means that the key is absent"
             rivals = (
-                [Rival("strict-multi-register", meaning, "valid", is_decisive=True)]
+                [_rival("strict-multi-register", meaning, "valid", is_decisive=True)]
                 if self._reads_null()
                 else []
             )
@@ -321,17 +334,17 @@ class _Shape:
     def _register(self, model: str) -> Choice:
         """Knossos takes a read of nil for one that says nothing; other recorders mean an absent key."""
         if self.history.format not in {"edn", "jepsen-log"}:
-            lenient = Rival(model, "if a read of null and a failed cas say nothing about the value")
+            lenient = _rival(model, "if a read of null and a failed cas say nothing about the value")
             return self._plain(
                 "etcd-register", "; in this model, a read of null means that the key is absent", lenient
             )
         rivals = []
         if self._has_late_null_read():
             meaning = "if a read of null means that the key is absent"
-            rivals.append(Rival("etcd-register", meaning, "valid", is_decisive=True))
+            rivals.append(_rival("etcd-register", meaning, "valid", is_decisive=True))
         elif any(op.type == "fail" and is_mismatch(op, bare=True) for op in self.history.samples):
             rivals.append(
-                Rival(
+                _rival(
                     "etcd-register", "if a failed cas means that the value was not the expected one", "valid"
                 )
             )
@@ -367,9 +380,15 @@ class _Shape:
         """The sample events of clients."""
         return (op for op in self.history.samples if type(op.process) is int)
 
-    def _unused_by(self, model: str) -> set[str]:
+    def _unused_parts(self, model: str) -> list[UnusedPart]:
         uses = uses_of(model_by_name(model)) or {}
-        return {part.part for part in unused_parts(in_terms_of(self.history, uses, self.fs), uses)}
+        return unused_parts(in_terms_of(self.history, uses, self.fs), uses)
+
+    def _unused_by(self, model: str) -> set[str]:
+        return {part.part for part in self._unused_parts(model)}
+
+    def _has_evident_results(self, model: str) -> bool:
+        return any(part.is_evident for part in self._unused_parts(model))
 
     def _lock(self, model: str) -> Choice:
         unused = self._unused_by(model)
@@ -380,22 +399,22 @@ class _Shape:
         ]
         again = "if the holder may acquire the lock again"
         if "results" in unused and all(type(token) is int for token in tokens):
-            reentrant = Rival("reentrant-fenced-mutex", again, is_decisive=True)
-            expiring = Rival("lease", "if the lock expires")
+            reentrant = _rival("reentrant-fenced-mutex", again, is_decisive=True)
+            expiring = _rival("lease", "if the lock expires")
             return self._plain(
                 "fenced-mutex", "; in this model, acquire returns a fencing token", reentrant, expiring
             )
         has_owners = any(op.value is not None for op in _invocations(self.history))
-        reentrant = Rival("reentrant-mutex", again, is_decisive=has_owners)
+        reentrant = _rival("reentrant-mutex", again, is_decisive=has_owners)
         if "arguments" in unused:
             return self._plain(
                 "owned-mutex", "; in this model, an operation's value names the lock's owner", reentrant
             )
-        owned = Rival("owned-mutex", "if only the process that acquired the lock may release it", "valid")
+        owned = _rival("owned-mutex", "if only the process that acquired the lock may release it", "valid")
         return self._plain(model, "", reentrant, owned)
 
     def _queue(self, model: str) -> Choice:
-        return self._plain(model, "", Rival("unordered-queue", "if the order of elements does not matter"))
+        return self._plain(model, "", _rival("unordered-queue", "if the order of elements does not matter"))
 
     def _collection(self, model: str) -> Choice:
         """Tell sets from counters, which both have ``add`` and ``read``."""
@@ -404,30 +423,30 @@ class _Shape:
         if isinstance(read, dict) and self.fs == ["inc", "read"]:  # Jepsen's monotonic workload
             return self._plain(CheckerCall("monotonic"))
         is_set = model == "set" and (
-            bool(self.names & {"remove", "contains"})
+            bool(self.names & {"remove", "contains", "size"})
             or isinstance(read, list | tuple | set | frozenset)
             or (read is None and self._looks_like_elements())
         )
         model = "set" if is_set else "counter"
         if self.names <= {"add", "subtract", "read", FINAL_READ} and self._has_final_reads():
-            stricter = Rival(model, "if every read must be up to date", "valid")
+            stricter = _rival(model, "if every read must be up to date", "valid")
             return self._plain(
                 CheckerCall(f"eventual-{model}"),
                 "; this checker requires only the final reads to be up to date",
                 stricter,
             )
-        if "results" in self._unused_by(model) and self._returns(*((bool,) if is_set else (int, float))):
-            if is_set:
-                return self._plain(
-                    "set-with-results", "; in this model, add and remove return whether they changed the set"
-                )
+        if is_set and self._has_evident_results(model):
+            return self._plain(
+                REPORTING_SET, "; in this model, add and remove return whether they changed the set"
+            )
+        if not is_set and "results" in self._unused_by(model) and self._returns(int, float):
             return replace(
                 self._plain("add-and-get", "; in this model, an addition returns the counter's value"),
                 convention="get-and-add",
             )
         if is_set:
-            return self._plain(model, "", Rival(_EVENTUAL_SET, "if reads may be stale"))
-        bounds = Rival(
+            return self._plain(model, "", _rival(_EVENTUAL_SET, "if reads may be stale"))
+        bounds = _rival(
             CheckerCall("counter"),
             "if a read may return any value between the lowest and the highest possible sum",
         )
@@ -445,7 +464,7 @@ class _Shape:
         return not ("results" in self._unused_by("counter") and self._returns(int))
 
     def _returns(self, *kinds: type) -> bool:
-        others = {*READS, *WRITES, "contains"}
+        others = {*READS, *WRITES, "contains", "size"}
         return any(
             type(op.value) in kinds for op in self.history.samples if op.type == "ok" and op.f not in others
         )
@@ -457,7 +476,7 @@ def _by_test(test: StoredTest, shape: _Shape, choice: Choice) -> Choice | None:
     name = target if isinstance(target, str) else target.name
     is_knossos = test.name == "lin-kv" or test.reports("knossos.model", ":analyzer ")
     if isinstance(target, str) and is_knossos:
-        rivals = tuple(replace(rival, is_decisive=False) for rival in choice.rivals)
+        rivals = tuple(replace(rival, is_advice=True) for rival in choice.rivals)
         return replace(
             choice,
             why=f"{choice.why}; the Jepsen test {test.name} also checked linearizability, with Knossos",

@@ -33,6 +33,7 @@ from splitbrain.checkers.history.synonyms import with_invoked_writes
 from splitbrain.checkers.history.ties import has_ties, in_line_order
 from splitbrain.checkers.linear import transactions
 from splitbrain.checkers.linear.check import Check
+from splitbrain.checkers.linear.columns import as_register
 from splitbrain.checkers.models import Model, MultiRegister, Register, StringKv, by_key, model_by_name
 from splitbrain.checkers.models.objects import Counter
 from splitbrain.checkers.models.validation import (
@@ -91,6 +92,7 @@ def check_linearizable(
         history = _history_of(history)
     model = _model_of(model, history)
     history = with_invoked_writes(history) if type(model) is MultiRegister else as_recorded(history, model)
+    history, model = as_register(history, model)
     budget = (budget or Budget()).started()
     if etcd.stands_for_checker(model.name, history):
         return _check_etcd_report(history, budget)

@@ -35,6 +35,8 @@ STALE_READ = "stale read"
 _BY_SEVERITY = (NEVER_WRITTEN, FAILED_WRITE, LOST_WRITE, STALE_READ)
 #: The bound of the search that classifies the violation of one key.
 CONFIGURATIONS_MAX = 50_000
+#: A longer key that was decided without a search is not searched just for a name.
+_SEARCHED_EVENTS = 500
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +86,8 @@ def anomalies_of(
     excerpt = excerpt_of(history, keys or (), verdict)
     if excerpt is None:
         return []
-    if excerpt.readers is None:
+    is_long = verdict.algorithm == "zones" and len(excerpt.history) > _SEARCHED_EVENTS * len(keys or [None])
+    if excerpt.readers is None and (not is_long or verdict.failing_index is None):
         return find_anomalies(excerpt.history, model, configurations=CONFIGURATIONS_MAX, keys=keys)
     first = {
         operation.key: operation.complete_index

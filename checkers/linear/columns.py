@@ -12,10 +12,12 @@ from dataclasses import dataclass
 from functools import cached_property
 from operator import itemgetter
 
+from msgspec import structs
+
 from splitbrain.checkers.compiled import pairing
 from splitbrain.checkers.compiled.arrays import Column, full, group_order, group_starts, indexes_of
 from splitbrain.checkers.compiled.pairing import CAS, DIFFERS, NEVER, READ, WRITE, OperationColumns, Pairs
-from splitbrain.checkers.history import History, Operation
+from splitbrain.checkers.history import READS, WRITES, History, Operation
 from splitbrain.checkers.history.events import decode_scalar, pairs_of
 from splitbrain.checkers.models import Model, Register, StringKv, register_code
 from splitbrain.checkers.models.objects import Counter
@@ -155,3 +157,27 @@ def columns_of(groups: Mapping[Hashable, Sequence[Operation]], model: Model) -> 
     calls, rets, f, first, second, keys, origin = (array("q", map(itemgetter(n), rows)) for n in range(7))
     value_key = array("q", (key for key, _ in values))
     return ObjectColumns(f, first, second, calls, rets, keys, value_key, initial, list(groups), origin)
+
+
+def as_register(history: History, model: Model) -> tuple[History, Model]:
+    """Strings that are never appended to are registers, for which there are faster algorithms."""
+    if type(model) is not StringKv or not model.by_key:
+        return history, model
+    events = [op for op in history.samples if type(op.process) is int]
+    read = [op.value for op in events if op.type == "ok" and op.f in READS]
+    written = [op.value for op in events if op.type == "invoke" and op.f in WRITES]
+    fits = all(isinstance(value, str | None) for value in read) and all(
+        isinstance(value, str) for value in written
+    )
+    if not fits or not history.client_fs() <= READS | WRITES:
+        return history, model
+    if None in read and "" not in (*read, *written):
+        return history, Register(model.name, model.start or None, strict_nil=True)
+    if None in read:
+        history = history.with_lines(
+            [
+                structs.replace(op, value="") if op.type == "ok" and op.value is None else op
+                for op in history.lines
+            ]
+        )
+    return history, Register(model.name, model.start, strict_nil=True)

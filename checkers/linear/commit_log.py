@@ -30,12 +30,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
 
-from splitbrain.checkers.formats import unpack
 from splitbrain.checkers.history import History, HistoryError, Op
 from splitbrain.checkers.linear import Budget, check_linearizable
 from splitbrain.checkers.models import Model, Register
@@ -65,38 +63,12 @@ class LoggedRequest(msgspec.Struct, frozen=True, omit_defaults=True):
     time_ns: int | None = None
 
 
-_decode = msgspec.json.Decoder(LoggedRequest).decode
 _encode = msgspec.json.Encoder().encode
 
 
 def encode_log(requests: Iterable[LoggedRequest]) -> bytes:
     """A line of JSON for each."""
     return b"".join(_encode(request) + b"\n" for request in requests)
-
-
-def read_log(path: Path) -> tuple[LoggedRequest, ...]:
-    """What `encode_log` has written to a file.
-
-    Raises:
-        HistoryError: the file cannot be read, or a line of it is no request.
-    """
-    requests: list[LoggedRequest] = []
-    try:
-        with unpack.open_lines(path) as file:
-            for number, line in enumerate(file, 1):
-                try:
-                    requests.append(_decode(line))
-                except msgspec.DecodeError as error:
-                    raise HistoryError(
-                        f"{path}: line {number} is not a valid record of a committed log ({error}); "
-                        "each record needs op, client and seq, and a committed request also needs "
-                        "index and time_ns"
-                    ) from None
-    except OSError as error:
-        raise HistoryError(
-            f"{path}: cannot be read ({error.strerror}); a run stores its committed log with `run --with-log`"
-        ) from None
-    return tuple(requests)
 
 
 class Narrowed(NamedTuple):

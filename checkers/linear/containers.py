@@ -72,6 +72,7 @@ from splitbrain.checkers.models.objects import Machine
 from splitbrain.checkers.verdict.words import counted
 
 _PUTS, _TAKES = frozenset({"enqueue", "push"}), frozenset({"dequeue", "pop"})
+_OBSERVERS = frozenset({"size", "peek"})
 #: The states in which a container, a set and an unordered queue are empty.
 _EMPTY: tuple[Hashable, ...] = ((), frozenset(), frozenset({()}))
 _Interval = tuple[int, int]
@@ -117,6 +118,10 @@ def decide(operations: Sequence[Operation], model: Model) -> Found | None:
     """Whether the operations of one object that starts empty are linearizable; None where this module cannot tell."""
     if not isinstance(model, Machine) or model.start not in _EMPTY:
         return None
+    others = [one for one in operations if one.f not in _OBSERVERS]
+    if len(others) < len(operations):  # a violation without them is one with them
+        found = decide(others, model)
+        return None if found is None or found.valid else found
     if model.name == "set":
         return _decide_set(operations) or _search_set(operations)
     rule = _RULES.get(model.name)
@@ -201,7 +206,7 @@ def _of(operations: Sequence[Operation], values: Iterable[Hashable]) -> list[Ope
     """The operations on these values, and those that found nothing; of what was read, these values."""
     chosen = set(values)
     kept: list[Operation] = []
-    for operation in operations:
+    for operation in (one for one in operations if one.f not in _OBSERVERS):
         if operation.f == "read":
             seen = operation.result
             if isinstance(seen, tuple):

@@ -8,6 +8,7 @@ from collections.abc import Collection, Hashable, Sequence
 from splitbrain.checkers.history import History, Operation
 from splitbrain.checkers.history.ties import with_client_order
 from splitbrain.checkers.history.values import KEY_CHARS, show
+from splitbrain.checkers.linear.columns import as_register
 from splitbrain.checkers.linear.problem import Levels, Meter, compile_problem, groups_of
 from splitbrain.checkers.linear.search import search
 from splitbrain.checkers.models import Model
@@ -25,7 +26,7 @@ def first_violations(
     An object that cannot be decided within so many configurations is left out. With `keys`, written as in
     `Verdict.failing_keys`, only these are searched.
     """
-    model = validate_model(model)
+    history, model = as_register(history, validate_model(model))
 
     def by_intervals(ordered: History) -> dict[Hashable, int]:
         found = {

@@ -42,40 +42,20 @@ invalid: not linearizable (stale read) with model register: 3 operations checked
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Hashable
+from dataclasses import dataclass, field
 from typing import Any
-
-import msgspec
 
 from splitbrain.checkers.history import (
     READS,
     WRITES,
-    History,
-    HistoryError,
     Op,
-    Unused,
-    backwards,
-    check_answer,
-    invoked_twice,
-    unpaired,
-    why_empty,
 )
-from splitbrain.checkers.history.usage import NOTHING_ANSWERED, no_read_succeeded, notes_on
 from splitbrain.checkers.history.values import freeze, show
-from splitbrain.checkers.interpret.fields import NO_MAPPING
-from splitbrain.checkers.interpret.files import is_cut, split_header
-from splitbrain.checkers.interpret.stream import LineReader
 from splitbrain.checkers.linear.problem import NEVER
-from splitbrain.checkers.models import Register, model_by_name
 from splitbrain.checkers.verdict import Verdict
 
 _SHOWN = 48
-#: So many lines at time 0 are a history without times.
-_HELD_MAX = 1_000
-#: As for a stored history of reads and writes in JSON lines.
-_DEFAULT_MODEL = "etcd-register"
-_ROLES = ("process", "type", "f", "key", "value", "index", "time", "node", "revision")
 
 
 @dataclass(slots=True)
@@ -264,167 +244,6 @@ class Online:
                 )
                 self._anomaly = "stale read" if op.f in READS else ""
                 return
-
-
-def check_stream(
-    lines: Iterable[bytes],
-    source: str,
-    model: str | None = None,
-    initial: Any = None,
-    *,
-    fields: Sequence[str] = (),
-    is_finite: bool = False,
-) -> Verdict:
-    """Checks lines of a ``jsonl`` history as they come, up to the first violation.
-
-    Args:
-        lines: of which the first may be a header, whose model and initial value count where none is given here.
-        source: what to call them in messages.
-        model: name of a register; the default is that of a stored history.
-        initial: what every key holds before.
-        fields: as for `checkers.formats.read_history`, without the roles that need all lines.
-        is_finite: whether the lines end. After a violation, the rest is then read to see that none belongs before it.
-
-    Raises:
-        HistoryError: for a line that is none, lines that do not pair or are out of order, fields that could change the
-            verdict, or a model that is no register.
-        ValueError: for a model that there is not.
-    """
-    mapping = NO_MAPPING.extended(fields)
-    role = next((one.role for one in mapping.sources if one.role not in _ROLES), None)
-    if role is not None:
-        raise HistoryError(f"--field {role} needs the whole history: remove --online")
-    stream = _Stream(source, model, initial, LineReader(source, mapping))
-    for number, line in enumerate(lines, 1):
-        stream.take(number, line)
-        is_over = stream.check is not None and (stream.check.evidence or stream.check.unfit)
-        if is_over and (stream.reader.is_order_certain or not is_finite):
-            break
-    return stream.verdict()
-
-
-@dataclass(slots=True)
-class _Stream:
-    """Lines on their way to `Online`.
-
-    Attributes:
-        check: where they go, once it is known whether they have times; until then they are ``held``.
-    """
-
-    source: str
-    model: str | None
-    initial: Any
-    reader: LineReader
-    check: Online | None = None
-    held: list[Op] = field(default_factory=list)
-    before: Op | None = None
-    headed: bool = False
-    running: dict[int | str, Op] = field(default_factory=dict)
-    notes: list[str] = field(default_factory=list)
-    read_types: set[str] = field(default_factory=set)
-
-    def take(self, number: int, line: bytes) -> None:
-        """The next line."""
-        if number == 1:
-            header, line, first = split_header(line, self.source)
-            self.headed = first > 1
-            if self.model is None:
-                self._take_checkers([call.name for call in header.checkers])
-            self.model = header.model if self.model is None else self.model
-            self.initial = header.initial if self.initial is None else self.initial
-        if not line.strip():
-            return
-        if is_cut(line):
-            raise HistoryError(
-                f"{self.source}: line {number} is truncated; run without --online to check the lines before it"
-            )
-        op, has_time = self.reader.read(number, line)
-        if type(op.process) is int:
-            self._pair(op, number)
-            if self.model is None and self.initial is None and op.value == "" and op.f in {"get", "put"}:
-                op = msgspec.structs.replace(op, value=None)  # as the model string-kv has it
-        if self.check is not None:
-            if has_time < self.check.timed:
-                raise HistoryError(
-                    f"{self.source}: line {number} has no time_ns: give it on all lines or none"
-                )
-            self._add(self.check, op)
-            return
-        self.held.append(op)
-        if op.time_ns or not has_time or len(self.held) > _HELD_MAX:
-            self._begin(timed=op.time_ns != 0)
-
-    def _take_checkers(self, names: Sequence[str]) -> None:
-        others = [name for name in names if name != "revisions"]
-        if others:
-            raise HistoryError(
-                f"{self.source}: the header names the checker {others[0]}, but --online checks only "
-                "registers: remove --online"
-            )
-        if names:
-            self.notes.append(
-                "the revisions checker named in the header was skipped, because --online does not keep "
-                "the whole history"
-            )
-
-    def _pair(self, op: Op, number: int) -> None:
-        """Refuse a line that does not pair, in the words of a stored history."""
-        invocation = self.running.pop(op.process, None)
-        if op.type == "invoke" and invocation is None:
-            self.running[op.process] = op
-            return
-        if (
-            op.type != "invoke"
-            and invocation is not None
-            and (op.f, op.key) == (invocation.f, invocation.key)
-        ):
-            return
-        history = History((), source=self.source, locate=lambda _index, _type: f"line {number}")
-        if invocation is None:
-            raise unpaired(history, op)
-        if op.type == "invoke":
-            raise invoked_twice(history, invocation, op)
-        check_answer(history, invocation, op)
-
-    def _begin(self, *, timed: bool) -> Online:
-        name = self.model or _DEFAULT_MODEL
-        register = model_by_name(name, self.initial)
-        if not isinstance(register, Register):
-            raise HistoryError(
-                f"{self.source}: --online checks only registers, not the model {name}: remove --online"
-            )
-        check = Online(register.start, not register.strict_nil, name, timed)
-        for op in self.held:
-            self._add(check, op)
-        self.check, self.held = check, []
-        return check
-
-    def _add(self, check: Online, op: Op) -> None:
-        if check.timed and self.before is not None and op.time_ns < self.before.time_ns:
-            raise backwards(History((), source=self.source).where(op.index), self.before, op)
-        self.before = op
-        if op.f in READS and type(op.process) is int:
-            self.read_types.add(op.type)
-        check.add(op)
-
-    def verdict(self) -> Verdict:
-        """What is known at the end."""
-        if self.reader.count == 0 and not self.headed:
-            raise HistoryError(
-                f"{self.source}: the input is empty; check that the run recorded any operations"
-            )
-        check = self.check or self._begin(timed=False)
-        verdict = check.verdict()
-        if verdict.valid == "invalid":
-            self.reader.check_violation()
-        unused = [Unused(f'the field "{name}"') for name in self.reader.unused]
-        verdict = replace(verdict, notes=(*self.notes, *notes_on(unused)))
-        if verdict.valid == "valid" and check.answers and self.read_types and "ok" not in self.read_types:
-            return replace(verdict, valid="unknown", cause=no_read_succeeded("read"))
-        if verdict.valid != "valid" or check.answers:
-            return verdict
-        cause = NOTHING_ANSWERED if check.operations else why_empty(History([]))
-        return replace(verdict, valid="unknown", cause=cause)
 
 
 def _ancestors(block: _Block, blocks: dict[Hashable, _Block]) -> list[_Block]:

@@ -12,7 +12,7 @@ Rules of this module
        compare-and-set says that the value differed), ``uses_revisions``
        (`Operation.revision` counts), ``effect`` (see `Effect`), ``register_code``
        (the object is a register, see `RegisterCode`). Leave out what you are not sure of.
-    4. ``uses`` declares which arguments and results `step` looks at (`checkers.history.usage`), and ``uses_process``
+    4. ``uses`` declares which arguments and results `step` looks at (`checkers.judge.usage`), and ``uses_process``
        that it looks at `Operation.process`.
 
 A user's own model is a class of ten lines:
@@ -60,10 +60,12 @@ from splitbrain.checkers.models.protocol import (
 )
 from splitbrain.checkers.models.registers import (
     ANYTHING,
+    REPORTING_KV,
     MultiRegister,
     Register,
     StringKv,
     multi_register,
+    reporting_kv,
     strict_multi_register,
     string_kv,
 )
@@ -108,6 +110,7 @@ MODELS: dict[str, Callable[[Any], Model]] = {
     "cas-register": _register("cas-register", cas=True),
     "etcd-register": _register("etcd-register", cas=True, strict_nil=True, uses_mismatch=True),
     "kv": _register("kv", cas=True, strict_nil=True, uses_mismatch=True, delete=True),
+    REPORTING_KV: reporting_kv,
     "multi-register": multi_register,
     "register": _register("register"),
     "strict-multi-register": strict_multi_register,

@@ -63,6 +63,15 @@ class AnyOf:
         object.__setattr__(self, "states", frozenset(states))
 
 
+class Use(enum.Flag):
+    """The parts of an operation that a model looks at."""
+
+    NOTHING = 0
+    ARGUMENT = enum.auto()
+    RESULT = enum.auto()
+    BOTH = ARGUMENT | RESULT
+
+
 class Effect(enum.Enum):
     """The effect that an operation can have on the state of a model, in any state.
 

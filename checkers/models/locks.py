@@ -14,9 +14,8 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.history import Operation
-from splitbrain.checkers.history.usage import Use
 from splitbrain.checkers.history.values import freeze, show
-from splitbrain.checkers.models.effects import Inconsistent, State
+from splitbrain.checkers.models.effects import Inconsistent, State, Use
 
 _CHARS = 40
 

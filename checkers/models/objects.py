@@ -17,9 +17,8 @@ from typing import Any
 
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.amounts import exact, is_amount, is_between, plus
-from splitbrain.checkers.history.usage import Use
 from splitbrain.checkers.history.values import FALSE, TRUE, Set, freeze, show, show_apart
-from splitbrain.checkers.models.effects import Effect, Inconsistent, State
+from splitbrain.checkers.models.effects import Effect, Inconsistent, State, Use
 from splitbrain.checkers.verdict.words import counted
 
 _SHOWN = 60
@@ -217,6 +216,25 @@ def _taking(choose: Callable[[Any], int]) -> Step:
     return take
 
 
+def _observers(choose: Callable[[Any], int]) -> dict[str, tuple[Effect, Step]]:
+    """The steps that look at a queue or stack without changing it."""
+
+    def peek(state: Any, _argument: Any, result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
+        element = state[choose(state)] if state else None
+        return state if result == element else _saw(result, element)
+
+    return {"peek": (Effect.PURE, peek), "size": (Effect.PURE, _size)}
+
+
+def _size(state: Any, _argument: Any, result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
+    return state if result == len(state) else _saw(result, len(state))
+
+
+def _size_of_bags(state: Any, _argument: Any, result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
+    size = len(next(iter(state)))  # the same for all bags
+    return state if result == size else _saw(result, size)
+
+
 def _to_bags(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
     return frozenset(tuple(sorted((*bag, argument), key=show)) for bag in state)
 
@@ -306,11 +324,12 @@ _SET = {
     "add": (_GENERAL, _add_element),
     "remove": (_GENERAL, _remove_element),
     "contains": (_PURE, _contains),
+    "size": (_PURE, _size),
 }
 _REPORTING_SET = _SET | {f: (_GENERAL, _reporting(_SET[f][1])) for f in ("add", "remove")}
 _LIST = {"read": (_PURE, _read), "append": (Effect.BLIND, _at_end)}
-_STACK = {"push": (_GENERAL, _at_end), "pop": (_GENERAL, _taking(_last))}
-_BAG = {"enqueue": (_GENERAL, _to_bags), "dequeue": (_GENERAL, _from_bags)}
+_STACK = {"push": (_GENERAL, _at_end), "pop": (_GENERAL, _taking(_last)), **_observers(_last)}
+_BAG = {"enqueue": (_GENERAL, _to_bags), "dequeue": (_GENERAL, _from_bags), "size": (_PURE, _size_of_bags)}
 _MUTEX = {"acquire": (_GENERAL, _lock), "release": (_GENERAL, _unlock)}
 _LEASE = {
     "acquire": (_GENERAL, _lease),
@@ -325,7 +344,7 @@ _USES: Mapping[Step, Use] = {
     **dict.fromkeys(
         (_add_number, _take_number, _add_element, _remove_element, _at_end, _to_bags, _acquire), Use.ARGUMENT
     ),
-    **dict.fromkeys((_write_number, _swap_number), Use.ARGUMENT),
+    **dict.fromkeys((_write_number, _swap_number, _LEASE["renew"][1], _LEASE["release"][1]), Use.ARGUMENT),
     **dict.fromkeys((_read, _read_number, _read_set, _from_bags), Use.RESULT),
     **dict.fromkeys((_lock, _unlock), Use.NOTHING),
 }
@@ -335,6 +354,7 @@ _RESULT_FORMS: Mapping[Step, tuple[str, Callable[[Any], bool]]] = {
     _read: ("a list", lambda result: result is None or type(result) is tuple),
     _read_set: ("a list", lambda result: result is None or type(result) in (tuple, Set)),
     _read_number: ("a number", _is_count),
+    **dict.fromkeys((_size, _size_of_bags), ("an integer", lambda result: type(result) is int)),
     _lease: ("an integer token", lambda result: type(result) is int),
     **{_REPORTING_SET[f][1]: ("true or false", (TRUE, FALSE, None).__contains__) for f in ("add", "remove")},
     **{step: ("a number", _is_count) for steps in _RETURNING.values() for _, step in steps.values()},
@@ -351,7 +371,7 @@ def _count(name: str, initial: Any) -> State:
 
 
 def _queue(choose: Callable[[Any], int]) -> Mapping[str, tuple[Effect, Step]]:
-    return {"enqueue": (_GENERAL, _at_end), "dequeue": (_GENERAL, _taking(choose))}
+    return {"enqueue": (_GENERAL, _at_end), "dequeue": (_GENERAL, _taking(choose)), **_observers(choose)}
 
 
 def _number(name: str, initial: Any, default: int) -> int | float:

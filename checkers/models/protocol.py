@@ -7,8 +7,7 @@ from operator import attrgetter
 from typing import Any, Protocol, runtime_checkable
 
 from splitbrain.checkers.history import Operation
-from splitbrain.checkers.history.usage import Use
-from splitbrain.checkers.models.effects import Effect, Inconsistent, State
+from splitbrain.checkers.models.effects import Effect, Inconsistent, State, Use
 
 
 @runtime_checkable

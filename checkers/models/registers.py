@@ -8,9 +8,8 @@ from functools import partial
 from typing import Any
 
 from splitbrain.checkers.history import READS, WRITES, Operation
-from splitbrain.checkers.history.usage import Use
-from splitbrain.checkers.history.values import Map, freeze, show, show_apart
-from splitbrain.checkers.models.effects import Deferred, Effect, Inconsistent, State
+from splitbrain.checkers.history.values import FALSE, TRUE, Map, freeze, show, show_apart
+from splitbrain.checkers.models.effects import Deferred, Effect, Inconsistent, State, Use
 from splitbrain.checkers.models.protocol import Model, RegisterCode
 
 
@@ -127,6 +126,60 @@ _REGISTER_STEPS: dict[str, Callable[[State, RegisterCode], State | Inconsistent]
     "cas": _step_cas,
     "differs": _step_differs,
 }
+
+
+REPORTING_KV = "kv-with-results"
+#: The result of an update that says nothing of the previous value.
+NO_RESULT = "ok"
+
+
+@dataclass(frozen=True, slots=True)
+class ReportingKv:
+    """A register per key whose put returns the previous value. A delete returns that, or whether there was one."""
+
+    register: Register
+    name: str = REPORTING_KV
+    by_key: bool = True
+    uses_mismatch: bool = True
+
+    @property
+    def uses(self) -> Mapping[str, Use]:
+        """The parts of each operation that `step` looks at."""
+        return {**self.register.uses, **dict.fromkeys(WRITES, Use.BOTH), "delete": Use.RESULT}
+
+    def initial(self) -> State:
+        """The state before the first operation."""
+        return self.register.start
+
+    def effect(self, operation: Operation) -> Effect:
+        """See `Effect`."""
+        return Effect.GENERAL if _reports(operation) else self.register.effect(operation)
+
+    def misfit(self, operation: Operation) -> str | None:
+        """See the function `misfit`."""
+        return self.register.misfit(operation)
+
+    def step(self, state: State, operation: Operation, /) -> State | Inconsistent:
+        """See `Model.step`. Go returns the empty string for an absent key."""
+        result = operation.result
+        shows_state = result == state or (state is None and result == "")
+        if operation.f == "delete" and result in (TRUE, FALSE):
+            shows_state = shows_state or bool(result) == (state is not None)
+        if _reports(operation) and not shows_state:
+            return Inconsistent(_holds(state, f"returned {show(result)}"))
+        return state if operation.f in READS and shows_state else self.register.step(state, operation)
+
+
+def _reports(operation: Operation) -> bool:
+    is_update = operation.f in WRITES or operation.f == "delete"
+    return is_update and operation.status == "ok" and operation.result != NO_RESULT
+
+
+def reporting_kv(initial: Any) -> Model:
+    """Create the model of registers whose updates have results, with this initial state."""
+    return ReportingKv(
+        Register(REPORTING_KV, freeze(initial), cas=True, strict_nil=True, uses_mismatch=True, delete=True)
+    )
 
 
 def _holds(state: State, saw: str) -> str:

@@ -15,7 +15,8 @@ from typing import Any, cast
 
 from splitbrain.checkers.history import READS, WRITES, Operation
 from splitbrain.checkers.history.values import Map, freeze, show
-from splitbrain.checkers.models.effects import Effect, Inconsistent, State
+from splitbrain.checkers.models.effects import Effect, Inconsistent, State, Use
+from splitbrain.checkers.models.registers import Register
 
 _SHOWN = 48
 
@@ -36,6 +37,11 @@ class RevisionRegister:
     by_key: bool = True
     uses_mismatch: bool = True
     uses_revisions: bool = True
+
+    @property
+    def uses(self) -> Mapping[str, Use]:
+        """The parts of each operation that `step` looks at."""
+        return Register(self.name).uses
 
     def initial(self) -> RegisterState:
         """The state before the first operation."""
@@ -145,6 +151,11 @@ class RevisionKv:
     name: str = "revision-kv"
     uses_mismatch: bool = True
     uses_revisions: bool = True
+
+    @property
+    def uses(self) -> Mapping[str, Use]:
+        """The parts of each operation that `step` looks at."""
+        return {**Register(self.name).uses, "txn": Use.BOTH}
 
     def initial(self) -> State:
         """The revision of the store, and its records by key."""

@@ -24,8 +24,8 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import msgspec
 
 from splitbrain.checkers.history import History, ModelTerms, Operation
+from splitbrain.checkers.history.synonyms import REFUSABLE
 from splitbrain.checkers.history.values import FALSE, show
-from splitbrain.checkers.interpret.vocabulary import REFUSABLE
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.effects import AnyOf, Effect, Inconsistent, State
 
@@ -85,9 +85,9 @@ def as_recorded(history: History, model: object) -> History:
     if terms is None:
         return history
     if history.reread is not None:
-        unread_files = [unused for unused in history.unused if unused.subject.startswith("the file ")]
+        unread_files = [unused for unused in history.assumptions if unused.subject.startswith("the file ")]
         read, history = history, history.reread(terms)
-        history.truncated, history.unused = read.truncated, (*history.unused, *unread_files)
+        history.truncated, history.assumptions = read.truncated, (*history.assumptions, *unread_files)
     if not history.timed and any(op.time_ns for op in history.lines):
         history = history.with_lines(history.lines)
         history.timed = history.is_line_order = True

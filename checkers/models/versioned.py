@@ -14,9 +14,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from splitbrain.checkers.history import Operation
-from splitbrain.checkers.history.usage import Use
 from splitbrain.checkers.history.values import FALSE, freeze, show
-from splitbrain.checkers.models.effects import Effect, Inconsistent, State
+from splitbrain.checkers.models.effects import Effect, Inconsistent, State, Use
 
 PUT = "versioned-put"
 _CHARS = 40

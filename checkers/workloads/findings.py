@@ -6,7 +6,8 @@ from collections.abc import Hashable, Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from splitbrain.checkers.history.calls import Call, unknown_form
+from splitbrain.checkers.history import is_transaction
+from splitbrain.checkers.history.calls import Call, hashable, unknown_form
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.words import counted
@@ -131,3 +132,21 @@ def some(elements: Sequence[Hashable]) -> str:
 
 def _word(text: str) -> str:
     return text if len(text) <= _CHARS else text[: _CHARS - 3] + "..."
+
+
+def report_unwritten(reads: Iterable[Call], updates: Iterable[Call], findings: Findings) -> None:
+    """Report the elements in reads that no update of their key has as its argument, where the key has updates."""
+    written: dict[Hashable, set[Hashable]] = {}
+    for call in updates:
+        written.setdefault(hashable(call.key), set()).add(hashable(call.argument))
+    for call in reads:
+        known = written.get(hashable(call.key))
+        if (
+            known
+            and call.status == "ok"
+            and isinstance(call.result, list | tuple)
+            and not is_transaction(call.result)
+        ):
+            strange = [element for element in map(hashable, call.result) if element not in known]
+            what = f"returned by the read {call.span} of process {call.process}, but never written"
+            findings.several("unexpected", strange, hashable(call.key), call.complete.index, what)

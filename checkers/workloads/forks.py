@@ -28,10 +28,10 @@ from collections.abc import Sequence
 from typing import Any
 
 from splitbrain.checkers.history import History
-from splitbrain.checkers.history.calls import Call, calls_of, hashable
+from splitbrain.checkers.history.calls import Call, calls_of, completed_steps, hashable
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, elements_read, some
+from splitbrain.checkers.workloads.findings import Findings, elements_read, report_unwritten, some
 
 LONG_FORK = "long-fork"
 CAUSAL_REVERSE = "causal-reverse"
@@ -70,14 +70,21 @@ def check_long_fork(history: History) -> Verdict:
                     f"{second}, while the read {other.span} of process {other.process} saw the opposite"
                 )
                 findings.add("long-fork", max(one.complete.index, other.complete.index), sentence)
+    _report_unwritten(calls, findings)
     compared = any(len(reads) > 1 for reads in groups.values())
     cause = mixed if compared else "no group of keys was read twice: there is nothing to check"
     return findings.verdict(LONG_FORK, len(calls), len(groups), cause)
 
 
+def _report_unwritten(calls: Sequence[Call], findings: Findings) -> None:
+    report_unwritten(
+        (one for one in calls if one.f == "read"), (one for one in calls if one.f == "write"), findings
+    )
+
+
 def _seen(call: Call) -> frozenset[Any] | None:
     """What a read saw; None for what is no read."""
-    value = call.result
+    value = completed_steps(call)
     if _is_txn(value):
         return frozenset(hashable(op[1]) for op in value if op[2] is not None)
     return frozenset(map(hashable, elements_read(call))) if call.f == "read" else None
@@ -132,6 +139,7 @@ def check_causal_reverse(history: History) -> Verdict:
             missing = [write for write in before if hashable(write.argument) not in seen]
             if missing:
                 findings.add("missing-cause", call.complete.index, _reversed(call, latest, missing))
+    _report_unwritten(calls, findings)
     cause = "" if compared else "no read returned a written value: there is nothing to check"
     return findings.verdict(CAUSAL_REVERSE, len(calls), len(groups), cause)
 

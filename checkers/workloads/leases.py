@@ -50,7 +50,11 @@ def check_lease(history: History, *, ttl_ms: int = 2000) -> Verdict:
     judged = (
         sum(_judge(group, findings, ttl_ms * 1_000_000) for group in groups.values()) if history.timed else 0
     )
-    why = "no read happened during a lease" if history.timed else "the history has no times"
+    why = (
+        "no read happened during a lease"
+        if history.timed
+        else "the history has no time_ns (for other times, give --order time)"
+    )
     return findings.verdict(
         NAME, len(calls), len(groups), "" if judged else f"{why}: there is nothing to check"
     )

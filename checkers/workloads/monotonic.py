@@ -6,6 +6,7 @@ Rules of this module
     2. A list of rows holds observations from the past, which are compared only by their values.
     3. An operation that is not a read, and returns a single value, has created that value. So it precedes the reads of
        the value, and no other operation creates it again.
+    4. Additions observe nothing if all of them return their own amount.
 
 Theory of operation
     Observations are the nodes of a graph. Each key orders them by its values, each process by its operations, and real
@@ -21,9 +22,10 @@ from collections.abc import Iterator, Sequence
 from itertools import groupby, pairwise
 from typing import Any, NamedTuple
 
-from splitbrain.checkers.history import CheckerCallError, History
+from splitbrain.checkers.history import WRITES, CheckerCallError, History
 from splitbrain.checkers.history.amounts import is_amount
 from splitbrain.checkers.history.calls import Call, calls_of, hashable, unknown_form
+from splitbrain.checkers.history.synonyms import SPELLINGS
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.transactions.graph import cyclic_components, find_cycle
 from splitbrain.checkers.verdict import Verdict
@@ -64,7 +66,9 @@ def check_monotonic(history: History, *, order: str = "realtime", unique: bool =
     if order not in ORDERS:
         raise CheckerCallError(f"option order of checker {NAME} is {order!r}; give {', '.join(ORDERS)}")
     calls = calls_of(history)
-    seen = [one for call in calls if call.status == "ok" for one in _observations(call, unique=unique)]
+    answered = [call for call in calls if call.status == "ok"]
+    observers = {call.f for call in answered if not _may_acknowledge(call)}
+    seen = [one for call in answered if call.f in observers for one in _observations(call, unique=unique)]
     findings = Findings()
     graph: dict[int, list[int]] = {node: [] for node in range(len(seen))}
     by_name: dict[str, list[int]] = {}
@@ -93,15 +97,25 @@ def check_monotonic(history: History, *, order: str = "realtime", unique: bool =
     return findings.verdict(NAME, len(calls), len(by_name), cause)
 
 
+def _is_read(call: Call) -> bool:
+    return "read" in call.f or call.f in ("get", "r")
+
+
+def _may_acknowledge(call: Call) -> bool:
+    """Whether the result may only repeat the argument, by rule 4."""
+    if _is_read(call) or call.f in WRITES or call.result not in (None, call.argument):
+        return False
+    is_addition = SPELLINGS.get(call.f, call.f) == "add" or call.result == 1
+    return is_addition or call.f == "cas" or isinstance(call.result, str | None)
+
+
 def _observations(call: Call, *, unique: bool) -> Iterator[_Observation]:
-    result, is_read = call.result, "read" in call.f or call.f in ("get", "r")
+    result, is_read = call.result, _is_read(call)
     if isinstance(result, list | tuple) and all(isinstance(row, dict | list | tuple) for row in result):
         yield from (_Observation(call, _values(call, row), is_past=True) for row in result)
     elif is_read:
         yield _Observation(call, _values(call, result))
-    elif result is not None and (
-        result != call.argument or call.f in ("write", "put")
-    ):  # else an acknowledgment
+    elif result is not None:
         values = _values(call, result)
         names = [name for name in values if name != _TIMESTAMP]
         yield _Observation(call, values, names[0] if unique and len(names) == 1 else "")

@@ -49,12 +49,17 @@ def check_sequential(
     return replace(verdict, checker=NAME)
 
 
+def default_register(history: History) -> Model:
+    """Return a register that starts absent. In Jepsen's formats, a failed cas need not have compared anything."""
+    compares = not history.bare_mismatch
+    return Register(
+        "kv", freeze(history.initial), cas=True, strict_nil=True, uses_mismatch=compares, delete=True
+    )
+
+
 def _named(name: str, history: History) -> Model:
-    if not name:  # in Jepsen's formats, a failed cas need not have compared anything
-        compares = not history.bare_mismatch
-        return Register(
-            "kv", freeze(history.initial), cas=True, strict_nil=True, uses_mismatch=compares, delete=True
-        )
+    if not name:
+        return default_register(history)
     try:
         return model_by_name(name, history.initial)
     except ValueError as error:

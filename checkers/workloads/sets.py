@@ -1,6 +1,6 @@
 """Sets: was every element that was added seen again?
 
-`set` looks at the last read only, and at what was added before that. `set-full` looks at all of them, and says of
+`set` needs only the last read to have what was added before it. `set-full` looks at all of them, and says of
 every element when it became visible for good, or was lost.
 
 Theory of operation of set-full
@@ -36,7 +36,7 @@ from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.history.calls import Call, calls_of, hashable, seconds
 from splitbrain.checkers.history.values import same
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, elements_read, some
+from splitbrain.checkers.workloads.findings import Findings, elements_read, report_unwritten, some
 
 SET = "set"
 SET_FULL = "set-full"
@@ -64,6 +64,12 @@ def check_set(history: History) -> Verdict:
             unread.append(key)
         for final in finals:
             _check_final_read(final, key, calls, findings, counts=final is finals[0])
+        earlier = (
+            call
+            for call in calls
+            if call.f == "read" and not any(same(call.result, one.result) for one in finals)
+        )
+        report_unwritten(earlier, (call for call in calls if call.f in _ADDS), findings)
     named = f"the set {some(unread)} was never read" if unread and unread != [None] else "no read succeeded"
     cause = f"{named}: there is nothing to check" if unread or not groups else ""
     return findings.verdict(SET, sum(map(len, groups.values())), len(groups), cause)

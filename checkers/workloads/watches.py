@@ -118,6 +118,8 @@ def _written(call: Call) -> Iterator[_Event]:
         match call.result:
             case [value, int(revision)] if hashable(value) == hashable(call.argument):
                 yield _Event(revision, hashable(call.key), hashable(value))
+            case [_, int()] if hashable(call.result) != hashable(call.argument):
+                raise unknown_form(call, "the written value, or that and its revision")
 
 
 class _Changes:

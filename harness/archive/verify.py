@@ -16,7 +16,7 @@ import msgspec
 
 from splitbrain.checkers import HistoryError, Op
 from splitbrain.checkers.formats import unpack
-from splitbrain.checkers.linear.commit_log import read_log
+from splitbrain.checkers.formats.commit_log import read_log
 from splitbrain.harness import plan as plans
 from splitbrain.harness.archive.listing import files_of
 from splitbrain.harness.errors import ConfigError

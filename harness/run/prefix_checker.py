@@ -17,17 +17,11 @@ from pathlib import Path
 
 import msgspec
 
-from splitbrain.checkers import Budget, History, Model, Op, Verdict, check_linearizable
-from splitbrain.checkers.judge.catalogue import CheckerCall, run_checker
+from splitbrain.checkers import Budget, Model, Op, Verdict
+from splitbrain.checkers.judge.catalogue import CHECKERS, CheckerCall
 from splitbrain.checkers.models import Register, model_by_name
+from splitbrain.harness.verdict.linearizable import judge_run
 
-#: No later operation can undo a violation of these. The others need final reads, or are user-defined.
-PREFIX_CHECKERS = frozenset(
-    {
-        "bank", "causal", "causal-reverse", "counter", "g2", "lease", "list-append", "log", "long-fork", "monotonic",
-        "multi-register", "queue", "revisions", "rw-register", "session", "set-full", "unique-ids", "watch",
-    }
-)  # fmt: skip
 INTERVAL_S = 0.5
 PAUSE_FACTOR = 2  # a pause is at least this many times the CPU time of the check before it
 CHECK_S_MAX = 10.0
@@ -37,22 +31,27 @@ MESSAGE_CHARS = 500  # fits into a pipe, so the process can exit before it is re
 
 def judges_prefixes(call: CheckerCall) -> bool:
     """Return whether a violation that this checker finds in a prefix is one of the whole history."""
-    return call.name in PREFIX_CHECKERS and call.options.get("linearizable") is not False
+    return (
+        call.name in CHECKERS
+        and CHECKERS[call.name].judges_prefixes
+        and call.options.get("linearizable") is not False
+    )
 
 
 def check_prefix(
     ops: Sequence[Op], model: Model | None, checkers: Sequence[CheckerCall], checked: int = 0
 ) -> Verdict | None:
     """Return an invalid verdict on the start of a history, or None. Its first `checked` events had no violation."""
+    budget = Budget(seconds=CHECK_S_MAX)
     if model is not None:
         changed = ops
         if isinstance(model, Register):
             keys = {str(op.key) for op in ops[checked:]}
             changed = [op for op in ops if str(op.key) in keys]
-        verdict = check_linearizable(changed, model, budget=Budget(seconds=CHECK_S_MAX), explain=False)
+        verdict, _ = judge_run(changed, model, budget=budget, detail="verdict")
         if verdict.valid == "invalid":
             return verdict
-    verdicts = (run_checker(call, History.of(ops), budget=Budget(seconds=CHECK_S_MAX)) for call in checkers)
+    verdicts = (judge_run(ops, call, budget=budget, detail="verdict")[0] for call in checkers)
     return next((verdict for verdict in verdicts if verdict.valid == "invalid"), None)
 
 

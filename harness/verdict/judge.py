@@ -2,8 +2,7 @@
 
     linearizable   the history fits the workload's model, where it has one
     ...            the workload's checkers, each under its own name (`checkers.judge.catalogue`), and `revisions` where
-    the
-                   system numbers all changes and tells clients
+                   the system numbers all changes and tells clients
     invariants     no term had two leaders; in the simulator, all invariants of the protocol held after each event
     replicas       nodes at one position of the system's history held the same, where the system tells what they hold
     logs           no line of a node's output matches the system's patterns for panics and failed assertions
@@ -36,7 +35,7 @@ from splitbrain.checkers import (
     History,
     Op,
 )
-from splitbrain.checkers.judge.catalogue import CheckerCall, run_checker
+from splitbrain.checkers.judge.catalogue import CheckerCall
 from splitbrain.checkers.linear.commit_log import CHECKER, LoggedRequest, check_with_log
 from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.harness.config import Config
@@ -53,7 +52,7 @@ from splitbrain.harness.verdict.disk import check_disk
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.exercise_figures import exercise_of, untested
 from splitbrain.harness.verdict.findings import FaultWithoutEffect, IncompleteLog, NoProgress, ReplicasDiffer
-from splitbrain.harness.verdict.linearizable import check_model, crashed, details
+from splitbrain.harness.verdict.linearizable import check_model, crashed, details, judge_run
 from splitbrain.harness.verdict.recovery import check_recovery
 from splitbrain.harness.verdict.run_checks import (
     PROBLEMS_SHOWN,
@@ -135,7 +134,7 @@ def check_workload(
 def check_with(ops: Sequence[Op], call: CheckerCall, *, confirm: ConfirmationScope = "none") -> Check:
     """What one checker of the catalogue says."""
     try:
-        verdict = run_checker(call, History.of(ops), confirm=confirm)
+        verdict, _ = judge_run(ops, call, confirm=confirm)
     except Exception as error:  # noqa: BLE001 - whatever a checker dies of, the answer is unknown
         return crashed(call.name, error)
     return Check(call.name, verdict.valid, tuple(verdict.lines()), details(verdict))

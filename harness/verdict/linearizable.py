@@ -1,4 +1,4 @@
-"""Whether a history fits a model. Alone here, since a simulated test needs it, and none of what other checks need."""
+"""The checks of a run's history, by the judge that `splitbrain check` uses."""
 
 from __future__ import annotations
 
@@ -9,7 +9,11 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict, check_linearizable
+from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict
+from splitbrain.checkers.history import AmbiguousHistoryError, CheckerCall
+from splitbrain.checkers.judge.decision import judge
+from splitbrain.checkers.judge.judgement import NOTHING_ANSWERED
+from splitbrain.checkers.judge.targets import Detail
 from splitbrain.checkers.linear.anomalies import CONFIGURATIONS_MAX, find_anomalies, with_names
 from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.checkers.verdict.drawing import abridged
@@ -30,6 +34,30 @@ def crashed(name: str, error: Exception) -> Check:
     return Check(name, "unknown", (f"the checker crashed: {error!r}", *trace))
 
 
+def judge_run(
+    ops: Sequence[Op],
+    target: Model | CheckerCall,
+    *,
+    budget: Budget | None = None,
+    detail: Detail = "counterexample",
+    confirm: ConfirmationScope = "none",
+) -> tuple[Verdict, History | None]:
+    """Return the verdict, and the history as the model saw it. An ambiguous history is ``unknown``, and gives None.
+
+    Raises:
+        HistoryError: the history is malformed, or does not fit the model.
+    """
+    history = History.of(ops)
+    model, calls = (None, [target]) if isinstance(target, CheckerCall) else (target, [])
+    try:
+        judged = judge(history, model, checkers=calls, budget=budget, detail=detail, confirm=confirm)
+    except AmbiguousHistoryError as error:
+        count = sum(op.type == "invoke" and type(op.process) is int for op in ops)
+        checker, name = (target.name, "") if calls else ("linearizable", target.name)
+        return Verdict(valid="unknown", checker=checker, model=name, operations=count, cause=str(error)), None
+    return judged.verdict(history), judged.history
+
+
 def check_model(
     ops: Sequence[Op],
     model: Model,
@@ -44,13 +72,15 @@ def check_model(
         HistoryError: it is none of this model's, and was recorded by a user's own test.
     """
     try:
-        verdict: Verdict = check_linearizable(ops, model, budget=Budget(), confirm=confirm)
+        verdict, history = judge_run(ops, model, confirm=confirm)
     except HistoryError as error:
         if of_user:
             raise
         return crashed("linearizable", error)
     except Exception as error:  # noqa: BLE001 - whatever a checker dies of, the answer is unknown
         return crashed("linearizable", error)
+    if verdict.cause == NOTHING_ANSWERED:  # the check `stats` explains that, with the remedy
+        return Check("linearizable", verdict.valid, (), details(verdict))
     if verdict.valid != "invalid":
         return Check("linearizable", verdict.valid, tuple(verdict.lines()), details(verdict))
     from splitbrain.checkers.judge.hints import hints  # noqa: PLC0415 - slow to load
@@ -58,7 +88,7 @@ def check_model(
     verdict = replace(verdict, notes=(*verdict.notes, *hints(History.of(ops), None)))
     keys = verdict.failing_keys[:CLASSIFIED_KEYS_MAX] if verdict.keys > 1 else None
     anomalies = find_anomalies(
-        ops, model, configurations=CONFIGURATIONS_MAX, load_end_ns=load_end_ns, keys=keys
+        history or ops, model, configurations=CONFIGURATIONS_MAX, load_end_ns=load_end_ns, keys=keys
     )
     named = {"anomaly": anomalies[0].name} if anomalies else {}
     return Check(

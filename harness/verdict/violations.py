@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from splitbrain.checkers import History, Model, Op
-from splitbrain.checkers.judge.catalogue import run_checker
+from splitbrain.checkers import Budget, Model, Op
 from splitbrain.checkers.linear.anomalies import find_anomalies
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.linearizable import judge_run
 from splitbrain.harness.verdict.signature import CRASH, anomaly_of
 
 # Bounds of the search for each key: for each of thousands of attempts, and for a history that is checked once.
@@ -67,7 +67,7 @@ def violations_of(
             ops, components.model, configurations=configurations, load_end_ns=load_end_ns
         )
     for call in components.checkers:
-        verdict = run_checker(call, History.of(ops))
+        verdict, _ = judge_run(ops, call, detail="verdict")
         is_named = verdict.valid == "invalid" and bool(verdict.anomalies)
         anomaly = anomaly_of(Check(call.name, verdict.valid, details=verdict.to_json())) if is_named else ""
         found += [
@@ -86,7 +86,10 @@ def find_violations(
     load_end_ns: int | None = None,
 ) -> tuple[Violation, ...]:
     """Return the first violation of each key that shows the anomaly of the run's signature, in order of time."""
-    anomalies = find_anomalies(ops, model, configurations=configurations, load_end_ns=load_end_ns)
+    verdict, history = judge_run(ops, model, budget=Budget(configurations=configurations), detail="verdict")
+    if verdict.valid == "valid" or history is None:
+        return ()
+    anomalies = find_anomalies(history, model, configurations=configurations, load_end_ns=load_end_ns)
     return tuple(
         Violation(one.key, one.index, ops[one.index].time_ns, model.name, one.name)
         for one in anomalies

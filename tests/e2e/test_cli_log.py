@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.checkers.linear.commit_log import encode_log, read_log
+from splitbrain.checkers.formats.commit_log import read_log
+from splitbrain.checkers.linear.commit_log import encode_log
 
 SHORT = ("--time-limit=8", "--seed=3", "--nodes=3")
 WRITTEN_ONCE = ("--unique-values", "--option=cas=false")

@@ -8,12 +8,15 @@ from itertools import islice
 
 import pytest
 
+import splitbrain
+from splitbrain.checkers import parse_history
 from splitbrain.harness import plan as plans
 from splitbrain.harness.commands.measure import measure
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.run.execute import execute
 from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.verdict.checks import merged
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.nemesis.plan.kinds import FAULTS
 from tests.tiers import cases, found_within
@@ -27,7 +30,15 @@ def run(tmp_path, workload, *, bug=None, seed=0, seconds=6.0, **options):
         for check in execution.checks
         if check.name not in ("stats", "harness", "invariants")
     }
+    assert_copy_gets_the_same_verdict(tmp_path / "history.jsonl", own)
     return execution, own
+
+
+def assert_copy_gets_the_same_verdict(history, checks):
+    """Without its directory, the history has only its header to go by."""
+    copy = parse_history(history.read_bytes())
+    names = {"linearizable", *(call.name for call in copy.checkers)}
+    assert splitbrain.check(copy).valid == merged([one for name, one in checks.items() if name in names])
 
 
 def new_directory(parent, name):

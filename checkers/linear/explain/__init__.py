@@ -340,7 +340,7 @@ def explain_part(
     first = f"{where}the following operations (out of {count} checked) have no valid order under model {model.name}"
     rest = (line for line in explanation.lines[1:] if line not in TABLE_HEADINGS)
     figure = explanation.figure and replace(explanation.figure, title=first)
-    return Explanation((first, *rest), figure, explanation.failing_index)
+    return Explanation((first, *rest), figure, explanation.failing_index, explanation.core)
 
 
 def explain_told(

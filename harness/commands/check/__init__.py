@@ -19,6 +19,7 @@ from splitbrain.harness.errors import ConfigError
 
 #: Where a run keeps its history (`harness.record.store`, which is not imported for that).
 _RUN_HISTORY = "history.jsonl"
+_LATEST = Path("latest")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -29,14 +30,24 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=Path,
         metavar="PATH",
         help="a history file (may be compressed); a stored run (directory or zip file); a directory of histories; "
-        "or - for standard input",
+        "latest for the newest run; or - for standard input",
     )
     add(
         "more",
         type=Path,
         nargs="*",
         metavar="PATH",
-        help="further histories or directories, each checked separately",
+        help="further histories or directories, each checked separately unless --join is given",
+    )
+    add(
+        "--join",
+        action="store_true",
+        help="check all the files as one history, ordered by time; use it for one file per client or machine",
+    )
+    add(
+        "--explain",
+        action="store_true",
+        help="show how the history was read: its order, its operations, and each assumption",
     )
     add_reading_options(parser)
     add(
@@ -116,15 +127,15 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
         help="read each operation's ROLE (such as its key) from the file's FIELD; repeatable. For example, key=path "
         'reads keys from the field "path". To translate the field\'s values, list them after a colon: '
         'outcome=status:0=ok reads outcomes from the field "status", and treats 0 as ok. '
-        "To skip a field, pass ignore=FIELD. "
+        "To skip a field, pass ignore=FIELD. To say what an error means, pass absent=TEXT or mismatch=TEXT. "
         f"ROLE is one of {', '.join(sorted((*LAYOUT_ROLES, *EXTRA_ROLES)))}; docs/history-format.md defines each role",
     )
     add(
         "--order",
         choices=ORDERS,
         default="auto",
-        help="order events by their index, by their time, or by line order (default: the first of these that the "
-        "file has)",
+        help="order events by their index, by their time, or by line order (default: by index; otherwise times "
+        "and lines must lead to the same verdict)",
     )
     add(
         "--initial",
@@ -141,9 +152,9 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
     budget = Budget()
     add(
         "--seconds",
-        type=float,
+        type=_seconds,
         default=budget.seconds,
-        help="CPU time limit per history, in seconds; exceeding it makes the verdict unknown (default: "
+        help="CPU time limit per history, such as 30 or 2m; exceeding it makes the verdict unknown (default: "
         f"{budget.seconds:g})",
     )
     add(
@@ -161,10 +172,21 @@ def add_reading_options(parser: argparse.ArgumentParser) -> None:
     )
 
 
+def _seconds(text: str) -> float:
+    from splitbrain.harness.config.durations import in_seconds  # noqa: PLC0415 - its package is slow to load
+
+    return in_seconds(text)
+
+
 def main(args: argparse.Namespace) -> int:
     """Read, check, explain."""
-    path: Path = args.file
-    return check_several(args, [path, *args.more]) if args.more else _check_path(args, path)
+    paths = [
+        Path("store", path) if path == _LATEST and not path.exists() else path
+        for path in (args.file, *args.more)
+    ]
+    if args.join and not args.online:
+        return _check_task(args, one.Task(paths[0], joined=tuple(paths)))
+    return check_several(args, paths) if args.more else _check_path(args, paths[0])
 
 
 def task_of(path: Path, *, searches: bool) -> one.Task | None:
@@ -192,6 +214,10 @@ def _check_path(args: argparse.Namespace, path: Path) -> int:
     if task is None:
         _refuse_outputs(args, path)
         return check_folder(args, path)
+    return _check_task(args, task)
+
+
+def _check_task(args: argparse.Namespace, task: one.Task) -> int:
     _validate_outputs(args)
     if args.expect is not None:
         raise ConfigError(

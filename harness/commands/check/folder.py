@@ -18,6 +18,10 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.commands.check.one import Checked, Task, check
 from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_CODES, EXIT_INTERNAL, ConfigError
 
+_MAY_BE_PARTS = (
+    "warning: each file was checked alone; if they are parts of one run, such as one file for each client, "
+    "check them together with --join\n"
+)
 _EXPECTED = {"linearizable": "valid", "nonlinearizable": "invalid", "valid": "valid", "invalid": "invalid"}
 
 
@@ -87,6 +91,7 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
     stream.write(
         f"{counted(len(done), 'history', 'histories')} in {sum(checked.wall_s for checked in done):.1f} s: {counts}\n"
     )
+    stream.write(_MAY_BE_PARTS if args.expect is None and sum(map(_may_be_part, done)) > 1 else "")
     for label, files in (("skipped (not a history)", skipped), ("could not be checked", faulty)):
         stream.writelines(f"{label}: {one_line(str(name))}\n  {one_line(reason)}\n" for name, reason in files)
     stream.writelines(f"unexpected verdict: {one_line(line)}\n" for line in surprises)
@@ -99,6 +104,17 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
         }
         sys.stdout.write(json.dumps({**summary, **total}) + "\n")
     return _code_of(done, expected=args.expect is not None, faulty=bool(faulty), surprised=bool(surprises))
+
+
+def _may_be_part(checked: Checked) -> bool:
+    """Whether a history may be the log of one client or machine, rather than that of a whole run."""
+    file = checked.path
+    is_of_run = (
+        checked.history.format in {"jepsen-log", "plume"}
+        or file.is_dir()
+        or stores.is_stored_run(file.parent)
+    )
+    return not is_of_run and file.name != "history.edn"
 
 
 def _may_skip(task: Task) -> bool:

@@ -16,20 +16,17 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from splitbrain.checkers import Budget, History, HistoryError, Model, Verdict, read_history
-from splitbrain.checkers.check import (
-    SEQUENTIAL,
-    Judgement,
-    call_of,
-    judge,
-    lacks_real_time,
-    loaded,
-    read_within,
-)
+from splitbrain.checkers.check import call_of, read_within
 from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.history import CheckerCallError
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.interpret.fields import mapping_of
 from splitbrain.checkers.interpret.files import read_files
+from splitbrain.checkers.interpret.joining import read_joined
+from splitbrain.checkers.judge.decision import judge, loaded
+from splitbrain.checkers.judge.judgement import Judgement, lacks_real_time
+from splitbrain.checkers.judge.targets import SEQUENTIAL
+from splitbrain.checkers.judge.trials import Trial
 from splitbrain.checkers.models.descriptions import described, states_after
 from splitbrain.checkers.models.validation import terms_of
 from splitbrain.checkers.plugins.code_gate import named_by
@@ -56,6 +53,7 @@ class Task(msgspec.Struct, frozen=True):
         path: where it is, for people.
         files: it is in these together; none where the path says it.
         model, initial, expected: see there.
+        joined: the paths that the user has joined into this history.
     """
 
     path: Path
@@ -63,6 +61,7 @@ class Task(msgspec.Struct, frozen=True):
     model: str | None = None
     initial: str | None = None
     expected: str | None = None
+    joined: tuple[Path, ...] = ()
 
 
 class Checked(msgspec.Struct, frozen=True):
@@ -75,6 +74,7 @@ class Checked(msgspec.Struct, frozen=True):
     wall_s: float
     order: tuple[str, ...] = ()
     model: Model | None = None
+    explanation: tuple[str, ...] = ()
 
     @property
     def cut_short(self) -> bool:
@@ -98,6 +98,7 @@ class Checked(msgspec.Struct, frozen=True):
             | choice
             | {"file": str(self.path), "wall_seconds": round(self.wall_s, 3)}
             | order
+            | ({"explanation": list(self.explanation)} if self.explanation else {})
         )
 
 
@@ -124,7 +125,12 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
         )
     if len(history) > _SLOW_EVENTS and not fast.installed():
         sys.stderr.write(f"splitbrain: {fast.slowness()}\n")
-    judged = _judged(args, task, history, named, running)
+    try:
+        judged = _judged(args, task, history, named, running)
+    except HistoryError as error:
+        _explain(args, history, getattr(error, "trials", ()))
+        raise
+    explained = _explain(args, history, judged.trials)
     model, verdicts = judged.model, judged.verdicts
     if args.with_log:
         verdicts.append(_with_log(args, history, model, budget))
@@ -136,7 +142,26 @@ def check(args: argparse.Namespace, task: Task) -> Checked:
         else ()
     )
     shown = judged.history if judged.history is not None and terms_of(model) else history
-    return Checked(task.path, shown, verdict, judged.why, time.monotonic() - started_s, order, model)
+    return Checked(
+        task.path, shown, verdict, judged.why, time.monotonic() - started_s, order, model, explained
+    )
+
+
+def _explain(args: argparse.Namespace, history: History, trials: Sequence[Trial]) -> tuple[str, ...]:
+    """With --explain, print how the history was read, and return the lines."""
+    if not getattr(args, "explain", False):
+        return ()
+    from splitbrain.checkers.judge.explanation import explanation  # noqa: PLC0415 - few ask
+
+    tested = [trial.assumption for trial in trials]
+    lines = tuple(
+        explanation(history, [*(Trial(one, {}) for one in history.assumptions if one not in tested), *trials])
+    )
+    stream = sys.stderr if args.json else sys.stdout
+    stream.write(f"how {one_line(history.source)} was read:\n")
+    stream.writelines(f"  {one_line(line)}\n" for line in lines)
+    stream.flush()
+    return lines
 
 
 def _named_model(args: argparse.Namespace, task: Task) -> str | Model | None:
@@ -154,6 +179,8 @@ def _named_model(args: argparse.Namespace, task: Task) -> str | Model | None:
 
 def _read(args: argparse.Namespace, task: Task, model: str | Model | None) -> History:
     fields = mapping_of(args.field or (), terms_of(model))
+    if task.joined:
+        return read_joined(task.joined, args.format, order=args.order, fields=fields)
     if task.files:
         return read_files(task.files, args.format, order=args.order, fields=fields)
     return read_history(task.path, args.format, order=args.order, fields=fields)
@@ -238,7 +265,8 @@ def _judged(
 
 def _with_log(args: argparse.Namespace, history: History, model: Model | None, budget: Budget) -> Verdict:
     """The narrower verdict."""
-    from splitbrain.checkers.linear.commit_log import check_with_log, read_log  # noqa: PLC0415 - most have no log
+    from splitbrain.checkers.formats.commit_log import read_log  # noqa: PLC0415 - most have no log
+    from splitbrain.checkers.linear.commit_log import check_with_log  # noqa: PLC0415 - most have no log
 
     if model is None or (args.model is None and history.model is None):
         raise ConfigError("--with-log needs an explicit model; pass --model, and do not pass --checker")

@@ -11,7 +11,7 @@ from pathlib import Path
 from splitbrain.checkers import HistoryError, merge
 from splitbrain.checkers.formats.unpack import lines_of, stored
 from splitbrain.checkers.judge.stored_verdict import verdicts_of_run
-from splitbrain.checkers.linear.online import check_stream
+from splitbrain.checkers.judge.stream import check_stream
 from splitbrain.harness.commands.check.one import json_value
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 
@@ -20,6 +20,8 @@ def check_online(args: argparse.Namespace, path: Path) -> int:
     """Line by line, as they come; ends with the first violation."""
     other = {
         "--checker": args.checker is not None,
+        "--join": args.join,
+        "--explain": args.explain,
         "--with-log": args.with_log,
         "--expect": args.expect is not None,
         "--drawing": args.drawing is not None,

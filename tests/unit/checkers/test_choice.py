@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.checkers import HistoryError, parse_history, read_history
-from splitbrain.checkers.check import check, judge
+from splitbrain.checkers.check import check
+from splitbrain.checkers.judge.decision import judge
 
 
 def edn(*operations):
@@ -133,14 +134,11 @@ def test_meanings_that_disagree_are_refused_with_both_options(text, holds, fails
 
 def test_a_named_model_that_drops_results_or_owners_is_refused_if_they_matter():
     twice = edn((0, "add", 1, 1), (1, "add", 1, 2), (0, "add", 1, 2))
-    with pytest.raises(HistoryError, match=r"depends on the results of add .* --model add-and-get"):
+    with pytest.raises(HistoryError, match=r"depends on the result of each add .* --model add-and-get"):
         judged(twice, "counter")
     assert check(parse_history(twice.encode(), fields=["ignore=results"]), "counter").valid == "valid"
     _, verdict = judged(edn((0, "add", 1, 1), (1, "add", 1, 2)), "counter")
-    assert (verdict.valid, verdict.notes) == (
-        "valid",
-        ("the check ignored the results of add operations (such as the value 2 at index 3)",),
-    )
+    assert (verdict.valid, verdict.notes) == ("valid", ()), "add-and-get has checked the results"
     with pytest.raises(HistoryError, match="--model owned-mutex"):
         judged(edn((0, "acquire", '"a"', '"a"'), (1, "release", '"b"', '"b"')), "mutex")
 

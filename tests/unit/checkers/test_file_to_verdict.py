@@ -13,7 +13,7 @@ import pytest
 from splitbrain import AnyOf, Inconsistent, check, read_history
 from splitbrain.checkers import check_linearizable, linearizations
 from splitbrain.checkers.history.values import show
-from splitbrain.checkers.linear.online import check_stream
+from splitbrain.checkers.judge.stream import check_stream
 from tests.tiers import cases
 
 SEEDS = cases([90, 2000], default=[90])

@@ -14,9 +14,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from splitbrain.checkers import HistoryError, read_history
-from splitbrain.checkers.check import judge
 from splitbrain.checkers.formats import archives, nesting, unpack
 from splitbrain.checkers.interpret.files import DIGITS_MAX, FORMATS, decode_line, parse_history
+from splitbrain.checkers.judge.decision import judge
 
 PAIR = (
     b'{"process":0,"type":"invoke","f":"write","value":1}\n{"process":0,"type":"ok","f":"write","value":1}\n'

@@ -269,7 +269,8 @@ TENTHS = (("add", 0.1, 0.1), ("add", 0.2, 0.2))
         (spans(ADD, ADD), "set-with-results", "invalid"),
         (spans(ADD, ADD | {"f": "contains"}), "set", "valid"),
         (spans(ADD, ADD | {"f": "remove", "result": False}), None, "invalid"),
-        (events(("add", 5, 1), ("add", 5, 1)), "set-with-results", "rejected"),
+        (events(("add", 5, 1), ("add", 5, 1)), "set-with-results", "invalid"),
+        (events(("add", 5, 1), ("add", 5, 2)), "set-with-results", "rejected"),
         (events(("acquire", None, "t1")), "lease", "rejected"),
         (
             spans({"f": "put", "value": {"value": 1}}, {"f": "get", "result": {"value": 1}}),

@@ -8,7 +8,7 @@ import pytest
 
 from splitbrain.checkers import HistoryError, Op, parse_history
 from splitbrain.checkers.check import check
-from splitbrain.checkers.linear.online import check_stream
+from splitbrain.checkers.judge.stream import check_stream
 
 
 def spans(*operations):
@@ -146,7 +146,7 @@ def test_values_that_no_mapping_can_use_are_refused():
     with pytest.raises(HistoryError, match="in the write's invocation too"):
         check(events(("write", None, {"value": 5}), ("read", 5, {})))
     appended = spans(go("put", "a"), go("append", "b", Value="zzz"))
-    with pytest.raises(HistoryError, match="no built-in model checks the results of append"):
+    with pytest.raises(HistoryError, match=r"the result of each append .* could change the verdict"):
         check(appended)
     assert check(appended, fields=["ignore=results"]).valid == "valid"
     headed = [{"splitbrain": "history", "author": "me"}, *events(("write", 1, {}))]

@@ -51,11 +51,11 @@ def test_an_answer_in_the_field_result(write, before):
 
 
 def test_a_result_that_is_no_answer():
-    """A word that says how it ended, the answer to a write, and what stands beside a value."""
+    """A word that says how it ended, and what stands beside a value; the result of a write is kept."""
     read = {"process": 1, "type": "invoke", "f": "read", "value": None}
     rows = [read, read | {"type": "ok", "result": "ok"}, *WRITE[:1], WRITE[1] | {"value": None, "result": 5}]
     rows += [read, read | {"type": "ok", "value": 1, "result": 3}]
-    assert [o.result for o in parse_history(as_lines(rows).encode()).operations] == [None, None, 1]
+    assert [o.result for o in parse_history(as_lines(rows).encode()).operations] == [None, 5, 1]
 
 
 def test_an_answer_beside_its_key():

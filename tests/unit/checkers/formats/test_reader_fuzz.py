@@ -4,7 +4,10 @@ import json
 import random
 
 from splitbrain.checkers import HistoryError
-from splitbrain.checkers.interpret import jsonl
+from splitbrain.checkers.formats.jsonl import parse_lines
+from splitbrain.checkers.interpret import readers
+from splitbrain.checkers.interpret.fields import NO_MAPPING
+from splitbrain.checkers.interpret.maps import read_parsed
 
 VALUES = (
     *(0, 1, -1, 12, "a", "é", "", None, True, False, 1.0, 1.5, "3", "\u2028", 1 << 70, 1e300),
@@ -119,8 +122,8 @@ def compare(seed):
     rows = rows_of(rng)
     spoil(rng, rows)
     body = text_of(rng, rows)
-    slow = result(lambda: jsonl._read_one_by_one(body, 1, "h"))
-    assert result(lambda: jsonl._read_lines(body, 1, "h")) == slow, (seed, body.decode())
+    slow = result(lambda: read_parsed(parse_lines(body, "h"), "h", NO_MAPPING))
+    assert result(lambda: readers.read(body, "jsonl", "h", NO_MAPPING)) == slow, (seed, body.decode())
     return slow
 
 

@@ -6,7 +6,7 @@ from splitbrain.checkers import check_linearizable
 from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.history import ModelTerms
 from splitbrain.checkers.history.events import Events
-from splitbrain.checkers.interpret import files, sampling, scanning
+from splitbrain.checkers.interpret import readers, sampling, scanning
 from splitbrain.checkers.interpret.fields import mapping_of
 from splitbrain.checkers.interpret.files import parse_history
 from tests.unit.checkers.formats.test_scanned_records import WRITERS, flat_record, porcupine_record, records
@@ -51,7 +51,7 @@ def scanned(text, form, fields, monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(scanning, "scan", lambda *_: None)
         expected = facts(parse_history(text.encode(), form, fields=fields))
-    monkeypatch.setitem(files._READERS, form, lambda *_: pytest.fail("the general reader was needed"))
+    monkeypatch.setattr(readers, "read", lambda *_: pytest.fail("the general reader was needed"))
     history = parse_history(text.encode(), form, fields=fields)
     assert facts(history) == expected
     return history

@@ -40,7 +40,8 @@ def as_edn(lines):
 def test_scanners_and_general_readers_agree(files):
     counts = collections.Counter(map(module_from_file(FUZZ).compare, range(files)))
     for form in ("edn", "plume", *["jsonl"] * fast.installed()):
-        assert counts[form, "columns"] > files // 15
+        assert counts[form, "columns"] > files // 20
+    assert counts["csv", "columns"] > files // 100 or not fast.installed()
     assert counts["edn", "rejected"] > files // 100
 
 

@@ -5,13 +5,8 @@ from __future__ import annotations
 import pytest
 
 from splitbrain.checkers import History, HistoryError, Op, check_linearizable, model_by_name
-from splitbrain.checkers.linear.commit_log import (
-    LoggedRequest,
-    check_with_log,
-    encode_log,
-    narrowed,
-    read_log,
-)
+from splitbrain.checkers.formats.commit_log import read_log
+from splitbrain.checkers.linear.commit_log import LoggedRequest, check_with_log, encode_log, narrowed
 
 REGISTER = model_by_name("etcd-register")
 

@@ -17,6 +17,7 @@ from splitbrain.checkers import (
     model_by_name,
     parse_history,
 )
+from splitbrain.checkers.judge.stream import check_stream
 from splitbrain.checkers.linear import online
 from tests.mutants import mutant
 
@@ -162,11 +163,11 @@ def test_a_stream_is_read_as_its_file(lines, header, valid):
     data = stored(lines, **header)
     history = parse_history(b"".join(data))
     assert check_linearizable(history, default_model(history)[0]).valid == valid
-    verdict = online.check_stream(data, "h.jsonl")
+    verdict = check_stream(data, "h.jsonl")
     assert (verdict.valid, verdict.model) == (valid, header.get("model", "etcd-register"))
     bare = [re.sub(rb'"index":\d+,"time_ns":\d+,', b"", line) for line in stored(NIL)]
-    assert online.check_stream(bare, "h.jsonl", "register").valid == "valid"
-    assert online.check_stream([b"\xef\xbb\xbf" + bare[0], b"\n", *bare[1:]], "h.jsonl").valid == "invalid"
+    assert check_stream(bare, "h.jsonl", "register").valid == "valid"
+    assert check_stream([b"\xef\xbb\xbf" + bare[0], b"\n", *bare[1:]], "h.jsonl").valid == "invalid"
 
 
 @pytest.mark.parametrize(
@@ -191,15 +192,15 @@ def test_a_stream_is_read_as_its_file(lines, header, valid):
 def test_what_is_wrong_with_a_stream(lines, message):
     """One sentence, as of the stored history."""
     with pytest.raises(HistoryError, match=f"h.jsonl: .*{message}"):
-        online.check_stream(lines, "h.jsonl")
+        check_stream(lines, "h.jsonl")
 
 
 def test_a_stream_without_clients_is_no_pass():
     """Nothing was checked."""
-    verdict = online.check_stream(stored(rows((1, "nemesis", "info", "start"))), "h.jsonl")
+    verdict = check_stream(stored(rows((1, "nemesis", "info", "start"))), "h.jsonl")
     assert (verdict.valid, "nothing to check" in verdict.cause) == ("unknown", True)
     many = [Op(n, 0, n // 2, ("invoke", "ok")[n % 2], "write", None, n // 2) for n in range(3_000)]
-    assert online.check_stream(stored(many), "h.jsonl").operations == 1_500
+    assert check_stream(stored(many), "h.jsonl").operations == 1_500
 
 
 def test_memory_does_not_grow():

@@ -197,6 +197,7 @@ def test_every_model_is_in_some_test():
         *LOCKS,
         "add-and-get",
         "get-and-add",
+        "kv-with-results",
         "set-with-results",
         "versioned-kv",
     }  # test_answering_models.py

@@ -5,8 +5,7 @@ Rules of this module
        ``:error``), or one map a line. ``jepsen-log`` is ``history.txt``, ``jepsen.log`` or what the console
        showed: lines with ``PROCESS<tab>:type<tab>:f<tab>value``, perhaps another tab and an error, after
        nothing or after the words of `jepsen.util`'s logger; other lines are not ours.
-    2. A failed ``:cas`` without an error was refused because the value differed.
-    3. What ends in the middle of an operation was cut off: what stands before it is read. A log that ends without a
+    2. What ends in the middle of an operation was cut off: what stands before it is read. A log that ends without a
        newline may have lost the end of its last value, so that one counts only where nothing else can be meant.
 """
 
@@ -14,10 +13,9 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import replace
-from functools import partial
-from operator import itemgetter
-from typing import Any
+from functools import cache, partial
+from sys import intern
+from typing import Any, NamedTuple
 
 from splitbrain.checkers.formats import nesting
 from splitbrain.checkers.formats.edn import (
@@ -29,14 +27,10 @@ from splitbrain.checkers.formats.edn import (
     read_forms,
     read_members,
 )
-from splitbrain.checkers.formats.positions import line_of_record
+from splitbrain.checkers.formats.parsed import Parsed
+from splitbrain.checkers.formats.positions import Where, line_of_record
 from splitbrain.checkers.formats.unpack import text_of
-from splitbrain.checkers.history import HistoryError, Op, Unused
-from splitbrain.checkers.history.usage import EITHER
-from splitbrain.checkers.interpret.fields import NO_MAPPING, FieldMapping
-from splitbrain.checkers.interpret.maps import read_maps
-from splitbrain.checkers.interpret.reading import Reading
-from splitbrain.checkers.interpret.records import TYPES, column, process_of, word_of
+from splitbrain.checkers.history import TYPES, HistoryError
 from splitbrain.checkers.verdict.words import counted
 
 _LOG_LINE = re.compile(
@@ -46,7 +40,7 @@ _LOG_LINE = re.compile(
 _LIKE_AN_OPERATION = re.compile(r"\t:(?:invoke|ok)\t:")
 #: Knossos once wrote an operation as ``[process :type :f value]``.
 _OLD = re.compile(r"\s*+[\[(]?\s*+\[\s*+(?:\d+|:[\w-]+)[\s,]++:(?:invoke|ok|fail|info)[\s,]++:")
-_COLUMNS = ("process", "type", "f", "value", "error")
+COLUMNS = ("process", "type", "f", "value", "error")
 #: Words of a value, as far as a cut may have shortened them.
 _WORDS = re.compile(r"[^\s,;\"\[\](){}]+")
 
@@ -61,21 +55,21 @@ def is_log(text: str) -> bool:
     return next(_log_lines(text), None) is not None
 
 
-def read_edn(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
-    """The history in a file of EDN.
+def parse_edn(data: bytes, source: str) -> Parsed:
+    """Parse the maps in a file of EDN.
 
     Raises:
         HistoryError: it is none; with the place.
     """
     text = text_of(data, source)
     records: list[dict[Any, Any]] = []
-    notes: tuple[str, ...] = ()
+    truncation = ""
     try:
         is_old = is_old_edn(text)
         for form in read_forms(text) if is_old else read_members(text):
             if isinstance(form, list) and is_old:
                 rows = form if all(isinstance(row, list) for row in form) else [form]
-                records.extend(dict(zip(_COLUMNS, row, strict=False)) for row in rows)
+                records.extend(dict(zip(COLUMNS, row, strict=False)) for row in rows)
                 continue
             if not isinstance(form, dict):
                 raise HistoryError(
@@ -86,16 +80,8 @@ def read_edn(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Re
     except EdnError as error:
         if not isinstance(error, EdnEndsError) or not records:
             raise HistoryError(f"{source}: {error}: fix the EDN syntax at that position") from None
-        notes = (_cut(source, len(records)),)
-    reading = read_maps(
-        records,
-        "edn",
-        source,
-        partial(_where, text),
-        mapping=mapping,
-        where_inside=partial(_where_inside, text),
-    )
-    return replace(reading, bare_mismatch=True, notes=(*reading.notes, *notes), truncated=bool(notes))
+        truncation = _cut(source, len(records))
+    return Parsed(records, "edn", partial(_where, text), partial(_where_inside, text), truncation=truncation)
 
 
 def line_in_edn(data: bytes, place: int) -> str:
@@ -123,57 +109,57 @@ def _record_offsets(text: str) -> Iterator[int]:
             yield at
 
 
-def read_jepsen_log(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) -> Reading:
-    """The history in a log.
+class Log(NamedTuple):
+    """The events of a log.
+
+    Attributes:
+        rows: the `COLUMNS` of each event.
+        skipped: the number of other lines.
+        suspect: the first of those that looks like an event, or None.
+    """
+
+    rows: list[tuple[str, str, str, Any, str | None]]
+    where: Where
+    truncation: str
+    skipped: int
+    suspect: int | None
+
+
+def parse_log(data: bytes, source: str) -> Log:
+    """Parse the lines of a log that are events.
 
     Raises:
-        HistoryError: no line is of an operation, or one has a type that there is not.
+        HistoryError: there are none, or one has an unknown type.
     """
     text = text_of(data, source)
     whole = text if text.endswith("\n") else _without_cut_line(text)
-    found = list(_log_lines(whole))
-    where = partial(_where_in_log, text)
-    unknown = next((place for place, one in enumerate(found) if one[1][1:] not in TYPES), None)
-    if unknown is not None:
-        raise HistoryError(
-            f"{source}: {where(unknown)} has the type {found[unknown][1]!r}: use one of {', '.join(TYPES)}"
-        )
-    processes, kinds, fs, rests = (list(map(itemgetter(part), found)) for part in range(4))
-    try:
-        values = column(rests, _value_and_error)
-    except EdnDepthError:
-        deep = next(rest for rest in rests if _is_too_deep(rest))
-        raise nesting.too_deep(source, text.count("\n", 0, text.index(deep)) + 1) from None
-    told = zip(
-        column(processes, process_of), column(kinds, word_of), column(fs, word_of), values, strict=True
-    )
-    lines = [Op(place, 0, who, kind, f, None, *said) for place, (who, kind, f, said) in enumerate(told)]
-    if not lines:
+    where, parse_rest = partial(_where_in_log, text), cache(_value_and_error)
+    rows = []
+    for place, (process, kind, f, rest, offset) in enumerate(_log_lines(whole)):
+        if kind[1:] not in TYPES:
+            raise HistoryError(
+                f"{source}: {where(place)} has the type {kind!r}: use one of {', '.join(TYPES)}"
+            )
+        try:
+            rows.append((process, intern(kind[1:]), intern(f[1:]), *parse_rest(rest)))
+        except EdnDepthError:
+            raise nesting.too_deep(source, text.count("\n", 0, offset) + 1) from None
+    if not rows:
         raise HistoryError(
             f"{source}: no line has the form of a Jepsen log operation (PROCESS :type :f value); give "
             "a Jepsen log, or choose another --format"
         )
-    notes = () if whole is text else (_cut(source, len(lines)),)
-    reading = Reading(lines, "jepsen-log", where=where)
-    if mapping.needs_records:
-        records = [{name: getattr(op, name) for name in _COLUMNS} for op in lines]
-        reading = read_maps(records, "jepsen-log", source, where, mapping=mapping)
-    unused = () if "lines" in mapping.ignored else _skipped_lines(whole, len(lines))
-    return replace(reading, bare_mismatch=True, notes=notes, truncated=bool(notes), unused=unused)
+    skipped = max(0, whole.count("\n") - whole.count("\n\n") - len(rows))
+    truncation = "" if whole is text else _cut(source, len(rows))
+    return Log(rows, where, truncation, skipped, _suspect_line(whole) if skipped else None)
 
 
-def _skipped_lines(text: str, read: int) -> tuple[Unused, ...]:
-    """Report the lines that were not read: those that look like an operation could change the verdict."""
-    skipped = text.count("\n") - text.count("\n\n") - read
-    if skipped <= 0:
-        return ()
+def _suspect_line(text: str) -> int | None:
     for match in _LIKE_AN_OPERATION.finditer(text):
         start = text.rfind("\n", 0, match.start()) + 1
         if _LOG_LINE.search(text[start : match.end() + 1]) is None:
-            number = text.count("\n", 0, start) + 1
-            remedy = "write it as PROCESS :type :f value with a number for the process, or give --field ignore=lines"
-            return (Unused(f"line {number}, which looks like an operation,", EITHER, remedy=remedy),)
-    return (Unused(f"{counted(skipped, 'log line')} with no operation"),)
+            return text.count("\n", 0, start) + 1
+    return None
 
 
 def _cut(source: str, count: int) -> str:
@@ -184,7 +170,7 @@ def _cut(source: str, count: int) -> str:
 
 
 def _without_cut_line(text: str) -> str:
-    """Without the last line, by rule 3; the same text where that is whole."""
+    """Without the last line, by rule 2; the same text where that is whole."""
     start = text.rfind("\n") + 1
     line, before = text[start:], text[:start]
     match = _LOG_LINE.search(line)
@@ -220,14 +206,6 @@ def _log_lines(text: str) -> Iterator[tuple[str, str, str, str, int]]:
 
 def _where_in_log(text: str, place: int) -> str:
     return line_of_record(text, (text.rfind("\n", 0, at) + 1 for *_, at in _log_lines(text)), place)
-
-
-def _is_too_deep(rest: str) -> bool:
-    try:
-        _value_and_error(rest)
-    except EdnDepthError:
-        return True
-    return False
 
 
 def _value_and_error(rest: str) -> tuple[Any, str | None]:

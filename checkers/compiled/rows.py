@@ -1,0 +1,195 @@
+"""Rows of CSV as JSON lines, so that one scanner reads both: the counterpart of `checkers.formats.table.value_of`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import Buffer, Bytes, Numbering
+from splitbrain.checkers.compiled.events import TextTable
+from splitbrain.checkers.compiled.lexer import (
+    BACKSLASH,
+    CARRIAGE_RETURN,
+    CLOSE_MAP,
+    CLOSE_VECTOR,
+    COMMA,
+    DIGIT_NINE,
+    DIGIT_ZERO,
+    MINUS,
+    NEWLINE,
+    OPEN_MAP,
+    OPEN_VECTOR,
+    POINT,
+    QUOTE,
+    SPACE,
+)
+
+_ASCII_MAX, _PACKED_BYTES_MAX = 126, 7
+
+
+class RowTranslator:
+    """Translates successive buffers.
+
+    Args:
+        labels: for each column, its distinct name in JSON, with the colon.
+        separator: the byte between cells.
+        words: short cells that are no plain text.
+        json_of: translates those, and all other cells that are neither plain text nor plain JSON.
+    """
+
+    _labels: TextTable
+    _separator: int
+    _words: Numbering
+    _json_of: Any
+    _null: Bytes
+    _is_numeric: Buffer  # for each byte, whether it can be part of a number
+    _buffer: Any
+    _out: Buffer
+    _size: int
+    _cell_buffer: Any
+    _cell: Buffer  # the current cell, without its quotes
+    _length: int
+
+    def __init__(self, labels: Any, separator: int, words: Any, json_of: Any) -> None:
+        self._labels, self._separator, self._json_of = TextTable(labels), separator, json_of
+        self._words, self._null, self._is_numeric = Numbering(), b"null", bytearray(256)
+        for n in range(len(words)):
+            self._words.number(0, int.from_bytes(words[n], "big"))
+        for byte in b"0123456789+-.eE":
+            self._is_numeric[byte] = 1
+        self._buffer = bytearray()
+        self._out = self._buffer
+
+    def translate(self, data: Bytes) -> int:
+        """Translate the complete rows, and return the offset after them."""
+        self._cell_buffer = bytearray(len(data))
+        self._cell = self._cell_buffer
+        self._size = start = 0
+        while True:
+            size = self._size
+            end = self._row(data, start)
+            if end < 0:
+                self._size = size
+                return start
+            start = end
+
+    def output(self) -> Any:
+        """Return the lines of the last translation."""
+        return bytes(self._buffer[: self._size])
+
+    def _row(self, data: Bytes, at: int) -> int:
+        """Translate a row and return the offset after it, or -1 if the buffer cuts it off."""
+        size, column, is_filled = self._size, 0, False
+        while column == 0 or data[at - 1] != NEWLINE:
+            at = self._read_cell(data, at)
+            if at < 0:
+                return -1
+            first, end = 0, self._length
+            while first < end and self._cell[first] == SPACE:
+                first += 1
+            while first < end and self._cell[end - 1] == SPACE:
+                end -= 1
+            is_filled = is_filled or first < end
+            if column + 1 < self._labels.starts.size:
+                self._put(COMMA if column > 0 else OPEN_MAP)
+                for n in range(self._labels.starts.items[column], self._labels.starts.items[column + 1]):
+                    self._put(self._labels.data[n])
+                self._put_cell(first, end)
+            column += 1
+        self._put(CLOSE_MAP)
+        self._put(NEWLINE)
+        if not is_filled:
+            self._size = size
+        return at
+
+    def _read_cell(self, data: Bytes, at: int) -> int:
+        """Copy a cell and return the offset after its separator, or -1 if the buffer cuts it off."""
+        length, end = 0, len(data)
+        if at < end and data[at] == QUOTE:
+            at += 1
+            while at + 1 < end and (data[at] != QUOTE or data[at + 1] == QUOTE):
+                self._cell[length] = data[at]
+                length += 1
+                at += 2 if data[at] == QUOTE else 1
+            at += 1
+        while at < end and data[at] != self._separator and data[at] != NEWLINE:
+            if data[at] != CARRIAGE_RETURN:
+                self._cell[length] = data[at]
+                length += 1
+            elif at + 1 < end and data[at + 1] not in (NEWLINE, CARRIAGE_RETURN):
+                raise ValueError("a row ends without a newline")
+            at += 1
+        self._length = length
+        return at + 1 if at < end else -1
+
+    def _put(self, byte: int) -> None:
+        if self._size == len(self._out):
+            self._enlarge()
+        self._out[self._size] = byte
+        self._size += 1
+
+    def _enlarge(self) -> None:
+        self._buffer = self._buffer + bytes(
+            self._size + 1
+        )  # a bytearray cannot grow while a view of it exists
+        self._out = self._buffer
+
+    def _put_cell(self, first: int, end: int) -> None:
+        if first == end:
+            for n in range(len(self._null)):
+                self._put(self._null[n])
+        elif self._is_decimal(first, end) or self._is_one_list(first, end):
+            for n in range(first, end):
+                self._put(self._cell[n])
+        elif self._is_plain_text(first, end):
+            self._put(QUOTE)
+            for n in range(first, end):
+                self._put(self._cell[n])
+            self._put(QUOTE)
+        else:
+            self._put_unusual(first, end)
+
+    def _put_unusual(self, first: int, end: int) -> None:
+        text: Bytes = self._json_of(bytes(self._cell_buffer[first:end]))
+        for n in range(len(text)):
+            self._put(text[n])
+
+    def _is_decimal(self, first: int, end: int) -> bool:
+        """Whether the cell is a number of JSON without an exponent."""
+        first += 1 if self._cell[first] == MINUS else 0
+        point = end
+        for n in range(first, end):
+            if self._cell[n] == POINT and point == end and first < n < end - 1:
+                point = n
+            elif not DIGIT_ZERO <= self._cell[n] <= DIGIT_NINE:
+                return False
+        return first < end and (self._cell[first] != DIGIT_ZERO or point == first + 1)
+
+    def _is_one_list(self, first: int, end: int) -> bool:
+        """Whether the cell's first bracket closes at its end. The scanner stops if the rest is not JSON."""
+        depth, is_in_string = 0, False
+        for n in range(first, end):
+            byte = self._cell[n]
+            if byte == BACKSLASH or byte < SPACE:
+                return False
+            if byte == QUOTE:
+                is_in_string = not is_in_string
+            elif not is_in_string and byte in (OPEN_VECTOR, CLOSE_VECTOR):
+                depth += 1 if byte == OPEN_VECTOR else -1
+            if depth <= 0:
+                return first < n == end - 1
+        return False
+
+    def _is_plain_text(self, first: int, end: int) -> bool:
+        packed, may_be_number = 0, self._cell[first] <= DIGIT_NINE
+        for n in range(first, end):
+            byte = self._cell[n]
+            if not SPACE <= byte <= _ASCII_MAX or byte in (QUOTE, BACKSLASH):
+                return False
+            may_be_number = may_be_number and self._is_numeric[byte] == 1
+            packed = ((packed & ((1 << 48) - 1)) << 8) | byte
+        is_word = end - first <= _PACKED_BYTES_MAX and self._words.find(0, packed) >= 0
+        return not (may_be_number or is_word or self._cell[first] in (OPEN_VECTOR, OPEN_MAP))
+
+
+use_compiled(globals())

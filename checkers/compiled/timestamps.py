@@ -1,0 +1,144 @@
+"""Dates of RFC 3339 and decimal times, read as integers: the counterpart of `checkers.interpret.times.moments`."""
+
+from __future__ import annotations
+
+from splitbrain.checkers.compiled import use_compiled
+from splitbrain.checkers.compiled.arrays import Bytes, Ints
+from splitbrain.checkers.compiled.events import INTEGER, INTEGER_MAX, NIL
+from splitbrain.checkers.compiled.lexer import (
+    CLOSE_MAP,
+    COLON,
+    COMMA,
+    DIGIT_NINE,
+    DIGIT_ZERO,
+    MINUS,
+    PLUS,
+    POINT,
+    QUOTE,
+    SPACE,
+    Lexer,
+)
+from splitbrain.checkers.compiled.span_order import NO_RETURN
+
+#: Tokens of layouts, for a value whose code is that of its billionths, or of its nanoseconds since 1970.
+DECIMAL_TIME, ZONED_DATE, LOCAL_DATE = -37, -41, -45
+BILLION = 10**9
+_CAPITAL_T, _CAPITAL_Z = b"TZ"
+
+
+class TimeLexer:
+    """Reads times at the position of a lexer."""
+
+    value: int
+    _lexer: Lexer
+    _at: int
+    _is_sound: bool
+    _month_days: Bytes
+
+    def __init__(self, lexer: Lexer) -> None:
+        self._lexer, self.value = lexer, 0
+        self._month_days = bytes((31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31))
+
+    def read(self) -> int:
+        """Pass a time, set `value` and return its token. Stay before any other value, and return 0."""
+        self._at, self._is_sound = self._lexer.at, True
+        token = self._date() if self._passes(QUOTE) else self._decimal()
+        if token == 0 or not self._is_sound or not 0 <= self.value <= INTEGER_MAX:
+            return 0
+        self._lexer.at = self._at
+        return token
+
+    def _passes(self, byte: int) -> bool:
+        if self._lexer.data[self._at] != byte:
+            return False
+        self._at += 1
+        return True
+
+    def _digits(self, count_min: int, count_max: int) -> int:
+        value, start, at = 0, self._at, self._at
+        while at < start + count_max and DIGIT_ZERO <= self._lexer.data[at] <= DIGIT_NINE:
+            value = 10 * value + self._lexer.data[at] - DIGIT_ZERO
+            at += 1
+        self._at, self._is_sound = at, self._is_sound and at >= start + count_min
+        return value
+
+    def _part(self, before: int, value_max: int) -> int:
+        """Read a separator and two digits."""
+        value = self._digits(2, 2) if self._passes(before) else value_max + 1
+        self._is_sound = self._is_sound and value <= value_max
+        return min(value, value_max)
+
+    def _fraction(self) -> int:
+        """Read the digits after a point, and return the first ten."""
+        start = self._at
+        value = self._digits(1, 10)
+        for _ in range(10 - (self._at - start)):
+            value *= 10
+        self._digits(0, 18)
+        return value
+
+    def _decimal(self) -> int:
+        whole = 0 if self._passes(DIGIT_ZERO) else self._digits(1, 10)
+        if whole > INTEGER_MAX // BILLION or not self._passes(POINT):
+            return 0
+        fraction = self._fraction()
+        self.value = whole * BILLION + (fraction + 5) // 10
+        after = self._lexer.data[self._at]
+        return DECIMAL_TIME if fraction > 0 and (after <= SPACE or after in (COMMA, CLOSE_MAP)) else 0
+
+    def _date(self) -> int:
+        year = self._digits(4, 4)
+        month = self._part(MINUS, 12)
+        if not 1970 <= year < 2100 or month == 0:
+            return 0
+        leap_day = 1 if year & 3 == 0 else 0
+        day = self._part(MINUS, self._month_days[month - 1] + (leap_day if month == 2 else 0))
+        days = 365 * (year - 1970) + (year - 1969) // 4 + (leap_day if month > 2 else 0) + day - 1
+        for n in range(month - 1):
+            days += self._month_days[n]
+        hours = 24 * days + self._part(SPACE if self._lexer.data[self._at] == SPACE else _CAPITAL_T, 23)
+        minutes = 60 * hours + self._part(COLON, 59)
+        self.value = BILLION * (60 * minutes + self._part(COLON, 59))
+        if self._passes(POINT):
+            self.value += self._fraction() // 10
+        token, sign = ZONED_DATE, self._lexer.data[self._at]
+        if sign in (PLUS, MINUS):
+            offset = 60 * self._part(sign, 23)
+            offset += self._part(COLON, 59)
+            self.value += offset * (60 if sign == MINUS else -60) * BILLION
+        elif not self._passes(_CAPITAL_Z):
+            token = LOCAL_DATE
+        return token if day > 0 and self._passes(QUOTE) else 0
+
+
+def scale_times(codes: Ints, layout: Ints, factors: Ints, origin: int) -> bool:
+    """Turn codes into nanoseconds after `origin` in place, and null into `NO_RETURN`; False if one does not fit.
+
+    Each layout has a factor; a negative one is a divisor.
+    """
+    for n in range(len(codes)):
+        factor, value = factors[layout[n]], codes[n] >> 2
+        if codes[n] == NIL:
+            codes[n] = NO_RETURN
+        elif codes[n] & 3 != INTEGER or (factor > 1 and abs(value) > INTEGER_MAX // factor):
+            return False
+        else:
+            codes[n] = (value * factor if factor > 0 else value // -factor) - origin
+    return True
+
+
+def settle_returns(call: Ints, ret: Ints, is_duration: bool) -> bool:
+    """Turn durations into times, and the returns 0 and -1 into `NO_RETURN`; False if a pair of times is impossible."""
+    for n in range(len(call)):
+        if call[n] == NO_RETURN:
+            return False
+        if is_duration:
+            ret[n] = NO_RETURN if ret[n] == NO_RETURN or ret[n] < 0 else call[n] + ret[n]
+        elif ret[n] < call[n]:
+            if ret[n] > 0:
+                return False
+            ret[n] = NO_RETURN
+    return True
+
+
+use_compiled(globals())

@@ -1,0 +1,269 @@
+"""JSON lines, the format that splitbrain writes, and JSON as others write it: arrays, and objects over several lines.
+
+Rules of this module
+    1. One `Op` a line, after a header line that may name the model; docs/history-format.md has it in full.
+    2. The last line may be cut off where its writer was killed: what stands before it is read, and a note says so. Any
+       other fault is a `HistoryError` with the line.
+"""
+
+from __future__ import annotations
+
+import codecs
+import io
+import itertools
+import json
+import re
+from collections.abc import Iterator
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers.formats import nesting
+from splitbrain.checkers.formats.parsed import NO_HEADER, Header, Parsed
+from splitbrain.checkers.formats.positions import Where, json_offsets, line_of_record
+from splitbrain.checkers.formats.unpack import not_utf8, text_of
+from splitbrain.checkers.history import HistoryError, NoHistoryError, OpType
+from splitbrain.checkers.history.values import freeze, number, show
+from splitbrain.checkers.verdict.words import counted
+
+#: What msgspec says of what it cannot read; the last of values in values in values.
+UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+
+
+class Line(msgspec.Struct, frozen=True, gc=False):
+    """A line whose writer left out what order already says."""
+
+    process: int | str
+    type: OpType
+    f: str
+    index: int | None = None
+    time_ns: int | None = None
+    key: Any = None
+    value: Any = None
+    error: str | None = None
+    node: str | None = None
+    revision: int | None = None
+    final: bool = False
+
+
+line_decoder = msgspec.json.Decoder(Line, float_hook=number)
+any_decoder = msgspec.json.Decoder(float_hook=number)
+
+
+def line_in_jsonl(data: bytes, place: int) -> str:
+    """Name the line of a record in JSON lines."""
+    _, body, first_line = split_header(data, "")
+    return _filled_line(body, first_line, place)
+
+
+def line_in_json(data: bytes, place: int) -> str:
+    """Name the line of a value in JSON."""
+    text = text_of(data, "")
+    return line_of_record(text, json_offsets(text, ("", "[")), place)
+
+
+def line_numbers(body: bytes, first_line: int, count: int) -> Where:
+    """Name the lines of `count` operations; the text is kept for that only if it has blank lines."""
+    if body.count(b"\n") + (not body.endswith(b"\n")) == count:
+        return lambda place: f"line {first_line + place}"
+    return partial(_filled_line, body, first_line)
+
+
+def _filled_line(body: bytes, first_line: int, place: int) -> str:
+    filled = (number for number, raw in enumerate(io.BytesIO(body), first_line) if raw.strip())
+    return f"line {next(itertools.islice(filled, place, None))}"
+
+
+def parse_lines(data: bytes, source: str) -> Parsed:
+    """Parse one object on each line.
+
+    Raises:
+        HistoryError: a line is no object.
+    """
+    header, body, first_line = split_header(data, source)
+    body, truncation = drop_cut_line(body, first_line, source)
+    nesting.check_json_lines(body, source, first_line)
+    rows = {line: raw for line, raw in enumerate(body.split(b"\n"), first_line) if raw.strip()}
+    numbers = list(rows)
+
+    def syntax_error(place: int) -> HistoryError | None:
+        try:
+            line_decoder.decode(rows[numbers[place]])
+        except UNREADABLE as error:
+            return bad_line(source, numbers[place], rows[numbers[place]], error)
+        return None
+
+    return Parsed(
+        [object_on(raw, line, source) for line, raw in rows.items()],
+        "jsonl",
+        lambda place: f"line {numbers[place]}",
+        lambda place: f"line {numbers[0]}, operation {place}",
+        header,
+        truncation,
+        syntax_error,
+    )
+
+
+def object_on(raw: bytes, line: int, source: str) -> dict[Any, Any]:
+    """The JSON object on a line, also with what Python's `json` writes and JSON does not know (``NaN``)."""
+    try:
+        found = any_decoder.decode(raw)
+    except UNREADABLE as error:
+        try:
+            found = json.loads(raw.strip().removesuffix(b","), **_TOLERANT)
+        except (ValueError, RecursionError):
+            raise bad_line(source, line, raw, error) from None
+    if isinstance(found, dict):
+        return found
+    try:
+        line_decoder.decode(raw)
+    except UNREADABLE as error:
+        raise bad_line(source, line, raw, error) from None
+    raise AssertionError("each line must be an object")
+
+
+def parse_json(data: bytes, source: str) -> Parsed:
+    """Parse an array of objects, or objects one after another that take several lines each.
+
+    Raises:
+        HistoryError: it is none; with the place.
+    """
+    nesting.check_json(data, source)
+    try:
+        found = any_decoder.decode(data)
+    except UNREADABLE:
+        found = None
+    records = found if isinstance(found, list) else list(_values(text_of(data, source), source))
+    header, skipped = NO_HEADER, 0
+    if records and isinstance(records[0], dict) and "splitbrain" in records[0]:
+        header, records, skipped = header_of(records[0], source), records[1:], 1
+
+    def where(place: int) -> str:
+        return line_in_json(data, place + skipped)
+
+    def where_inside(place: int) -> str:
+        text = text_of(data, source)
+        start = next(itertools.islice(json_offsets(text, ("", "[")), skipped, None))
+        return line_of_record(text, (start + at for at in json_offsets(text[start:], ("{[",))), place)
+
+    for place, record in enumerate(records):
+        if not isinstance(record, dict):
+            raise HistoryError(
+                f"{source}: {where(place)}: element {place} is {show(freeze(record), 40)}, but each "
+                "event of a JSON history must be an object"
+            )
+    return Parsed(records, "json", where, where_inside, header)
+
+
+def _values(text: str, source: str) -> Iterator[Any]:
+    """The values that stand one after another; those in arrays one by one."""
+    decoder = json.JSONDecoder(**_TOLERANT)
+    at = _blank(text, 0)
+    while at < len(text):
+        try:
+            value, end = decoder.raw_decode(text, at)
+        except ValueError as error:
+            line = text.count("\n", 0, getattr(error, "pos", at)) + 1
+            reason = getattr(error, "msg", error)
+            raise HistoryError(
+                f"{source}: line {line} is not JSON ({reason}): fix the syntax of that line"
+            ) from None
+        yield from value if isinstance(value, list) else [value]
+        at = _blank(text, end)
+
+
+def _blank(text: str, at: int) -> int:
+    """Where the next value starts; programs put commas between them, or not."""
+    while at < len(text) and text[at] in " \t\r\n,":
+        at += 1
+    return at
+
+
+def _no_number(word: str) -> None:
+    """``NaN``, which stands where a table has no value; of an infinite one nobody can say what is meant."""
+    if word != "NaN":
+        raise ValueError(f"{word} is not a value")
+
+
+_TOLERANT: dict[str, Any] = {"parse_constant": _no_number, "parse_float": number, "parse_int": number}
+
+
+def split_header(data: bytes, source: str) -> tuple[Header, bytes, int]:
+    """The header, the lines after it, and the number of the first of them."""
+    data = data.removeprefix(codecs.BOM_UTF8)
+    none = NO_HEADER
+    end = data.find(b"\n")
+    first = data if end < 0 else data[:end]
+    if b'"splitbrain"' not in first:
+        return none, data, 1
+    nesting.check_json_lines(first, source)
+    try:
+        found = any_decoder.decode(first)
+    except UNREADABLE as error:
+        if b'"process"' in first:  # an operation that happens to hold the word
+            return none, data, 1
+        raise _no_header(source, error) from None
+    if not isinstance(found, dict) or "splitbrain" not in found:
+        return none, data, 1
+    return header_of(found, source), b"" if end < 0 else data[end + 1 :], 2
+
+
+def header_of(found: dict[str, Any], source: str) -> Header:
+    """The header that an object is; its numbers may be written as text.
+
+    Raises:
+        HistoryError: it is none.
+    """
+    try:
+        others = [name for name in found if name not in Header.__struct_fields__[:-1]]
+        header = msgspec.convert(found | {"others": others}, Header, strict=False)
+    except msgspec.ValidationError as error:
+        raise _no_header(source, error) from None
+    if header.splitbrain != "history" or header.version != 1:
+        raise NoHistoryError(
+            f"{source}: the header on line 1 declares the format {header.splitbrain!r} version "
+            f"{header.version}, but this splitbrain reads only 'history' version 1"
+        )
+    return header
+
+
+def _no_header(source: str, error: Exception) -> HistoryError:
+    return HistoryError(f"{source}: line 1 is not a valid header: {error}: see docs/history-format.md")
+
+
+def is_cut(line: bytes) -> bool:
+    """Whether a file's last line ends in the middle: without its newline, and as no whole JSON value."""
+    try:
+        msgspec.json.decode(line)
+    except UNREADABLE:
+        return not line.endswith(b"\n")
+    return False
+
+
+def drop_cut_line(body: bytes, first_line: int, source: str) -> tuple[bytes, str]:
+    """Without the last line, and a note, where that line is no whole JSON value."""
+    start = body.rfind(b"\n") + 1
+    if start < len(body) and is_cut(body[start:]):
+        number = first_line + body.count(b"\n")
+        nesting.check_json_lines(body[start:], source, number)
+        note = (
+            f"{source}: line {number} is truncated, so only the "
+            f"{counted(number - first_line, 'complete line')} before it could be checked"
+        )
+        return body[:start], note
+    return body, ""
+
+
+def bad_line(source: str, number: int, raw: bytes, error: Exception) -> HistoryError:
+    """Return the error for a line that a decoder has rejected."""
+    found = re.search(r"\(byte (\d+)\)", str(error))
+    column = f", column {int(found.group(1)) + 1}" if found else ""
+    reason = re.sub(r"\s*\(byte \d+\)", "", str(error)).replace(" - at `$.", " at `")
+    text = raw[:60].decode("utf-8", "replace").rstrip()
+    if isinstance(error, UnicodeDecodeError) or "utf-8" in reason.lower():
+        return not_utf8(raw, number, source)
+    kind = NoHistoryError if number == 1 else HistoryError
+    return kind(
+        f"{source}: line {number}{column} is not a history event ({reason}): {text!r}; correct or remove it"
+    )

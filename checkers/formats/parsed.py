@@ -1,0 +1,53 @@
+"""The result of a parser: records whose fields have no meaning yet."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+import msgspec
+
+from splitbrain.checkers.formats.positions import Where
+from splitbrain.checkers.history import CheckerCall, HistoryError
+
+
+class Header(msgspec.Struct, frozen=True, omit_defaults=True):
+    """First line of a ``jsonl`` history, where there is one.
+
+    Attributes:
+        splitbrain: the word ``history``.
+        version: of the format; 1.
+        model: name of the model to check with, or None.
+        initial: the object's value before the history.
+        checkers: names and options of the checkers to use beside, or instead of, the model.
+        others: the names of the header's other fields.
+    """
+
+    splitbrain: str
+    version: int = 1
+    model: str | None = None
+    initial: Any = None
+    checkers: tuple[CheckerCall, ...] = ()
+    others: tuple[str, ...] = ()
+
+
+NO_HEADER = Header("history")
+
+
+class Parsed(NamedTuple):
+    """The records of a file.
+
+    Attributes:
+        where: names a record in messages.
+        where_inside: the same for the elements of a file that is one map around a list.
+        truncation: a note if the end of the file is missing, else "".
+        syntax_error: for a record that is no event, an error that quotes its text, if the parser has one.
+    """
+
+    records: Sequence[Mapping[Any, Any]]
+    format: str
+    where: Where
+    where_inside: Where = "operation {}".format
+    header: Header = NO_HEADER
+    truncation: str = ""
+    syntax_error: Callable[[int], HistoryError | None] = lambda _place: None

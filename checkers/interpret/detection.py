@@ -1,0 +1,81 @@
+"""Finds the format of a history from the start of its text."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+from splitbrain.checkers.formats.jepsen import is_log, is_old_edn
+from splitbrain.checkers.formats.plume import is_plume
+from splitbrain.checkers.history import (
+    HistoryError,
+    NoHistoryError,
+)
+from splitbrain.checkers.history.assumptions import explained_field_options
+from splitbrain.checkers.interpret import table
+from splitbrain.checkers.interpret.fields import FieldMapping
+
+FORMATS = ("jsonl", "json", "edn", "jepsen-log", "csv", "plume")
+HEAD_BYTES = 65_536
+
+
+def detect_format(data: bytes, source: str, mapping: FieldMapping) -> str:
+    """Return the format, or raise a `HistoryError` that says what the text is instead."""
+    head = data[:HEAD_BYTES]
+    if b"\0" in head:
+        hint = (
+            "; in a Jepsen run, use the history.edn in the same directory"
+            if head.startswith(b"JEPSEN")
+            else ""
+        )
+        hint = "; unpack this tar archive, or pack a zip file" if head[257:262] == b"ustar" else hint
+        raise NoHistoryError(
+            f"{source}: this is a binary file, not a history; the supported formats are "
+            f"{', '.join(FORMATS)}{hint}"
+        )
+    text = head.decode("utf-8", "replace")
+    form = format_of_head(text)
+    if form is not None:
+        return form
+    if table.header_of(text, mapping):
+        return "csv"
+    if is_log(data.decode("utf-8", "replace")):  # after much else
+        return "jepsen-log"
+    first = text.strip().partition("\n")[0]
+    if table.is_row(first):
+        raise NoHistoryError(
+            f"{source}: the table has no header row (it begins with {first[:40]!r}); add a first row "
+            "of column names, such as process,type,f,value"
+        )
+    suggested = table.suggest_columns(text)
+    if suggested:
+        raise HistoryError(
+            f"{source}: the table's column names are not recognized; map them with {explained_field_options(suggested)}"
+        )
+    raise NoHistoryError(
+        f"{source}: unrecognized history format: the text begins with {first[:40]!r}. Expected JSON, "
+        "EDN, a Jepsen log or CSV; see docs/history-format.md. Remove any text before the history, or "
+        "use --format"
+    )
+
+
+def format_of_head(text: str) -> str | None:
+    """The format that the begin of a text tells."""
+    body = re.sub(r"\A(?:\s|;[^\n]*+)*+", "", text)
+    forms: tuple[tuple[str, Callable[[], object]], ...] = (
+        ("jepsen-log", lambda: "jepsen.util" in text and is_log(text)),
+        ("json", lambda: re.match(r'\[\s*\{\s*"', body) or (re.match(r'\{\s*"', body) and _over_lines(body))),
+        ("jsonl", lambda: re.match(r'\{\s*"', body)),
+        ("edn", lambda: re.match(r"(?:#_\s*\S+\s*)*[\[(]?\s*(?:#[\w.:]+\s*)?\{\s*:|[\[(]\s*[\])]", body)),
+        ("edn", lambda: is_old_edn(body)),
+        ("plume", lambda: is_plume(body)),
+        ("jepsen-log", lambda: is_log(text)),
+        ("csv", lambda: table.header_of(text)),
+    )
+    return next((form for form, fits in forms if fits()), None)
+
+
+def _over_lines(body: str) -> bool:
+    """Whether the first object goes on after its line, as programs write it for people."""
+    first, _, rest = body.partition("\n")
+    return first.rstrip().endswith(("{", "[", ",")) and rest[:1] in {" ", "\t", '"', "}"}

@@ -1,0 +1,162 @@
+"""One history from several files, such as one for each client or machine.
+
+Their records are interpreted together, and ordered by time, or else by a unique index. A file whose records name no
+process is one client.
+"""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import cached_property
+from pathlib import Path
+
+from splitbrain.checkers.formats import stores, unpack
+from splitbrain.checkers.formats.parsed import NO_HEADER, Parsed
+from splitbrain.checkers.history import History, HistoryError, NoHistoryError, collector_paused
+from splitbrain.checkers.interpret import readers, scanning
+from splitbrain.checkers.interpret.detection import detect_format
+from splitbrain.checkers.interpret.event_lists import has_id
+from splitbrain.checkers.interpret.fields import FieldMapping, Fields, mapping_of
+from splitbrain.checkers.interpret.files import history_from, read_texts, unreadable
+from splitbrain.checkers.interpret.maps import read_parsed
+from splitbrain.checkers.interpret.records import Record, field_of
+from splitbrain.checkers.interpret.spans import CLIENTS
+from splitbrain.checkers.interpret.times import holds_times
+from splitbrain.checkers.verdict.words import counted
+
+
+def read_joined(
+    paths: Sequence[str | Path], form: str = "auto", *, order: str = "auto", fields: Fields = ()
+) -> History:
+    """Read these files, and the history files in these folders or archives, as one history.
+
+    Raises:
+        HistoryError: a file is no history, or the files have no common order.
+    """
+    source = str(paths[0]) + (f" and {counted(len(paths) - 1, 'other path')}" if paths[1:] else "")
+    files = list(
+        {Path(str(file)).resolve(): file for path in paths for file in _files_at(Path(path))}.values()
+    )
+    parts = _Parts(files, source, form, mapping_of(fields))
+    with collector_paused():
+        history = parts.scanned(order) or parts.interpreted(order)
+    history.notes = (f"{counted(len(files), 'file')} were joined into one history", *history.notes)
+    history.reread = (
+        None
+        if mapping_of(fields).terms
+        else lambda terms: read_joined(paths, form, order=order, fields=mapping_of(fields, terms))
+    )
+    return history
+
+
+def _files_at(path: Path) -> list[unpack.Place]:
+    try:
+        if not path.is_dir() and not stores.is_archive(path):
+            return [path]
+        files = [file for found in stores.find(stores.folder_of(path)) for file in found]
+    except OSError as error:
+        raise unreadable(str(path), error) from None
+    if not files:
+        raise NoHistoryError(f"{path}: no history file was found there; give the files to join")
+    return files
+
+
+class _Parts:
+    """The files of one history. Their texts are not kept, but read again if a message must name a line."""
+
+    def __init__(self, files: Sequence[unpack.Place], source: str, form: str, mapping: FieldMapping) -> None:
+        self._files, self._source, self._form, self._mapping = files, source, form, mapping
+
+    def _texts(self) -> Iterator[tuple[str, unpack.Text, str]]:
+        """Yield the name, text and format of each file that is not empty."""
+        for file, text in zip(self._files, read_texts(self._files, self._source), strict=True):
+            if text.cut or (text.data and not text.data.isspace()):
+                form = (
+                    detect_format(text.data, str(file), self._mapping) if self._form == "auto" else self._form
+                )
+                if form not in readers.RECORD_FORMATS:
+                    raise _without_order(str(file))
+                yield str(file), text, form
+
+    def _concatenated(self) -> tuple[io.BytesIO, str]:
+        """Return one text and its format, which is "" unless all files are whole and laid out alike."""
+        whole, layouts = io.BytesIO(), set[tuple[str, bytes]]()
+        for _, text, form in self._texts():
+            header = text.data[: text.data.find(b"\n") + 1] if form == "csv" else b""
+            whole.write(memoryview(text.data)[len(header) * bool(layouts) :])
+            layouts.add((form if text.data.endswith(b"\n") and not text.cut else "", header))
+        whole.seek(0)
+        return whole, layouts.pop()[0] if len(layouts) == 1 else ""
+
+    def scanned(self, order: str) -> History | None:
+        """Read the files into columns; None if they need the general reader."""
+        order = "time" if order == "auto" else order
+        reading = scanning.scan(*self._concatenated(), self._where, self._mapping, order)
+        with suppress(HistoryError):  # the general reader finds it again
+            if reading is not None and reading.names_processes:
+                history = history_from(reading, self._source, order, self._mapping)
+                return history if history.names_processes else None
+        return None
+
+    @cached_property
+    def _parsed(self) -> dict[str, Parsed]:
+        parts = {}
+        for name, text, form in self._texts():
+            parsed = readers.parse(text.data, form, name, self._mapping)
+            parts[name] = parsed._replace(
+                truncation=parsed.truncation or f"{name}: the file is truncated" * text.cut
+            )
+        return parts
+
+    def _where(self, place: int) -> str:
+        for name, part in self._parsed.items():
+            if place < len(part.records):
+                return f"{part.where(place)} of {name}"
+            place -= len(part.records)
+        return "a line that has changed since"
+
+    def interpreted(self, order: str) -> History:
+        """Read the files with the general reader."""
+        parts = list(self._parsed.values())
+        if not parts:
+            raise NoHistoryError(
+                f"{self._source}: all files are empty; check that the run recorded any operations"
+            )
+        headers = [part.header for part in parts if part.header is not NO_HEADER] or [NO_HEADER]
+        if any(header != headers[0] for header in headers):
+            raise HistoryError(
+                f"{self._source}: the files have different headers; join only the files of one run"
+            )
+        records = [
+            record for name, part in self._parsed.items() for record in self._records(name, part, order)
+        ]
+        truncation = next((part.truncation for part in parts if part.truncation), "")
+        joined = Parsed(records, parts[0].format, self._where, header=headers[0], truncation=truncation)
+        reading = read_parsed(joined, self._source, self._mapping)
+        if order == "auto":
+            has_times = reading.timed or any(time is not None for time in reading.times or ())
+            if not has_times and (
+                not reading.numbered or len({op.index for op in reading.lines}) < len(reading.lines)
+            ):
+                raise _without_order(self._source)
+            order = "time" if has_times else "index"
+        return history_from(reading, self._source, order, self._mapping)
+
+    def _records(self, name: str, part: Parsed, order: str) -> Sequence[Record]:
+        fields = {field_of(field) for record in part.records for field in record}
+        fields |= {source.role for source in self._mapping.sources}
+        has_order = order == "lines" or any(map(holds_times, fields)) or fields & {"time_ns", "index"}
+        if part.records and not has_order:
+            raise _without_order(name)
+        if fields.isdisjoint(CLIENTS) and not has_id(fields):
+            return [{**record, "process": name} for record in part.records]
+        return part.records
+
+
+def _without_order(source: str) -> HistoryError:
+    return HistoryError(
+        f"{source}: the events cannot be joined with others, because they have neither times nor a common index; "
+        "record the time of each, or use --order lines if the files follow one another"
+    )

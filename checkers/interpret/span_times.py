@@ -1,0 +1,160 @@
+"""The times of an operation that is one record: its call, and its return or its duration."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any, NamedTuple
+
+from splitbrain.checkers.compiled.span_order import (
+    NO_RETURN,
+)
+from splitbrain.checkers.formats.positions import Where
+from splitbrain.checkers.history import HistoryError
+from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.interpret.records import (
+    says_nothing,
+)
+from splitbrain.checkers.interpret.span_fields import (
+    first_of,
+)
+from splitbrain.checkers.interpret.times import (
+    NoTimeError,
+    as_number,
+    duration_of,
+    end_of,
+    moments,
+)
+
+SECOND = 10**9
+#: The seconds since 1970 of the years 2001 to 2096. A time of this magnitude shows its unit.
+_EPOCH_SECONDS = range(10**9, 4 * 10**9)
+
+
+class RecordedTimes(NamedTuple):
+    """The times of operations as they were written.
+
+    Attributes:
+        call_unit, return_unit: in nanoseconds; 0 if the name of the field has no unit.
+        call_field: the name of the field of `calls`.
+        duration_field: the name of the field of `returns` if those are durations, else "".
+    """
+
+    calls: list[Any]
+    returns: list[Any]
+    call_unit: int
+    return_unit: int
+    call_field: str
+    duration_field: str
+
+
+def take_times(rows: Sequence[dict[str, Any]]) -> RecordedTimes:
+    """Pick the fields that hold the times. A duration that is used is removed from the rows."""
+    names = dict.fromkeys(name for row in rows for name in row)
+    call_names, call_unit = _columns(names, is_call=True)
+    return_names, return_unit = _columns(names, is_call=False)
+    called = [first_of(row, call_names) for row in rows]
+    durations = [] if return_names else sorted(filter(None, map(duration_of, names)))
+    if not durations:
+        return RecordedTimes(
+            called, [first_of(row, return_names) for row in rows], call_unit, return_unit, "", ""
+        )
+    name, unit = durations[0]
+    return RecordedTimes(called, [row.pop(name, None) for row in rows], call_unit, unit, call_names[0], name)
+
+
+def _kind(values: Sequence[Any]) -> type:
+    """Return `str` for dates and texts with units, `float` if there are fractions, and else `int`."""
+    kinds = {type(as_number(value)) for value in values if not says_nothing(value)}
+    return str if str in kinds else int if kinds <= {int} else float
+
+
+def duration_units(
+    written: RecordedTimes, kinds: Sequence[type], first_call: Any, source: str
+) -> tuple[int, int]:
+    """Return the units of calls and durations, which are added and so must both be known, or be the same.
+
+    Raises:
+        HistoryError: a unit is unknown.
+    """
+    call, duration = (
+        unit or int(kind is str)
+        for unit, kind in zip((written.call_unit, written.return_unit), kinds, strict=True)
+    )
+    start = 0 if kinds[0] is str or says_nothing(first_call) else int(as_number(first_call))
+    epoch_unit = next((10**n for n in (0, 3, 6, 9) if start * 10**n // SECOND in _EPOCH_SECONDS), 0)
+    if not call and not duration and (kinds[0] is kinds[1] or not epoch_unit):
+        call = duration = SECOND if float in kinds else 1
+    elif (
+        epoch_unit == SECOND and kinds[0] is int
+    ):  # also the magnitude of nanoseconds since the start of a test
+        epoch_unit = 0
+    call = call or epoch_unit
+    unknown = [("call", written.call_field)] * (not call) + [("duration", written.duration_field)] * (
+        not duration
+    )
+    if unknown:
+        role, name = unknown[0]
+        raise HistoryError(
+            f"{source}: durations cannot be added to start times, because the unit of the field {name} is unknown; "
+            f"give it as in --field {role}_ms={name}, with s, ms, us or ns"
+        )
+    return call, duration
+
+
+def _with_durations(written: RecordedTimes, source: str) -> list[int | None]:
+    """Return all calls, and then all returns. An operation without a duration, or with -1, did not return."""
+    kinds = _kind(written.calls), _kind(written.returns)
+    call_unit, unit = duration_units(written, kinds, written.calls[0], source)
+    calls = moments(written.calls, call_unit)
+    pairs = zip(calls, moments(written.returns, unit), strict=True)
+    return [
+        *calls,
+        *(NO_RETURN if call is None or took is None or took < 0 else call + took for call, took in pairs),
+    ]
+
+
+def decode_times(written: RecordedTimes, source: str, where: Where) -> tuple[list[int], list[int | None]]:
+    """Return the nanoseconds of the calls and of the returns; None if an operation did not return."""
+    called, returned, call_unit, return_unit, _, duration_field = written
+    times = [*called, *(call if ret is None else ret for call, ret in zip(called, returned, strict=True))]
+    try:
+        if duration_field:
+            both: Sequence[int | None] = _with_durations(written, source)
+        elif call_unit == return_unit:
+            both = moments(times, call_unit)
+        else:
+            begun, ended = moments(called, call_unit), moments(returned, return_unit)
+            both = [*begun, *(begun[n] if ret is None else ended[n] for n, ret in enumerate(returned))]
+    except NoTimeError as error:
+        raise HistoryError(
+            f"{source}: {where(error.place % len(called))} {error}: write times as numbers or like "
+            "2026-12-20T10:00:00.010"
+        ) from None
+    known = [time for time in both if time is not None]
+    if len(known) < len(both):
+        place = both.index(None)
+        what, told = "call" if place < len(called) else "return", show(freeze(times[place]), 40)
+        raise HistoryError(
+            f"{source}: {where(place % len(called))} has no {what} time (it has {told}); give each "
+            "operation a call time, and leave its return time empty only if it never returned"
+        )
+    calls, ends = known[: len(called)], known[len(called) :]
+    rets = [
+        None if told is None or end >= NO_RETURN else end for told, end in zip(returned, ends, strict=True)
+    ]
+    for place, (call, ret) in enumerate(zip(calls, rets, strict=True)):
+        if ret is not None and ret < call:
+            if ret > 0:
+                raise HistoryError(
+                    f"{source}: {where(place)} returned at {ret}, before its call at {call}: correct it"
+                )
+            rets[place] = None  # 0 or -1, where a program has no time
+    return calls, rets
+
+
+def _columns(names: Iterable[str], *, is_call: bool) -> tuple[list[str], int]:
+    """The names of those with the times of calls, or of returns, the one that counts first, and its unit."""
+    found = [(end, name) for name in names if (end := end_of(name)) is not None and end.is_call == is_call]
+    found.sort(key=lambda one: one[0].rank)
+    unit = found[0][0].unit if found else 0
+    return [name for end, name in found if end.unit == unit], unit

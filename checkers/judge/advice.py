@@ -1,0 +1,54 @@
+"""Notes on other guarantees than the one that was chosen. They never change a verdict."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from splitbrain.checkers.budget import now_s
+from splitbrain.checkers.history import (
+    CheckerCall,
+    History,
+)
+from splitbrain.checkers.history.assumptions import Alternative, Assumption
+from splitbrain.checkers.judge.targets import Request, by_target
+from splitbrain.checkers.verdict import Verdict
+
+#: Longer histories are not checked a second time for the sake of a note.
+RIVAL_LINES_MAX = 50_000
+_RIVAL_SECONDS = 5.0
+
+
+def advice_on(
+    history: History, assumptions: Sequence[Assumption], verdict: Verdict, request: Request
+) -> list[str]:
+    """Name the first alternative that disagrees, and the first that could not be decided in the time for a note."""
+    deadline_s = now_s() + min(request.budget.seconds_left(), _RIVAL_SECONDS)
+    relevant = (one for one in assumptions if one.is_advice and verdict.valid in one.overturns)
+    notes: list[str] = []
+    for rival in (
+        rival for one in relevant for rival in one.alternatives if not _is_ruled_out(rival, verdict)
+    ):
+        seconds, validity = (deadline_s - now_s()) / 2, "unknown"
+        if seconds > 0 and len(history) <= RIVAL_LINES_MAX:
+            budget = replace(request.budget, seconds=seconds, started_s=now_s())
+            try:
+                validity = (
+                    by_target(history, rival.target, replace(request.brief(), budget=budget))
+                    .verdicts[0]
+                    .valid
+                )
+            except ValueError:  # the operations or the initial value do not fit it
+                continue
+        if validity == "unknown":
+            doubt = "The verdict may differ with that option; a quick trial was inconclusive"
+            notes = notes or [f"use {rival.option} {rival.meaning}. {doubt}"]
+        elif validity != verdict.valid:
+            return [*notes, f"the history is {validity} with {rival.option}; use that option {rival.meaning}"]
+    return notes
+
+
+def _is_ruled_out(rival: Alternative, verdict: Verdict) -> bool:
+    """Whether the anomalies that were found already violate the rival's isolation level."""
+    level = rival.target.options.get("model") if isinstance(rival.target, CheckerCall) else None
+    return level in (*verdict.violated, *verdict.also_violated)

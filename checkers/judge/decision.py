@@ -1,0 +1,308 @@
+"""The one judge of histories: `check`, runs, scenarios, live checks and shrinking all call `judge`.
+
+Callers differ only in their budget and in how much is explained. A verdict is given only if it does not depend on an
+assumption (`checkers.judge.trials`): first those of the model, then those of the reader.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Any
+
+from splitbrain.checkers.budget import Budget, OverBudget, overtime
+from splitbrain.checkers.etcd import schema as etcd
+from splitbrain.checkers.history import (
+    CheckerCall,
+    History,
+    is_transaction,
+    refusal,
+)
+from splitbrain.checkers.history.assumptions import Alternative, Assumption, notes_on
+from splitbrain.checkers.history.synonyms import empty_as_absent
+from splitbrain.checkers.history.values import show
+from splitbrain.checkers.interpret.in_memory import interpreted
+from splitbrain.checkers.interpret.keyed_values import KEYED, WHOLE_VALUES
+from splitbrain.checkers.judge.advice import advice_on
+from splitbrain.checkers.judge.choice import (
+    Choice,
+    choose,
+    choose_sequential,
+    transaction_checker,
+)
+from splitbrain.checkers.judge.judgement import Judgement, as_known
+from splitbrain.checkers.judge.stored_verdict import compared_with_test
+from splitbrain.checkers.judge.targets import SEQUENTIAL, Detail, Request, by_target
+from splitbrain.checkers.judge.trials import settle
+from splitbrain.checkers.models import MODELS, Model, Register
+from splitbrain.checkers.models.validation import UserModel, as_recorded, terms_of, validate_model
+from splitbrain.checkers.plugins.code_gate import named_by
+from splitbrain.checkers.plugins.own_code import is_place, made
+from splitbrain.checkers.plugins.user_checker import CheckerObject, is_own
+from splitbrain.checkers.verdict import ConfirmationScope, Verdict, merge
+
+#: Checkers that a run names in its header beside those of its workload: told where they alone find something.
+BESIDE = frozenset({"revisions"})
+_CLASSIFIED_KEYS = 4
+
+
+def judge(
+    history: History,
+    model: str | Model | None = None,
+    *,
+    checkers: Sequence[CheckerCall] = (),
+    budget: Budget | None = None,
+    algorithm: str = "auto",
+    allow_code: bool = False,
+    detail: Detail = "all",
+    confirm: ConfirmationScope = "counterexample",
+) -> Judgement:
+    """Check the history with what the caller names, else with what its header names, else with what fits it.
+
+    Raises:
+        AmbiguousHistoryError: the verdict depends on an assumption.
+        HistoryError: the history cannot be checked so, or its header names code without `allow_code`.
+        ValueError: an unknown model or checker.
+    """
+    model = loaded(model)
+    request = Request(model, tuple(checkers), (budget or Budget()).started(), algorithm, detail, confirm)
+    if detail == "verdict":
+        request = request.brief()
+    if isinstance(model, str) and model not in MODELS:
+        request = _as_checker(request, model, history)
+    elif isinstance(model, str) and etcd.stands_for_checker(model, history):
+        request = replace(request, model=None)
+    is_requested = request.model is not None or bool(request.checkers)  # the header is then not used
+    is_allowed = allow_code or is_requested or not history.is_parsed
+    with named_by(history.source, allow_code=is_allowed, trusts_own_runs=True):
+        if not is_requested:
+            model = loaded(history.model)
+            request = replace(request, header_model=model)
+        calls = request.checkers if is_requested else history.checkers
+        if terms_of(model) or any(isinstance(call, CheckerObject) or is_own(call.name) for call in calls):
+            history = as_recorded(history, model)
+        elif not history.is_parsed:
+            history = interpreted(history)
+        judged = replace(_under_every_reading(history, request), is_requested=is_requested)
+    return _classified(judged, request.budget) if detail == "all" else judged
+
+
+def _under_every_reading(history: History, request: Request) -> Judgement:
+    """Check the history, and test the assumptions of its reader."""
+    judged = _one_reading(history, request)
+    if KEYED in history.notes and history.reinterpret and _has_crashed(judged):
+        # The model may unpack [key, value] itself.
+        whole = _reread(history, Alternative((WHOLE_VALUES,)))
+        if not _has_crashed(other := _one_reading(whole, request)):
+            history, judged = whole, other
+    if not history.names_processes and _needs_processes(judged):
+        raise refusal(
+            history,
+            "this check needs the process of each operation, but no field identifies it; name that "
+            "field with --field process=FIELD",
+        )
+
+    def recheck(alternative: Alternative) -> str:
+        other = _reread(history, alternative)
+        return _validity(_one_reading(other, request.brief()), other)
+
+    trials = settle(history, history.assumptions, _validity(judged, history), recheck)
+    return replace(judged, trials=(*trials, *judged.trials)).noting(notes_on(history.assumptions))
+
+
+def _validity(judged: Judgement, history: History) -> str:
+    return merge([as_known(verdict, history) for verdict in judged.verdicts]).valid
+
+
+def _has_crashed(judged: Judgement) -> bool:
+    first = judged.verdicts[0]
+    return (
+        isinstance(judged.model, UserModel) and first.valid == "unknown" and first.algorithm in {"", "none"}
+    )
+
+
+def _reread(history: History, alternative: Alternative) -> History:
+    if history.reinterpret is None:  # it was pickled
+        raise refusal(history, "the history cannot be read again")
+    other = history.reinterpret(alternative.fields, alternative.order)
+    other.initial, other.truncated = history.initial, history.truncated
+    return other
+
+
+def _one_reading(history: History, request: Request) -> Judgement:
+    """Check one reading of a history with all that applies to it."""
+    model, checkers = request.model, request.checkers
+    calls = checkers or (() if model is not None else history.checkers)
+    if not checkers and any(call.name in BESIDE for call in calls) and not history.has_revisions():
+        # As where every read found nothing.
+        calls = tuple(call for call in calls if call.name not in BESIDE) or calls
+    parts = [_by_call(history, call, request) for call in calls]
+    if not parts and model is None and history.model is None:
+        return _by_choice(history, choose(history), request)
+    if not parts or not (
+        checkers or history.model is None or etcd.stands_for_checker(history.model, history)
+    ):
+        named: Any = request.header_model if model is None else model
+        judged = _settled(history, by_target(history, named, request), request)
+        parts.insert(0, replace(judged, why=choose(history).why if model is None else ""))
+    verdicts = [verdict for part in parts for verdict in part.verdicts]
+    trials = tuple(trial for part in parts for trial in part.trials)
+    return replace(parts[0], verdicts=verdicts if checkers else _reported(verdicts), trials=trials)
+
+
+def _by_call(history: History, call: CheckerCall, request: Request) -> Judgement:
+    named = call.options.get("model", "")
+    if call.name != SEQUENTIAL or call.options.keys() - {"model"} or named not in ("", *MODELS):
+        return _settled(history, by_target(history, call, request), request)
+    request = replace(request, is_sequential=True)
+    if model := named or request.model:
+        judged = _settled(history, by_target(history, model, request), request)
+    else:
+        judged = _by_choice(history, choose_sequential(history), request)
+    return replace(judged, model=None, why="")  # callers would look for a linearization of the model
+
+
+def _settled(
+    history: History, judged: Judgement, request: Request, chosen: Sequence[Assumption] = ()
+) -> Judgement:
+    """Test the assumptions of a model or checker: those of its choice, and the parts that it leaves out."""
+
+    def recheck(alternative: Alternative) -> str:
+        return _validity(by_target(history, alternative.target, request.brief()), history)
+
+    trials = settle(history, (*chosen, *judged.unused), _validity(judged, history), recheck)
+    unchecked = (trial.assumption for trial in trials if not trial.outcomes)
+    return replace(judged, trials=trials).noting(notes_on(unchecked))
+
+
+def _by_choice(history: History, choice: Choice, request: Request) -> Judgement:
+    """Check with what the evidence suggests."""
+    if choice.target == "kv":
+        history = empty_as_absent(history)
+    judged = _with_initial_of_test(history, choice, _decided(history, choice, request), request)
+    judged = _settled(history, judged, request, choice.assumptions)
+    if request.detail == "all":
+        judged = judged.noting(
+            advice_on(history, choice.assumptions, as_known(judged.verdicts[0], history), request)
+        )
+    if choice.test is None:
+        return judged
+    return replace(judged, verdicts=[compared_with_test(as_known(judged.verdicts[0], history), choice.test)])
+
+
+def _decided(history: History, choice: Choice, request: Request) -> Judgement:
+    """Check with the chosen target, or with its other convention or its fallback where those apply."""
+    judged = replace(by_target(history, choice.target, request), why=choice.why)
+    verdict = judged.verdicts[0]
+    if choice.convention is not None and verdict.valid != "valid":
+        other = by_target(history, choice.convention, request)
+        if other.verdicts[0].valid != "invalid":
+            return replace(other, why=choice.why.replace(str(choice.target), choice.convention, 1))
+    if choice.fallback is not None and verdict.valid == "unknown" and history.has_answer():
+        other = by_target(history, choice.fallback, request)
+        if other.verdicts[0].valid != "unknown":
+            why = (
+                f"model {choice.fallback} was used because the {verdict.checker} check was inconclusive "
+                f"({verdict.cause})"
+            )
+            return replace(other, why=why)
+    return judged
+
+
+def _with_initial_of_test(history: History, choice: Choice, judged: Judgement, request: Request) -> Judgement:
+    """Jepsen does not store a register's initial value. If Knossos passed the run, it is the value never written."""
+    test = choice.test
+    if (
+        judged.verdicts[0].valid != "invalid"
+        or not isinstance(judged.model, Register)
+        or history.initial is not None
+    ):
+        return judged
+    if test is None or not test.reports("knossos.model") or test.recorded()[0] != "valid":
+        return judged
+    from splitbrain.checkers.judge.hints import other_initial  # noqa: PLC0415 - only for these
+
+    started = history.with_lines(history.lines)
+    started.initial = other_initial(judged.history or history, judged.model)
+    if started.initial is None:
+        return judged
+    note = (
+        f"assumed --initial {show(started.initial, 40)}, because Knossos passed this run and no "
+        "operation writes that value"
+    )
+    return _decided(started, choice, request).noting([note])
+
+
+def _classified(judged: Judgement, budget: Budget) -> Judgement:
+    """Name the anomalies of the first keys that violate a built-in model; a user's model is not run again."""
+    model, history = judged.model, judged.history
+    first, *others = judged.verdicts
+    if model is None or history is None or (first.valid, first.checker) != ("invalid", "linearizable"):
+        return judged
+    keys = first.failing_keys[:_CLASSIFIED_KEYS] if first.keys > 1 else None
+    if isinstance(model, UserModel):
+        return judged
+    from splitbrain.checkers.linear import anomalies  # noqa: PLC0415 - only for invalid histories
+
+    try:
+        with overtime(budget):
+            found = anomalies.anomalies_of(first, history, model, keys)
+    except OverBudget:
+        return judged
+    return replace(judged, verdicts=[anomalies.with_names(first, found), *others])
+
+
+def _needs_processes(judged: Judgement) -> bool:
+    """Whether a verdict rests on the order of each client's operations, rather than on real time."""
+    names = (name for verdict in judged.verdicts for name in (verdict.checker, verdict.model))
+    return any("session" in name or name.endswith(("causal", SEQUENTIAL)) for name in names)
+
+
+def _as_checker(request: Request, name: str, history: History) -> Request:
+    """Take a name that is no model for an isolation level or a checker, as other tools do."""
+    from splitbrain.checkers.judge.catalogue import CHECKERS  # noqa: PLC0415 - most histories need none of these
+    from splitbrain.checkers.transactions.isolation import is_known_name, models_in  # noqa: PLC0415
+
+    if request.checkers:
+        return request
+    has_transactions = any(is_transaction(op.value) for op in history.samples)
+    if name == "linearizable" and not has_transactions:
+        return replace(request, model=None)
+    if all(map(is_known_name, models_in(name))) and (name != SEQUENTIAL or has_transactions):
+        call = CheckerCall(transaction_checker(history), {"model": name})
+    elif name in CHECKERS:
+        call = CheckerCall(name)
+    else:
+        return request
+    return replace(request, model=None, checkers=(call,))
+
+
+def _reported(verdicts: Sequence[Verdict]) -> list[Verdict]:
+    """Without those beside, unless they alone have found something."""
+    others = [one for one in verdicts if one.checker not in BESIDE]
+    if others and merge(others).valid == "invalid":
+        return others
+    return [one for one in verdicts if one in others or one.valid != "valid"] or [*verdicts]
+
+
+def loaded(model: str | Model | None) -> str | Model | None:
+    """Load and validate a user-defined model; return the name of any other as it is."""
+    if isinstance(model, str):
+        return own_model(model) if is_place(model) else model
+    return None if model is None else validate_model(model)
+
+
+def own_model(place: str) -> Model:
+    """The user's model at FILE.py:CLASS: an object, or a class that can be called without arguments.
+
+    Raises:
+        ValueError: there is nothing like that; one sentence that names the place, the fault and the remedy.
+    """
+    found = made("--model", place, "docs/own-model.md")
+    try:
+        return validate_model(found)
+    except Exception as error:
+        raise ValueError(
+            f"--model {place}: {type(error).__name__}: {error}; give a class without arguments in its "
+            "constructor; see docs/own-model.md"
+        ) from error

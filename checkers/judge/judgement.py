@@ -1,0 +1,163 @@
+"""The result of judging a history, and the rules by which too little evidence makes a pass ``unknown``."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from splitbrain.checkers.history import (
+    READS,
+    History,
+    is_transaction,
+)
+from splitbrain.checkers.history.assumptions import Assumption
+from splitbrain.checkers.history.values import same
+from splitbrain.checkers.interpret.records import ALONE
+from splitbrain.checkers.judge.stored_verdict import verdicts_of_run
+from splitbrain.checkers.judge.trials import Trial
+from splitbrain.checkers.models import Model
+from splitbrain.checkers.models.validation import UserModel
+from splitbrain.checkers.verdict import Verdict, merge
+
+NOTHING_ANSWERED = "no operation succeeded: there is nothing to check"
+_OBSERVERS = READS | {
+    "final-read",
+    "read-init",
+    "contains",
+    "contains?",
+    "dequeue",
+    "pop",
+    "drain",
+    "peek",
+    "size",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Judgement:
+    """What was said of a history.
+
+    Attributes:
+        verdicts: of the model first, where there is one, then of the checkers.
+        model: the one that it was checked with.
+        why: a sentence on where that comes from, if the user did not name it.
+        history: as the model saw it, with the model's names for the operations.
+        is_requested: whether the user named the model or the checkers.
+        unused: the arguments and results that the checks left out.
+        trials: the assumptions behind the verdicts, and how each was tested.
+    """
+
+    verdicts: list[Verdict]
+    model: Model | None = None
+    why: str = ""
+    history: History | None = None
+    is_requested: bool = False
+    unused: tuple[Assumption, ...] = ()
+    trials: tuple[Trial, ...] = ()
+
+    def noting(self, notes: Sequence[str]) -> Judgement:
+        """Return the same with notes added to the first verdict."""
+        first, *others = self.verdicts
+        return replace(self, verdicts=[replace(first, notes=(*first.notes, *notes)), *others])
+
+    def verdict(self, history: History, *, needs_reads: bool = True) -> Verdict:
+        """All of them together, as far as the history tells enough, with what the run said of itself.
+
+        With `needs_reads`, a history whose reads never succeeded is not valid.
+        """
+        verdicts = [as_known(one, history) for one in self.verdicts]
+        if (
+            needs_reads
+            and all(one.valid == "valid" for one in verdicts)
+            and (
+                cause := why_unobserved(
+                    self.history or history, by_names=not isinstance(self.model, UserModel)
+                )
+            )
+        ):
+            verdicts[0] = replace(verdicts[0], valid="unknown", cause=cause)
+        return merge([*verdicts, *verdicts_of_run(history.source, verdicts, is_requested=self.is_requested)])
+
+
+def as_known(verdict: Verdict, history: History) -> Verdict:
+    """The verdict, as far as the history tells enough for it.
+
+    The beginning of a history that is cut off may be wrong, and then the whole is, but never valid. Neither is one that
+    does not say when its operations began, if the check needs that, nor one in which nothing was answered.
+    """
+    if verdict.valid != "valid":
+        return verdict
+    if history.truncated:
+        cause = "the history is truncated, so only its beginning was checked; no violation was found there"
+        return replace(verdict, valid="unknown", cause=cause)
+    if lacks_real_time(verdict, history):
+        cause = (
+            "no violation was found, but the history has no invoke events, so stale reads cannot be "
+            "detected; record the invocation of each operation too"
+        )
+        return replace(verdict, valid="unknown", cause=cause)
+    if not history.has_answer():
+        return replace(verdict, valid="unknown", cause=NOTHING_ANSWERED)
+    return verdict
+
+
+def lacks_real_time(verdict: Verdict, history: History) -> bool:
+    """Whether the history has only completions, and the check needs to know when operations began."""
+    if ALONE not in history.notes:
+        return False
+    from splitbrain.checkers.judge.catalogue import CHECKERS  # noqa: PLC0415 - most histories need none of these
+
+    if verdict.parts:
+        return any(lacks_real_time(part, history) for part in verdict.parts)
+    if verdict.checker in {"list-append", "rw-register"}:
+        return any(
+            re.match("strict-|PL-SS|strong-(?!session)", model) for model in verdict.model.split(" and ")
+        )
+    return verdict.checker not in CHECKERS or CHECKERS[verdict.checker].uses_real_time
+
+
+def why_unobserved(history: History, *, by_names: bool = True) -> str:
+    """Explain that clients tried to read and never succeeded, so that any state would pass; "" if that is not so.
+
+    Without `by_names`, as for a user-defined model, a read is an operation with no argument or with its own result.
+    """
+    failed = _failed_read(history) if by_names else _failed_query(history)
+    return failed and no_read_succeeded(failed)
+
+
+def no_read_succeeded(f: str) -> str:
+    """Return the cause of the verdict ``unknown`` for a history whose reads have this name and never succeeded."""
+    return f"no {f} ever succeeded, so wrong values could go unnoticed; check the clients' errors, or run for longer"
+
+
+def _failed_read(history: History) -> str:
+    has_transactions = any(is_transaction(op.value) for op in history.samples)
+    events = history.lines if has_transactions else history.samples
+    failed = ""
+    for op in map(events.__getitem__, range(len(events))):  # iterating would decode all events first
+        reads = (
+            [step[0].lstrip(":")[0] == "r" for step in op.value]
+            if is_transaction(op.value)
+            else [op.f in _OBSERVERS]
+        )
+        if any(reads) and type(op.process) is int:
+            if op.type == "ok":
+                return ""
+            if all(reads):
+                failed = op.f if op.f in _OBSERVERS else "transaction with a read"
+    return failed
+
+
+def _failed_query(history: History) -> str:
+    arguments: dict[int | str, object] = {}
+    queries, succeeded = set(), set()
+    for op in history.lines:
+        if op.type == "invoke" and type(op.process) is int:
+            arguments[op.process] = op.value
+            queries |= {op.f} if op.value is None else set()
+        elif op.type == "ok":
+            if op.value is not None and not same(op.value, arguments.get(op.process)):
+                return ""
+            succeeded.add(op.f)
+    return min(queries, default="") if queries.isdisjoint(succeeded) else ""

@@ -1,0 +1,220 @@
+"""Judges a history line by line, in bounded memory. What `checkers.judge.decision` would have to try is rejected."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+import msgspec
+
+from splitbrain.checkers.history import (
+    READS,
+    WRITES,
+    AmbiguousHistoryError,
+    History,
+    HistoryError,
+    Op,
+    backwards,
+    check_answer,
+    invoked_twice,
+    unpaired,
+    why_empty,
+)
+from splitbrain.checkers.history.assumptions import Assumption, notes_on
+from splitbrain.checkers.history.values import freeze, same, show
+from splitbrain.checkers.interpret.errors import REASONS, may_be_answer
+from splitbrain.checkers.interpret.fields import NO_MAPPING
+from splitbrain.checkers.interpret.files import is_cut, split_header
+from splitbrain.checkers.interpret.stream import LineReader
+from splitbrain.checkers.interpret.vocabulary import is_acknowledgment
+from splitbrain.checkers.judge.judgement import NOTHING_ANSWERED, no_read_succeeded
+from splitbrain.checkers.linear.online import Online
+from splitbrain.checkers.models import Register, model_by_name
+from splitbrain.checkers.verdict import Verdict
+
+#: So many lines at time 0 are a history without times.
+_HELD_MAX = 1_000
+#: As for a stored history of reads and writes in JSON lines.
+_DEFAULT_MODEL = "etcd-register"
+_ROLES = ("process", "type", "f", "key", "value", "index", "time", "node", "revision")
+
+
+def check_stream(
+    lines: Iterable[bytes],
+    source: str,
+    model: str | None = None,
+    initial: Any = None,
+    *,
+    fields: Sequence[str] = (),
+    is_finite: bool = False,
+) -> Verdict:
+    """Checks lines of a ``jsonl`` history as they come, up to the first violation.
+
+    Args:
+        lines: of which the first may be a header, whose model and initial value count where none is given here.
+        source: what to call them in messages.
+        model: name of a register; the default is that of a stored history.
+        initial: what every key holds before.
+        fields: as for `checkers.read_history`, without the roles that need all lines.
+        is_finite: whether the lines end. After a violation, the rest is then read to see that none belongs before it.
+
+    Raises:
+        HistoryError: for a line that is none, lines that do not pair or are out of order, fields that could change the
+            verdict, or a model that is no register.
+        ValueError: for a model that there is not.
+    """
+    mapping = NO_MAPPING.extended(fields)
+    role = next((one.role for one in mapping.sources if one.role not in _ROLES), None)
+    role = mapping.errors[0][0] if mapping.errors else role
+    if role is not None:
+        raise HistoryError(f"--field {role} needs the whole history: remove --online")
+    stream = _Stream(source, model, initial, LineReader(source, mapping))
+    for number, line in enumerate(lines, 1):
+        stream.take(number, line)
+        is_over = stream.check is not None and (stream.check.evidence or stream.check.unfit)
+        if is_over and (stream.reader.is_order_certain or not is_finite):
+            break
+    return stream.verdict()
+
+
+@dataclass(slots=True)
+class _Stream:
+    """Lines on their way to `Online`.
+
+    Attributes:
+        check: where they go, once it is known whether they have times; until then they are ``held``.
+    """
+
+    source: str
+    model: str | None
+    initial: Any
+    reader: LineReader
+    check: Online | None = None
+    held: list[Op] = field(default_factory=list)
+    before: Op | None = None
+    headed: bool = False
+    running: dict[int | str, Op] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
+    read_types: set[str] = field(default_factory=set)
+
+    def take(self, number: int, line: bytes) -> None:
+        """The next line."""
+        if number == 1:
+            header, line, first = split_header(line, self.source)
+            self.headed = first > 1
+            if self.model is None:
+                self._take_checkers([call.name for call in header.checkers])
+            self.model = header.model if self.model is None else self.model
+            self.initial = header.initial if self.initial is None else self.initial
+        if not line.strip():
+            return
+        if is_cut(line):
+            raise HistoryError(
+                f"{self.source}: line {number} is truncated; run without --online to check the lines before it"
+            )
+        op, has_time = self.reader.read(number, line)
+        if type(op.process) is int:
+            self._expect_no_assumption(op, number)
+            self._pair(op, number)
+            if self.model is None and self.initial is None and op.value == "" and op.f in {"get", "put"}:
+                op = msgspec.structs.replace(op, value=None)  # as the model string-kv has it
+        if self.check is not None:
+            if has_time < self.check.timed:
+                raise HistoryError(
+                    f"{self.source}: line {number} has no time_ns: give it on all lines or none"
+                )
+            self._add(self.check, op)
+            return
+        self.held.append(op)
+        if op.time_ns or not has_time or len(self.held) > _HELD_MAX:
+            self._begin(timed=op.time_ns != 0)
+
+    def _take_checkers(self, names: Sequence[str]) -> None:
+        others = [name for name in names if name != "revisions"]
+        if others:
+            raise HistoryError(
+                f"{self.source}: the header names the checker {others[0]}, but --online checks only "
+                "registers: remove --online"
+            )
+        if names:
+            self.notes.append(
+                "the revisions checker named in the header was skipped, because --online does not keep "
+                "the whole history"
+            )
+
+    def _expect_no_assumption(self, op: Op, number: int) -> None:
+        """Reject a completion that the judge of a whole history would have to check in a second way."""
+        invocation, part = self.running.get(op.process), ""
+        if op.type == "ok" and op.f in WRITES and invocation is not None:
+            is_plain = op.value is None or same(op.value, invocation.value) or is_acknowledgment(op.value)
+            part = "" if is_plain else "results"
+        elif op.error is not None and not self.headed and may_be_answer(op):
+            part = REASONS
+        if part and part not in self.reader.mapping.ignored:
+            what = (
+                f"error {show(op.error, 60)}" if part == REASONS else f"result {show(freeze(op.value), 30)}"
+            )
+            raise AmbiguousHistoryError(
+                f"{self.source}: line {number} has a {op.f} with the {what}, which could change the verdict: check the "
+                f"history without --online, or give --field ignore={part}"
+            )
+
+    def _pair(self, op: Op, number: int) -> None:
+        """Refuse a line that does not pair, in the words of a stored history."""
+        invocation = self.running.pop(op.process, None)
+        if op.type == "invoke" and invocation is None:
+            self.running[op.process] = op
+            return
+        if (
+            op.type != "invoke"
+            and invocation is not None
+            and (op.f, op.key) == (invocation.f, invocation.key)
+        ):
+            return
+        history = History((), source=self.source, locate=lambda _index, _type: f"line {number}")
+        if invocation is None:
+            raise unpaired(history, op)
+        if op.type == "invoke":
+            raise invoked_twice(history, invocation, op)
+        check_answer(history, invocation, op)
+
+    def _begin(self, *, timed: bool) -> Online:
+        name = self.model or _DEFAULT_MODEL
+        register = model_by_name(name, self.initial)
+        if not isinstance(register, Register):
+            raise HistoryError(
+                f"{self.source}: --online checks only registers, not the model {name}: remove --online"
+            )
+        check = Online(register.start, not register.strict_nil, name, timed)
+        for op in self.held:
+            self._add(check, op)
+        self.check, self.held = check, []
+        return check
+
+    def _add(self, check: Online, op: Op) -> None:
+        if check.timed and self.before is not None and op.time_ns < self.before.time_ns:
+            raise backwards(History((), source=self.source).where(op.index), self.before, op)
+        self.before = op
+        if op.f in READS and type(op.process) is int:
+            self.read_types.add(op.type)
+        check.add(op)
+
+    def verdict(self) -> Verdict:
+        """What is known at the end."""
+        if self.reader.count == 0 and not self.headed:
+            raise HistoryError(
+                f"{self.source}: the input is empty; check that the run recorded any operations"
+            )
+        check = self.check or self._begin(timed=False)
+        verdict = check.verdict()
+        if verdict.valid == "invalid":
+            self.reader.check_violation()
+        unused = [Assumption(f'the field "{name}"') for name in self.reader.unused]
+        verdict = replace(verdict, notes=(*self.notes, *notes_on(unused)))
+        if verdict.valid == "valid" and check.answers and self.read_types and "ok" not in self.read_types:
+            return replace(verdict, valid="unknown", cause=no_read_succeeded("read"))
+        if verdict.valid != "valid" or check.answers:
+            return verdict
+        cause = NOTHING_ANSWERED if check.operations else why_empty(History([]))
+        return replace(verdict, valid="unknown", cause=cause)

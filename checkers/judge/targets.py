@@ -1,0 +1,130 @@
+"""The check of one reading of a history with one model or checker. The judge reaches the algorithms only through it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from typing import Literal
+
+from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget
+from splitbrain.checkers.history import (
+    READS,
+    CheckerCall,
+    CheckerCallError,
+    History,
+    HistoryError,
+    refusal,
+)
+from splitbrain.checkers.history.synonyms import in_terms_of
+from splitbrain.checkers.history.values import freeze, show
+from splitbrain.checkers.judge.judgement import Judgement
+from splitbrain.checkers.judge.usage import assumptions_of, with_plain_results
+from splitbrain.checkers.linear import check_linearizable
+from splitbrain.checkers.models import Model, model_by_name, uses_of
+from splitbrain.checkers.models.validation import UserModel
+from splitbrain.checkers.verdict import ConfirmationScope, Verdict
+
+#: The one checker that can be combined with a model.
+SEQUENTIAL = "sequential"
+#: How much is worked out beyond the verdict: nothing, a counterexample, or also names of anomalies and advice.
+Detail = Literal["verdict", "counterexample", "all"]
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """The options of one check; with `is_sequential`, models are checked for sequential consistency."""
+
+    model: str | Model | None
+    checkers: tuple[CheckerCall, ...]
+    budget: Budget
+    algorithm: str
+    detail: Detail
+    confirm: ConfirmationScope
+    header_model: str | Model | None = None
+    is_sequential: bool = False
+
+    def brief(self) -> Request:
+        """Return the request for a trial, of which only the verdict counts."""
+        return replace(self, detail="verdict", confirm="none")
+
+
+def by_target(history: History, target: str | Model | CheckerCall, request: Request) -> Judgement:
+    """Check with one checker or one model, which may be a name.
+
+    Raises:
+        ValueError: there is no such target, or the history does not fit it.
+    """
+    if isinstance(target, CheckerCall):
+        return _by_checker(history, target, request)
+    model = model_by_name(target, history.initial) if isinstance(target, str) else target
+    is_built_in, uses = not isinstance(model, UserModel), uses_of(model) or {}
+    history = in_terms_of(history, uses, history.client_fs())
+    if is_built_in:
+        history = with_plain_results(history, model.name)
+    verdict = _by_model(history, model, request)
+    if verdict.valid == "invalid" and is_built_in:
+        _expect_comparable_reads(history)
+    unused = tuple(assumptions_of(history, model.name, uses)) if uses else ()
+    return Judgement([verdict], model, history=history, unused=unused)
+
+
+def _by_model(history: History, model: Model, request: Request) -> Verdict:
+    explain = request.detail != "verdict"
+    if request.is_sequential:
+        from splitbrain.checkers.workloads.sequential import check_sequential  # noqa: PLC0415 - few ask
+
+        return check_sequential(history, model=model, budget=request.budget, explain=explain)
+    return check_linearizable(
+        history,
+        model,
+        budget=request.budget,
+        algorithm=request.algorithm,
+        explain=explain,
+        confirm=request.confirm,
+    )
+
+
+def _by_checker(history: History, call: CheckerCall, request: Request) -> Judgement:
+    from splitbrain.checkers.judge.catalogue import CHECKERS, run_checker  # noqa: PLC0415 - most histories need none of these
+
+    try:
+        verdict = run_checker(call, history, confirm=request.confirm, budget=request.budget)
+    except (HistoryError, CheckerCallError):
+        raise
+    except MemoryError:
+        return Judgement([Verdict(valid="unknown", checker=call.name, cause=OUT_OF_MEMORY)])
+    except Exception as error:  # noqa: BLE001 - a checker that crashes is never a pass
+        cause = (
+            f"the checker {call.name} failed with {type(error).__name__}: {error}; if the history has "
+            "the operations that this checker expects (docs/workloads.md), this is a bug in splitbrain"
+        )
+        return Judgement([Verdict(valid="unknown", checker=call.name, cause=cause)])
+    uses = CHECKERS[call.name].uses if call.name in CHECKERS else None
+    if uses is None:
+        return Judgement([verdict])
+    named = in_terms_of(history, uses, history.client_fs())
+    return Judgement([verdict], unused=tuple(assumptions_of(named, call.name, uses)))
+
+
+def _expect_comparable_reads(history: History) -> None:
+    """Reject a history whose reads all wrap their values, as in ``{"value": 3}`` for a written 3.
+
+    Raises:
+        AmbiguousHistoryError: they do.
+    """
+    events = [op for op in history.samples if op.value is not None and type(op.process) is int]
+    reads = [op for op in events if op.type == "ok" and op.f in {*READS, "dequeue", "pop"}]
+    written = [
+        op.value for op in events if op.type == "invoke" and op.f in {"write", "put", "enqueue", "push"}
+    ]
+    is_wrapped = reads and all(isinstance(op.value, list | tuple | dict) for op in reads)
+    if (
+        is_wrapped
+        and written
+        and not any(isinstance(one, list | tuple | dict) for one in (*written, history.initial))
+    ):
+        raise refusal(
+            history,
+            f"the {reads[0].f} at index {reads[0].index} returned {show(freeze(reads[0].value), 40)}, but written "
+            f"values have another form, such as {show(freeze(written[0]), 40)}; record both in the same form, name the "
+            "part that holds the value with --field result=FIELD, or write your own model",
+        )

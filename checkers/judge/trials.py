@@ -1,0 +1,117 @@
+"""Tests whether a verdict depends on an assumption, by checking the history under each alternative."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Iterator, Sequence
+from functools import reduce
+from typing import NamedTuple
+
+from splitbrain.checkers.history import AmbiguousHistoryError, History, refusal
+from splitbrain.checkers.history.assumptions import Alternative, Assumption
+
+#: Combinations of alternatives that are tried for one history.
+READINGS_MAX = 32
+#: The outcome of an alternative that does not fit the history.
+INAPPLICABLE = "not applicable"
+_LISTED_MAX = 6
+
+
+class Trial(NamedTuple):
+    """An assumption, and the outcome of each alternative that had to be tried, by its option."""
+
+    assumption: Assumption
+    outcomes: dict[str, str]
+
+
+def settle(
+    history: History, assumptions: Sequence[Assumption], validity: str, recheck: Callable[[Alternative], str]
+) -> tuple[Trial, ...]:
+    """Try the alternatives that could overturn the verdict `validity`, alone and combined.
+
+    Raises:
+        AmbiguousHistoryError: the verdict depends on an assumption. The message names the options that decide.
+    """
+    outcomes = _Outcomes(history, assumptions, validity, recheck)
+    doubts = [one for one in assumptions if validity in one.overturns and not one.is_advice]
+    for doubt in doubts:
+        if not doubt.alternatives or (
+            doubt.needs_one and validity not in map(outcomes.of, doubt.alternatives)
+        ):
+            raise outcomes.disagreement([doubt])
+    for count, (involved, alternative) in enumerate(
+        _combinations([one for one in doubts if not one.needs_one])
+    ):
+        if count == READINGS_MAX:
+            remedies = "; ".join(doubt.remedy for doubt in doubts)
+            subjects = ", ".join(doubt.subject for doubt in doubts)
+            raise outcomes.refusal(f"the verdict could depend on {subjects}: {remedies}")
+        if outcomes.of(alternative) not in {validity, INAPPLICABLE}:
+            raise outcomes.disagreement(involved)
+    return outcomes.trials()
+
+
+def _combinations(doubts: Sequence[Assumption]) -> Iterator[tuple[Sequence[Assumption], Alternative]]:
+    """Yield each set of assumptions with each choice of their alternatives, the smallest sets first."""
+    for size in range(1, len(doubts) + 1):
+        for involved in itertools.combinations(doubts, size):
+            yield from ((involved, alternative) for alternative in _choices(involved))
+
+
+def _choices(involved: Sequence[Assumption]) -> Iterator[Alternative]:
+    for chosen in itertools.product(*(doubt.alternatives for doubt in involved)):
+        yield reduce(Alternative.combined, chosen)
+
+
+class _Outcomes:
+    """The verdicts under alternatives, each computed once."""
+
+    def __init__(
+        self,
+        history: History,
+        assumptions: Sequence[Assumption],
+        validity: str,
+        recheck: Callable[[Alternative], str],
+    ) -> None:
+        self._history, self._validity, self._recheck = history, validity, recheck
+        self._assumptions = assumptions
+        self._known: dict[str, str] = {}
+
+    def of(self, alternative: Alternative) -> str:
+        option = alternative.option
+        if option not in self._known:
+            try:
+                self._known[option] = self._recheck(alternative)
+            except AmbiguousHistoryError:
+                self._known[option] = "ambiguous"
+            except ValueError:  # the events do not pair that way, or do not fit the model
+                self._known[option] = INAPPLICABLE
+        return self._known[option]
+
+    def trials(self) -> tuple[Trial, ...]:
+        return tuple(map(self._trial_of, self._assumptions))
+
+    def refusal(self, message: str) -> AmbiguousHistoryError:
+        error = refusal(self._history, message)
+        error.trials = self.trials()
+        return error
+
+    def _trial_of(self, assumption: Assumption) -> Trial:
+        options = (one.option for one in assumption.alternatives)
+        return Trial(assumption, {option: self._known[option] for option in options if option in self._known})
+
+    def disagreement(self, involved: Sequence[Assumption]) -> AmbiguousHistoryError:
+        listed = "; ".join(
+            f"{self.of(one)} with {one.option}{one.meaning and f' ({one.meaning})'}"
+            for one in itertools.islice(_choices(involved), _LISTED_MAX)
+            if self.of(one) != INAPPLICABLE
+        )
+        remedies = " and ".join(doubt.remedy for doubt in involved)
+        if not listed:
+            stated = " and ".join(f"{doubt.subject} {doubt.chosen}" for doubt in involved)
+            return self.refusal(f"{stated}, but could change the verdict; {remedies}")
+        subjects = ", and on ".join(f"{doubt.subject}, which {doubt.chosen}" for doubt in involved)
+        return self.refusal(
+            f"the verdict depends on {subjects}. The history is {self._validity} as it was read, but {listed}. "
+            f"Pass the option that describes your history, or {remedies}",
+        )

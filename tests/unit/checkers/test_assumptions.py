@@ -1,0 +1,289 @@
+"""A guess about a file never decides its verdict: order, errors, results, and histories in several files."""
+
+from __future__ import annotations
+
+import io
+import json
+
+import pytest
+
+from splitbrain import HistoryError, Inconsistent, check, read_history
+from splitbrain.checkers import parse_history
+from splitbrain.checkers.compiled import fast
+from splitbrain.checkers.history.events import Events
+from splitbrain.checkers.judge.stream import check_stream
+from tests.support.history_files import LAYOUTS, Timed, as_csv, as_json_lines, outcome_of
+
+
+def in_turn(*operations):
+    return [
+        {"process": 0, "start": 10 * n, "end": 10 * n + 5, "key": "k"} | one
+        for n, one in enumerate(operations, 1)
+    ]
+
+
+def op(f, value=None, **fields):
+    return {"f": f, "value": value, **fields}
+
+
+def pair(process, f, value, start, end):
+    common = {"process": process, "f": f}
+    return [
+        common | {"type": "invoke", "value": None if f == "read" else value, "time": start},
+        common | {"type": "ok", "value": value, "time": end},
+    ]
+
+
+FIRST_MACHINE = pair(0, "write", 1, 1, 2) + pair(1, "read", 1, 3, 4) + pair(0, "read", 1, 60, 61)
+SECOND_MACHINE = pair(2, "write", 2, 10, 11)
+TIED = pair(0, "write", 1, 1, 2) + pair(1, "read", None, 2, 3)
+
+
+def test_joined_logs_are_ordered_by_time():
+    assert check(FIRST_MACHINE + SECOND_MACHINE).valid == "invalid"
+    numbered = [row | {"index": n} for part in (FIRST_MACHINE, SECOND_MACHINE) for n, row in enumerate(part)]
+    assert check(numbered).valid == "invalid"
+
+
+@pytest.mark.parametrize(
+    ("rows", "by_time", "by_lines"),
+    [
+        (
+            pair(0, "write", 1, 1, 2) + pair(1, "read", 2, 4, 5) + pair(0, "write", 2, 3, 8),
+            "valid",
+            "invalid",
+        ),
+        (FIRST_MACHINE + pair(0, "write", 2, 3, 11) + pair(1, "read", 1, 2, 5), "invalid", "invalid"),
+        (FIRST_MACHINE + pair(1, "write", 2, 3, 11), "invalid", "valid"),
+        (TIED, "valid", "invalid"),
+    ],
+)
+def test_times_and_lines_must_agree(rows, by_time, by_lines):
+    data = as_json_lines(rows).encode()
+    assert [check(parse_history(data, order=order)).valid for order in ("time", "lines")] == [
+        by_time,
+        by_lines,
+    ]
+    if by_time == by_lines:
+        assert check(rows).valid == by_time
+    else:
+        with pytest.raises(HistoryError, match=f"{by_time} with --order time .* or --order lines"):
+            check(rows)
+
+
+@pytest.mark.parametrize(
+    ("last", "expected"),
+    [
+        (op("get", error="leader not found"), "valid"),
+        (op("get", error="E17", status="fail"), "valid"),
+        (op("get", error="context deadline exceeded"), "valid"),
+        (op("get", error="key doesn't exist"), "invalid"),
+        (op("get", error='etcdserver: key "k" not found'), "invalid"),
+        (op("get", error="404 Not Found", status="error"), "invalid"),
+        (op("get", error="not found", status="fail"), "absent"),
+        (op("get", error="redis: nil"), "absent"),
+        (op("get", error="table not found"), "absent"),
+        (op("get", error="E17"), "absent"),
+        (op("cas", [1, 2], error="term mismatch"), "valid"),
+        (op("cas", [1, 2], error="value mismatch: got 3"), "invalid"),
+        (op("cas", [1, 2], error="compare failed"), "mismatch"),
+    ],
+)
+def test_the_meaning_of_an_error(last, expected):
+    rows = in_turn(op("put", 1), op("get", 1), last)
+    if expected.endswith("valid"):
+        assert check(rows).valid == expected
+        return
+    option = f"{expected}={last['error']}"
+    with pytest.raises(HistoryError, match=f"invalid with --field '?{option}"):
+        check(rows)
+    assert [check(rows, fields=[one]).valid for one in (option, "ignore=reasons")] == ["invalid", "valid"]
+    assert check(in_turn(last, op("put", 3), op("get", 3))).valid == "valid", "both readings pass"
+
+
+def test_a_stated_status_beats_the_presence_of_an_error():
+    assert check(in_turn(op("put", 1, status="rejected", error="quota"), op("get", 1))).valid == "invalid"
+    assert check(in_turn(op("put", 1, status="failed", error="timeout"), op("get", 1))).valid == "valid"
+
+
+@pytest.mark.parametrize(
+    ("operations", "expected"),
+    [
+        (
+            [
+                op("put", 0, result=None),
+                op("put", 7, result=0),
+                op("delete", result=7),
+                op("delete", result=None),
+            ],
+            "valid",
+        ),
+        ([op("put", 5, result=None), op("put", 6, result=5), op("put", 7, result=5)], "invalid"),
+        ([op("put", 5, result="STORED"), op("put", 6, result="STORED"), op("get", 6)], "valid"),
+        ([*(op("put", n, result=100 + n) for n in range(1, 11)), op("get", 10)], "valid"),
+        ([op("put", 5, result=6, end=30, process=1), op("put", 6, result=6)], "valid"),
+        ([op("put", 5, result=6), op("put", 6, result=6)], "rejected"),
+        ([op("put", 5), op("delete", result=1), op("delete", result=0)], "valid"),
+        ([op("put", 5), op("delete", result=0), op("delete", result=1)], "invalid"),
+        ([op("put", 5), op("delete", existed=False), op("delete", existed=True)], "invalid"),
+        ([op("put", 5), op("delete", result=True), op("delete", result=True)], "rejected"),
+        ([op("add", 1, result=True), op("add", 1, result=True), op("contains", 1, result=True)], "rejected"),
+        (
+            [op("add", 1, result=1), op("add", 1, result=0), op("remove", 1, result=1), op("size", result=0)],
+            "valid",
+        ),
+        ([op("offer", 5, result=True), op("offer", 6, result=False), op("size", result=1)], "valid"),
+        ([op("offer", 5, result=True), op("poll", result=None)], "invalid"),
+    ],
+)
+def test_the_results_of_updates(operations, expected):
+    assert outcome_of(in_turn(*operations)) == expected
+    if expected == "rejected":
+        assert check(in_turn(*operations), fields=["ignore=results"]).valid == "valid"
+
+
+def test_sequential_has_the_conventions_and_guards_of_linearizability():
+    assert (
+        check(in_turn(op("inc", result=0), op("inc", result=1), op("read", 2)), checkers="sequential").valid
+        == "valid"
+    )
+    assert outcome_of(in_turn(op("write", 0), op("read", [0, ["0_1"]])), checkers="sequential") == "rejected"
+    twice = in_turn(op("add", 2, result=2), op("add", 1, result=2))
+    assert outcome_of(twice, checkers="sequential:model=counter") == "rejected"
+
+
+def test_a_timestamp_in_the_only_value_of_a_record_is_observed():
+    assert (
+        check(in_turn(op("next", 5), op("next", 3), op("read", 5)), checkers="monotonic").valid == "invalid"
+    )
+    assert (
+        check(in_turn(op("add", 5), op("read", 5), op("add", 3), op("read", 8)), checkers="monotonic").valid
+        == "valid"
+    )
+
+
+@pytest.mark.parametrize(
+    "rows",
+    [
+        TIED,
+        [*TIED[:1], TIED[1] | {"value": 7}],
+        [*FIRST_MACHINE[:5], FIRST_MACHINE[5] | {"type": "fail", "error": "no such key"}],
+    ],
+)
+def test_online_rejects_what_the_judge_rejects(rows):
+    assert outcome_of(rows) == "rejected"
+    with pytest.raises(HistoryError, match="without --online"):
+        check_stream(as_json_lines(rows).encode().splitlines(keepends=True), "h", is_finite=True)
+
+
+@pytest.mark.parametrize("kinds", [(False, True), ("call", "return"), (0, 1)])
+@pytest.mark.parametrize("fields", [[], ["f=Value.Op:0=get,1=put"], ["f=input.op:0=get,1=put"]])
+def test_porcupines_events(kinds, fields):
+    def event(kind, number, **value):
+        return {"ClientId": 0, "Kind": kinds[kind], "Value": value, "Id": number}
+
+    put, get = event(0, 0, Op=1, Key="x", Value="a"), event(0, 1, Op=0, Key="x", Value="")
+    done, empty = event(1, 0, Value=""), event(1, 1, Value="")
+    assert check([put, get, done, empty], fields=fields).valid == "valid"
+    assert check([put, done, get, empty], fields=fields).valid == "invalid"
+    with pytest.raises(HistoryError, match="has the ID of no pending call, 1"):
+        check([put, done, empty], fields=fields)
+
+
+@pytest.mark.parametrize("name", ["process", "id"])
+@pytest.mark.parametrize("write", [as_json_lines, as_csv])
+def test_a_completion_need_not_repeat_its_invocation(name, write):
+    for value, expected in ((1, "valid"), (2, "invalid")):
+        rows = [{name: 0, "type": "invoke", "f": "write", "value": 1}, {name: 0, "type": "ok"}]
+        rows += [{name: 1, "type": "invoke", "f": "read"}, {name: 1, "type": "ok", "value": value}]
+        assert check(io.StringIO(write(rows))).valid == expected
+
+
+@pytest.mark.parametrize(
+    ("start", "starts", "duration", "short", "long"),
+    [
+        ("start", (10, 20), "duration", 9, 10),
+        ("start", (1_790_000_000.25, 1_790_000_000.5), "elapsed", 0.125, 0.25),
+        ("start", (1_790_000_000_000, 1_790_000_000_002), "latency_us", 1999, 2000),
+        ("started_at", ("2026-01-01T00:00:00Z", "2026-01-01T01:00:01+01:00"), "took", "999ms", "1s"),
+    ],
+)
+def test_a_start_and_a_duration(start, starts, duration, short, long):
+    for length, expected in ((short, "invalid"), (long, "valid"), (None, "valid")):
+        rows = [
+            op("write", 1, **{start: starts[0], duration: length}),
+            op("read", **{start: starts[1], duration: short}),
+        ]
+        assert check(rows).valid == expected
+
+
+def test_the_unit_of_a_start_is_not_guessed():
+    rows = [op("write", 1, start=10, duration_ms=5), op("read", start=20, duration_ms=5)]
+    with pytest.raises(HistoryError, match="--field call_ms=start"):
+        check(rows)
+    assert [check(rows, fields=[f"call_{unit}=start"]).valid for unit in ("ms", "us")] == ["invalid", "valid"]
+
+
+def test_files_are_joined_on_request(cli, tmp_path):
+    (tmp_path / "a.jsonl").write_text(as_json_lines(FIRST_MACHINE))
+    (tmp_path / "b.csv").write_text(
+        as_csv([{name: row[name] for name in row if name != "process"} for row in SECOND_MACHINE])
+    )
+    code, out, _ = cli("check", tmp_path)
+    assert (code, "check them together with --join" in out) == (0, True)
+    assert cli("check", tmp_path, "--join", "--seconds", "1m").returncode == 1
+    (tmp_path / "c.jsonl").write_text('{"process": 7, "type": "ok", "f": "read", "time": 5}\n')
+    assert f"line 1 of {tmp_path / 'c.jsonl'}" in cli("check", tmp_path, "--join").stderr
+    (tmp_path / "c.jsonl").write_text('{"process": 7, "type": "invoke", "f": "read"}\n')
+    assert "c.jsonl: the events cannot be joined" in cli("check", tmp_path, "--join").stderr
+
+
+def test_explain_shows_each_assumption_and_its_trial(cli, tmp_path):
+    file = tmp_path / "h.jsonl"
+    file.write_text(as_json_lines(in_turn(op("get", error="E17"), op("put", 1), op("get", 1))))
+    lines = json.loads(cli("check", file, "--explain", "--json").stdout)["explanation"]
+    assert 'operations: 1 get ok, such as index 2, process 0, key "k", argument null, result 1' in lines
+    assert lines[-2:] == [
+        'assumption: the error "E17" was taken to say nothing about the data',
+        "  alternative --field absent=E17: valid",
+    ]
+    file.write_text(as_json_lines(TIED))
+    code, out, _ = cli("check", file, "--explain")
+    assert (code, "alternative --order time: valid" in out) == (254, True)
+
+
+@pytest.mark.skipif(not fast.installed(), reason="the kernels are not compiled")
+@pytest.mark.parametrize("layout", [name for name in LAYOUTS if name != "calls and returns"])
+def test_a_joined_log_stays_in_columns_and_needs_no_search(tmp_path, layout):
+    rows_of, write = LAYOUTS[layout]
+    puts = [Timed(n % 2, 10 * n, 10 * n + 3, "put", "k", f"v{n}", None) for n in range(1, 9)]
+    rows = rows_of([*puts, Timed(0, 100, 101, "get", "k", None, "v8")])
+    (tmp_path / "h").write_text(write(sorted(rows, key=lambda row: row["process"])))
+    history = read_history(tmp_path / "h")
+    assert isinstance(history.lines, Events)
+    verdict = check(history)
+    assert (verdict.valid, verdict.model, verdict.algorithm) == ("valid", "string-kv", "zones")
+
+
+class Table:
+    """A keyed model that unpacks [key, value] itself."""
+
+    name, by_key = "table", True
+
+    def initial(self):
+        return frozenset()
+
+    def step(self, state, operation):
+        key, value = operation.result
+        if operation.f == "store":
+            return state | {(key, value)}
+        return state if (key, value) in state else Inconsistent("another value")
+
+
+@pytest.mark.parametrize(("loaded", "expected"), [(2, "valid"), (3, "invalid")])
+def test_a_model_that_unpacks_pairs_gets_them(loaded, expected):
+    events = [("invoke", "store", 2), ("ok", "store", 2), ("invoke", "load", None), ("ok", "load", loaded)]
+    assert (
+        check([op(f, [1, value], process=0, type=kind) for kind, f, value in events], Table()).valid
+        == expected
+    )
