@@ -27,7 +27,7 @@ jobs:
       - run: |
           sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0 # some tests give up root
           sudo apt-get update
-          sudo apt-get install -y etcd-server fuse3 haproxy postgresql redis-server zookeeper
+          sudo apt-get install -y etcd-server fuse3 haproxy postgresql rabbitmq-server redis-server zookeeper
           PATH="$HOME/micromamba-bin:$PATH" .ci/prepare servers consul
           .venv/bin/splitbrain images build
       - run: sudo env "PATH=$PATH" CI=true make test-long PART=${{ matrix.part }} # the tests of real clusters need root

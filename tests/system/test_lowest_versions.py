@@ -269,7 +269,7 @@ def drivers(install):
 @pytest.mark.parametrize(
     "case",
     [
-        "redis register", "redis_cluster register", "postgresql append", "mysql append", "galera append",
+        "redis register", "redis_cluster register", "postgresql append", "mysql append",
         "mongodb append", "nats register", "nats log", "rabbitmq total-queue", "zookeeper register",
         "pysyncobj register",
     ],

@@ -54,7 +54,7 @@ def server_options(tmp_path, system):
 
 
 def judged(tmp_path, system, *options):
-    """What one run gave, of which nothing is left."""
+    """Return the summary of one run, which must leave nothing behind."""
     code, summary, said, pid = run(
         tmp_path / "store", *LOAD, *server_options(tmp_path, system), *options, system=system
     )
