@@ -27,6 +27,7 @@ nav:
   - How to:
       - own-system.md
       - virtual.md
+      - failpoints.md
       - simulator.md
       - maelstrom.md
       - history-format.md

@@ -70,6 +70,7 @@ class NodeExit(msgspec.Struct, frozen=True):
         is_fatal: whether the process ended, and not only a task, a callback or a thread.
         error: its exception or its last output, if `message` does not end with that on a line of its own.
         function: where the exception was raised.
+        is_failed_restart: it ended after a restart, before it was ever seen to be ready.
     """
 
     node: str
@@ -81,6 +82,7 @@ class NodeExit(msgspec.Struct, frozen=True):
     is_fatal: bool = True
     error: str = ""
     function: str = ""
+    is_failed_restart: bool = False
 
     @property
     def excuse(self) -> Exposure | None:

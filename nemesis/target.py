@@ -203,7 +203,7 @@ ProcessState = Literal["running", "paused", "down"]
 
 EventKind = Literal[
     "started", "stopped", "candidate", "leader", "deposed", "truncated", "snapshot-taken", "snapshot-receiving",
-    "snapshot-installed", "joint", "configured", "crashed",
+    "snapshot-installed", "joint", "configured", "crashed", "site",
 ]  # fmt: skip
 
 

@@ -111,6 +111,11 @@ def _check_abilities(plan: Plan, system: Driver) -> None:
     config = plan.config
     supported = provider_of(config.cluster).abilities_for(plan)
     for event in plan.faults:
+        if event.is_at_site and not config.cluster_kind.is_traced:
+            raise ConfigError(
+                f"fault {kind_of(event)!r} is injected at a system call, which cluster {config.cluster!r} cannot do; "
+                "give --cluster virtual"
+            )
         for need in needs(event.fault, plan.nodes):
             if why := system.unsupported.get(need):
                 raise ConfigError(

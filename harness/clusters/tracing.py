@@ -131,11 +131,11 @@ class TracedProcess:
                 self.control.close()
                 raise
 
-    def step(self, on_wait: Callable[[], object], signal: int = 0) -> Reply | None:
+    def step(self, on_wait: Callable[[], object], signal: int = 0, released_tid: int = 0) -> Reply | None:
         """Run the program at the present time; see `Control.step`."""
         monotonic_ns = (UPTIME_US + self._clock.mono_us()) * 1000
         offset_ns = self._clock.unix_ns() + self._wall_offset_ns - monotonic_ns
-        reply = self.control.step(monotonic_ns, offset_ns, on_wait, signal)
+        reply = self.control.step(monotonic_ns, offset_ns, on_wait, signal, released_tid)
         if reply is not None:
             self._deadline_ns, self.preemptions = reply.deadline_ns, reply.preemptions
         return reply

@@ -59,7 +59,19 @@ class Requirements:
     def of_campaign(cls, config: Config, explicit: Collection[str]) -> Requirements:
         """Return the requirements that some seed of a campaign must meet."""
         any_fault = bool(config.faults) and config.require_effect is not False
-        return cls(any_fault and _names_faults(config, explicit), any_fault, not waives_failover(config))
+        is_named = _names_faults(config, explicit) and not draws_failpoints(config, explicit)
+        return cls(any_fault and is_named, any_fault, not waives_failover(config))
+
+
+def draws_failpoints(config: Config, explicit: Collection[str]) -> bool:
+    """Return whether a campaign's seeds replace its faults with failpoints and a mix of their own.
+
+    Failpoints kill and pause, so a system whose defaults spare it those gets none.
+    """
+    is_default = "faults" not in explicit and {"kill", "pause"} <= set(config.faults) <= set(DEFAULT_FAULTS)
+    return (
+        is_default and config.cluster_kind.is_traced and not config.require_effect and config.scenario is None
+    )
 
 
 def for_single_run(config: Config, explicit: Collection[str] = (), *, has_fault_plan: bool = False) -> Config:

@@ -25,6 +25,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.divergence import has_diverged
 from splitbrain.harness.record.performed import performed
 from splitbrain.harness.subjects.base import Result, Task
+from splitbrain.nemesis.plan.faults import Hold
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
 SEED_MAX = 1_000_000_000
@@ -88,7 +89,19 @@ def moved(plan: Plan, cluster: str) -> Plan:
         raise ConfigError(f"this run cannot be moved to cluster {cluster!r}; {remedy}")
     defaults = {name: SETTINGS[name].default for name in old.settings if name not in new.settings}
     config = replace(plan.config, cluster=cluster, shuffled_wakeups=False, random_commands=False, **defaults)
-    return replace(plan, config=config, is_replay=True)
+    faults = (
+        plan.faults
+        if new.is_traced
+        else tuple(_timed(event) for event in plan.faults if not isinstance(event.fault, Hold))
+    )
+    return replace(plan, config=config, faults=faults, is_replay=True)
+
+
+def _timed(event: FaultEvent) -> FaultEvent:
+    """Replace a fault at a site, which only a virtual cluster has, with one at about the same time."""
+    if event.when is None or not event.is_at_site:
+        return event
+    return replace(event, when=None, stop_ms=min(event.stop_ms, event.start_ms + 1 + int(event.when.hold_ms)))
 
 
 def nearby(plan: Plan, seed: int, rng: Random) -> Plan:

@@ -14,15 +14,19 @@ time for only two faults of each kind, so most seeds concentrate on one or two k
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+import math
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
 from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
+from splitbrain.harness.config.requirements import draws_failpoints
 from splitbrain.harness.config.seeds import Streams, pick
-from splitbrain.nemesis.plan.kinds import FAULTS, kind
+from splitbrain.harness.plan.model import catalogue_of, timing_of
+from splitbrain.harness.systems.tuning import system_of
+from splitbrain.nemesis.plan.kinds import FAILPOINT, FAULTS, kind
 from splitbrain.nemesis.plan.timing import is_disruptive
 
 SATURATING_HZ = 1_500.0
@@ -50,12 +54,62 @@ TRANSACTION_LOADS: Mapping[str, Mapping[str, Any]] = {
 FAULT_MIXES = (("partition", "kill-all"), ("pause", "latency"), ("kill",))
 MIX_INTENSITY = 1.5
 
+#: On virtual time each operation costs CPU time, and held threads provide the overlap that load does elsewhere.
+VIRTUAL_LOADS: Sequence[Mapping[str, Any]] = ({"keys": 2}, {"keys": 10}, {"keys": 3, "ops_per_key": 16})
+VIRTUAL_RATE_HZ, VIRTUAL_RUN_S_MIN, VIRTUAL_SLOTS, VIRTUAL_RECOVERY_S = 50.0, 12.0, 2, 1.0
+#: Beside failpoints. None stands for one of the adapter's own faults.
+VIRTUAL_MIXES = ((), ("partition",), None, ("pause", "latency"), ("partition", "kill"))
+
 
 def profiled(config: Config, seed: int, stated: Collection[str]) -> Config:
     """Return the configuration with the load and the faults of this seed."""
     if config.scenario is not None:
         return config
+    if config.cluster_kind.is_traced:
+        return _with_failpoints(_lightened(config, seed, stated), seed, stated)
     return _with_faults(_with_load(config, seed, stated), seed, stated)
+
+
+def _lightened(config: Config, seed: int, stated: Collection[str]) -> Config:
+    """Return a short run with little load, unless the workload or an upgrade needs the time."""
+    if workloads.has_leases(config) or config.upgrade_to or config.require_effect:
+        return config
+    timing = timing_of(config)
+    length_s = max(VIRTUAL_RUN_S_MIN, math.ceil(VIRTUAL_SLOTS * timing.slot_ms / 1000) if timing else 0)
+    drawn: dict[str, Any] = {
+        "rate_hz": VIRTUAL_RATE_HZ,
+        "time_limit_s": min(config.time_limit_s, length_s),
+        "recovery_s": VIRTUAL_RECOVERY_S,
+    }
+    if workloads.has_interchangeable_clients(config):
+        drawn |= VIRTUAL_LOADS[seed % len(VIRTUAL_LOADS)]
+    if config.workload == "register":
+        drawn["unique_values"] = True
+    return replace(config, **{name: value for name, value in drawn.items() if name not in stated})
+
+
+def _with_failpoints(config: Config, seed: int, stated: Collection[str]) -> Config:
+    if not draws_failpoints(config, stated) or catalogue_of(config)[FAILPOINT.name] is not FAILPOINT:
+        return config
+    mix: Sequence[str] | None = VIRTUAL_MIXES[seed % len(VIRTUAL_MIXES)]
+    if mix is None:
+        own = _safe_adapter_faults(config)
+        mix = [pick(Streams(seed).stream("search/faults"), own)] if own else []
+    else:
+        mix = [name for name in mix if name in config.faults]
+    return replace(config, faults=(FAILPOINT.name, *mix))
+
+
+def _safe_adapter_faults(config: Config) -> list[str]:
+    """Return the adapter's faults that destroy no data, stop no node, and have no undo that a crash could prevent."""
+    system = system_of(config)
+    return [
+        name
+        for name, method in (system.service.faults if system.service is not None else {}).items()
+        if not (method.is_destructive or method.traits.stops or method.traits.has_undo)
+        and method.nodes_min <= config.nodes
+        and name not in system.unfelt
+    ]
 
 
 def _with_faults(config: Config, seed: int, stated: Collection[str]) -> Config:

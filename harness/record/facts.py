@@ -37,6 +37,7 @@ class FaultRecord:
         leader: the node that was last seen to lead at its injection.
         hit_leader: it separated that node from a majority that was running, which calls for a failover.
         killed: the nodes that it killed.
+        pinned: if it was injected at a site, the event that repeats just this injection.
     """
 
     event: FaultEvent
@@ -52,6 +53,7 @@ class FaultRecord:
     hit_leader: bool = False
     killed: tuple[str, ...] = ()
     text: str = ""
+    pinned: FaultEvent | None = None
 
     @property
     def kind(self) -> str:
@@ -149,6 +151,7 @@ class RunRecord:
         positions: on real nodes, the position in `Plan.ops` of each invocation, by its index in the history.
         recovery: None in the simulator, and for a run that ended early.
         log_matches: panics in the nodes' output, or why it could not be searched; None if there are no patterns.
+        sites: those that nodes reached, with the number of faults at each; only in a run with failpoints.
     """
 
     faults: list[FaultRecord] = field(default_factory=list)
@@ -173,6 +176,7 @@ class RunRecord:
     log_matches: Sequence[LogMatch] | str | None = None
     recovery: Recovery | None = None
     early_stop: EarlyStop | None = None
+    sites: dict[str, int] = field(default_factory=dict)
     positions: dict[int, int] = field(default_factory=dict)
     disk_losses: Sequence[DiskLoss] = ()
 

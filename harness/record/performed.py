@@ -22,6 +22,7 @@ from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.plan.operations import PlannedOp, keys_of
 from splitbrain.harness.record import files
 from splitbrain.harness.record.results import StoredFault, read_results
+from splitbrain.nemesis.plan.schedule import FaultEvent
 
 
 class Performance(msgspec.Struct):
@@ -62,10 +63,10 @@ def performed(plan: Plan, run_dir: Path) -> Plan:
         begun = plan.ops[: max(performance.positions.values(), default=-1) + 1]
         stopped_ms = max([stopped_ms, *(op.at_us // 1000 + 1 for op in begun[-1:])])
         plan = _prefix(plan, stopped_ms)
-    faults = []
+    faults = _pinned_faults(records.values(), stopped_ms, has_roles=has_roles)
     for event in plan.faults:
         record = records.get(event.id, StoredFault(id=event.id, kind=""))
-        if record.is_late or (stopped_ms is not None and not record.requested_ms):
+        if event.is_at_site or record.is_late or (stopped_ms is not None and not record.requested_ms):
             continue
         start_ms, stop_ms = record.requested_ms or (event.start_ms, event.stop_ms)
         stop_ms = min(stop_ms, stopped_ms or stop_ms)
@@ -78,6 +79,26 @@ def performed(plan: Plan, run_dir: Path) -> Plan:
             )
         )
     return replace(plan, faults=tuple(sorted(faults, key=lambda event: event.start_ms)), is_replay=True)
+
+
+def _pinned_faults(
+    records: Iterable[StoredFault], stopped_ms: int | None, *, has_roles: bool
+) -> list[FaultEvent]:
+    """Return an event for each fault that was injected at a site."""
+    try:
+        events = msgspec.convert(
+            [one.pinned for one in records if one.pinned is not msgspec.UNSET], list[FaultEvent]
+        )
+    except msgspec.ValidationError as error:
+        raise ConfigError(f"the results have a damaged fault: {error}; replay the run's plan.json") from None
+    return [
+        replace(
+            event,
+            stop_ms=max(event.start_ms + 1, min(event.stop_ms, stopped_ms or event.stop_ms)),
+            leader=event.leader if has_roles else None,
+        )
+        for event in events
+    ]
 
 
 def _prefix(plan: Plan, end_ms: int) -> Plan:

@@ -81,6 +81,7 @@ class StoredFault(FaultResult, frozen=True, kw_only=True):
     leader: str | None = None
     trigger: str | None = None
     set_off: int | UnsetType = UNSET
+    pinned: dict[str, Any] | UnsetType = UNSET
 
     @property
     def is_armed(self) -> bool:

@@ -109,7 +109,7 @@ class _Calibration:
         self._plan = plan
         self._components = components
         self._adapter = adapter
-        self._log = None if plan.config.cluster_kind.has_virtual_time else log
+        self._log = log
         self._cluster = cluster
         self._recorder = Recorder(
             self.run_dir / store.HISTORY, model=components.workload.model, now_ns=cluster.now_ns

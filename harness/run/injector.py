@@ -27,12 +27,13 @@ from splitbrain.harness.run.pace import Pace
 from splitbrain.harness.run.roles import Roles
 from splitbrain.nemesis.live.nemesis import Nemesis, NemesisError
 from splitbrain.nemesis.live.proof import Begun, Evidence, Prover, Verdict, merge
-from splitbrain.nemesis.live.reactive import Reactor
+from splitbrain.nemesis.live.reactive import Reactor, SiteHit
 from splitbrain.nemesis.plan.descriptions import describe
-from splitbrain.nemesis.plan.faults import name_of
+from splitbrain.nemesis.plan.faults import Hold, name_of
 from splitbrain.nemesis.plan.impacts import Impact
 from splitbrain.nemesis.plan.schedule import FaultEvent
 from splitbrain.nemesis.plan.timing import Timing
+from splitbrain.nemesis.sites import SiteTarget
 from splitbrain.nemesis.target import ClusterEvent, EventTarget, Target
 
 EVENTS_MAX = 20_000
@@ -120,6 +121,15 @@ class Injector:
         """From now on hear what the cluster does; before its nodes are started."""
         if isinstance(self._cluster, EventTarget):
             self._cluster.subscribe(self._on_event)
+        if isinstance(self._cluster, SiteTarget) and any(record.event.is_at_site for record in self.faults):
+            self._cluster.watch_sites(self._reactor.on_visit)
+
+    def sites(self) -> dict[str, int]:
+        """Return each site that a node has reached, with the number of faults that were injected there."""
+        hits = Counter(
+            record.pinned.when.site for record in self.faults if record.pinned and record.pinned.when
+        )
+        return {site: hits[site] for site in self._reactor.census.sites()}
 
     async def perform(self, sleep_until: SleepUntil, until_ms: float = 0.0) -> None:
         """Inject and heal as planned; on real nodes, what is behind its time may come until then."""
@@ -236,6 +246,9 @@ class Injector:
         f = f"start-{name_of(record.event.fault)}"
         self._recorder.record("nemesis", "info", f, value=msgspec.to_builtins(event.fault))
         injected = await self.nemesis.inject(event, trigger=trigger)
+        if (hit := self._reactor.hits.get(event.id)) is not None:
+            record.pinned = msgspec.structs.replace(hit.pinned, leader=self._leader)
+            injected = msgspec.structs.replace(injected, details={**injected.details, **_details_of(hit)})
         record.description = injected.description
         self._note(injected.errors)
         if not injected.errors:
@@ -245,7 +258,10 @@ class Injector:
                 self._begun[event.id] = self._prover.begin(injected.impact)
                 record.killed = (*injected.impact.killed, *injected.impact.dies_at_end)
                 self._note_kills(injected.impact.killed)
-                record.hit_leader = _is_cut_off(self._leader, injected.impact, self._cluster.nodes)
+                # A fault at a site is not meant to outlast a failover.
+                record.hit_leader = hit is None and _is_cut_off(
+                    self._leader, injected.impact, self._cluster.nodes
+                )
             record.evidence = _told(
                 injected.details, is_transfer=bool(injected.impact and injected.impact.transfer_to)
             )
@@ -326,6 +342,20 @@ def _is_cut_off(node: str | None, impact: Impact, nodes: Sequence[str]) -> bool:
     others = [other for other in nodes if other != node and other not in down]
     unreached = others if node in down else [other for other in others if other in blocked]
     return node is not None and 2 * len(unreached) > len(nodes)
+
+
+def _details_of(hit: SiteHit) -> dict[str, Any]:
+    """Return where a fault was injected, for the history. The tracer's report of the held thread proves a `hold`."""
+    visit, when = hit.visit, hit.pinned.when
+    site = {
+        "node": visit.node,
+        "call": visit.call,
+        "functions": visit.functions,
+        "is_recovering": visit.is_recovering,
+        "held_ms": when and when.delay_ms,
+    }
+    proof = {"done": {visit.node: f"a thread is stopped before {visit.call}"}}
+    return {"site": site, **(proof if isinstance(hit.pinned.fault, Hold) else {})}
 
 
 def _told(details: object, *, is_transfer: bool) -> Evidence:

@@ -142,6 +142,7 @@ def run(
         runner.result.violated_ns = _first_node_failure_ns(runner.result)
     runner.result.nodes = plan.nodes
     runner.result.leader_changes = runner.injector.leader_changes
+    runner.result.sites = runner.injector.sites()
     return runner.result
 
 

@@ -21,7 +21,7 @@ from typing import Any, TypeVar, cast, overload
 
 from splitbrain.harness.errors import ConfigError
 from splitbrain.nemesis.plan.fault_base import Aim
-from splitbrain.nemesis.plan.kinds import KINDS, FaultKind
+from splitbrain.nemesis.plan.kinds import FAULTS, UPGRADES, FaultKind
 from splitbrain.nemesis.plan.variants import draw_custom
 from splitbrain.nemesis.target import CustomStep, CustomTraits
 
@@ -143,7 +143,8 @@ def faults_of(system: object) -> dict[str, FaultMethod]:
 
 
 def _problem(name: str, method: FaultMethod) -> str:
-    if name in KINDS or name in _RESERVED or not _NAME.fullmatch(name):
+    # An adapter may have taken the name of a later kind, such as `failpoint`. Its own fault then has priority.
+    if name in FAULTS or name in UPGRADES or name in _RESERVED or not _NAME.fullmatch(name):
         return (
             f"cannot be called {name!r}; give it an ASCII name that starts with a letter and is not built in"
         )

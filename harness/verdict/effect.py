@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from msgspec import UNSET
+from msgspec import UNSET, to_builtins
 
 from splitbrain.checkers import History, Op
 from splitbrain.checkers.history import paired_places
@@ -155,6 +155,7 @@ def stored_fault(fault: FaultRecord, overlaps: Overlaps) -> StoredFault:
         text=fault.text,
         trigger=trigger.on if trigger else None,
         set_off=fault.set_off if trigger else UNSET,
+        pinned=to_builtins(fault.pinned) if fault.pinned else UNSET,
     )
 
 

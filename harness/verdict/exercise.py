@@ -24,6 +24,7 @@ CHECK = "exercised"
 #: Faults of unknown fit may all be shorter than a failover by chance; this many are not.
 LEADER_HITS_MIN = 10
 NODES_SHOWN = 9
+SITES_MAX = 5000
 FIXED_PRIMARY_NOTE = (
     "FAILOVER WAS NOT TESTED: no node took over from a paused leader, so the primary is assumed to be fixed. If it "
     "is, set failover_s = 0 in the adapter or give --failover 0; if it should fail over, give --require-failover"
@@ -45,6 +46,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         outage_s: the part of it in outages of two seconds or more.
         excused_exits: how often a node exited by itself because of a fault.
         has_unexpected_election: the leader or its term changed, although the primary was assumed to be fixed.
+        sites: those that nodes reached in a run with failpoints, each with the number of faults injected there.
     """
 
     failover_s: float | None = None
@@ -59,6 +61,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     longest_outage_s: float = 0.0
     excused_exits: int = 0
     has_unexpected_election: bool = False
+    sites: dict[str, int] = {}
 
     def __add__(self, other: Exercise) -> Exercise:
         changes = [count for count in (self.leader_changes, other.leader_changes) if count is not None]
@@ -68,6 +71,10 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             leader_hits=self.leader_hits + other.leader_hits,
             excused_exits=self.excused_exits + other.excused_exits,
             has_unexpected_election=self.has_unexpected_election or other.has_unexpected_election,
+            sites={
+                site: self.sites.get(site, 0) + other.sites.get(site, 0)
+                for site in list(self.sites | other.sites)[:SITES_MAX]
+            },
             restarts=self.restarts + other.restarts,
             answers={
                 node: self.answers.get(node, 0) + other.answers.get(node, 0)
@@ -113,6 +120,10 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         if self.excused_exits:
             events.append(excused)
         parts = [", ".join(events)]
+        if self.sites:
+            parts.append(
+                f"failpoints hit {sum(map(bool, self.sites.values()))} of {counted(len(self.sites), 'site')}"
+            )
         if any(self.answers.values()):
             shown = [f"{node}={count}" for node, count in self.answers.items()]
             parts.append(

@@ -31,6 +31,7 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         has_unexpected_election=config.assume_fixed_primary
         and config.failover_s == 0
         and has_election(record.facts.get("first_leaders", {}), record.events),
+        sites=record.sites,
         restarts=sum(len(fault.killed) for fault in record.faults),
         answers=dict.fromkeys(record.nodes, 0) | answers,
         concurrent_pairs=concurrent,

@@ -43,4 +43,6 @@ def check_harness(record: RunRecord) -> Check:
         :PROBLEMS_SHOWN
     ]
     details = {"anomaly": crashes[0].anomaly()} if crashes else {}
+    if crashes and (first := next(one for one in record.exits if one.excuse is None)).is_failed_restart:
+        return Check("harness", "invalid", (f"{first.node} could not restart", *problems), details, crashes)
     return Check("harness", "unknown" if problems else "valid", tuple(problems), details, crashes)

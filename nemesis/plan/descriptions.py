@@ -28,6 +28,7 @@ _PHRASES: Mapping[str, tuple[str, str]] = {
     "kill": ("{nodes}{leader} {are} killed", _RESTART),
     "power-loss": ("power fails on {nodes}{leader}, and unsynced data is lost{more}", _RESTART),
     "pause": ("{nodes}{leader} {are} paused", "{nodes} {are} resumed"),
+    "hold": ("a thread of {nodes} is held", "the thread of {nodes} continues"),
     "slow": (
         "{nodes}{leader} {are} slowed down by a factor of {fault.factor:g}",
         "{nodes} {are} back to normal speed",
@@ -89,6 +90,7 @@ _EVENTS: Mapping[str, tuple[str, str, str]] = {
     "started": ("a node starts", "node start", "node starts"),
     "stopped": ("a node stops", "node stop", "node stops"),
     "crashed": ("a node crashes", "node crash", "node crashes"),
+    "site": ("a thread reaches a chosen call", "site", "sites"),
     "candidate": ("a node starts an election", "election started", "elections started"),
     "leader": ("a node becomes leader", "leader elected", "leaders elected"),
     "deposed": ("a leader is deposed", "leader deposed", "leaders deposed"),
@@ -132,6 +134,29 @@ class FaultText(NamedTuple):
 
 def describe(fault: Fault, details: Mapping[str, Any]) -> FaultText:
     """Describe a fault; `details` are those of its `nemesis.plan.impacts.Impact`."""
+    text = _describe(fault, details)
+    return (
+        text._replace(injection=text.injection + _site(details["site"], text.nodes))
+        if "site" in details
+        else text
+    )
+
+
+def _site(site: Mapping[str, Any], hit: frozenset[str]) -> str:
+    """Say where the thread stood that triggered a fault.
+
+    >>> _site({"node": "n2", "call": "rename(a, b)", "functions": ["save"], "held_ms": 0}, frozenset(["n2"]))
+    ' before rename(a, b), in save'
+    """
+    text = f" before {site['call']}" + ("" if hit == {site["node"]} else f" on {site['node']}")
+    if site["functions"]:
+        text += f", in {', called by '.join(site['functions'])}"
+    if site.get("is_recovering"):
+        text += ", during recovery"
+    return f"{text}; that thread was held there for {site['held_ms']:g} ms" if site["held_ms"] else text
+
+
+def _describe(fault: Fault, details: Mapping[str, Any]) -> FaultText:
     name, hit = name_of(fault), details.get("hit", fault.nodes)
     if isinstance(fault, Partition):
         return FaultText(_partition(fault, hit, details.get("grudge", {})), "the partition ends", name)

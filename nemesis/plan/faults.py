@@ -120,6 +120,10 @@ class Pause(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="pause"):
     """A fault that suspends the processes without warning (SIGSTOP). They resume when the fault heals."""
 
 
+class Hold(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="hold"):
+    """A fault that keeps one thread before a system call, while the others run. It needs a trigger on a site."""
+
+
 class Slow(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="slow"):
     """A fault that makes the processes `factor` times slower."""
 
@@ -461,6 +465,7 @@ Fault: TypeAlias = (
     | LinkFault
     | Kill
     | Pause
+    | Hold
     | Slow
     | Crash
     | AnyClockFault

@@ -36,6 +36,7 @@ from splitbrain.nemesis.plan.faults import (
     DiskDamage,
     DiskFault,
     Fault,
+    Hold,
     Kill,
     Latency,
     LinkFault,
@@ -225,7 +226,7 @@ def _resolve_aimed(
 ) -> Impact:
     start = f"{name_of(fault)} {fault.aim}: {' '.join(hit)}"
     match fault:
-        case Kill() | Pause() | Slow() | Crash():
+        case Kill() | Pause() | Hold() | Slow() | Crash():
             return _resolve_process(fault, start, hit, details)
         case ClockSkew() | ClockStrobe() | ClockDrift():
             clocks = dict.fromkeys(hit, fault.rule())
@@ -251,13 +252,15 @@ def _resolve_of_adapter(fault: Upgrade | Custom, hit: tuple[str, ...], details: 
 
 
 def _resolve_process(
-    fault: Kill | Pause | Slow | Crash, start: str, hit: tuple[str, ...], details: Mapping[str, Any]
+    fault: Kill | Pause | Hold | Slow | Crash, start: str, hit: tuple[str, ...], details: Mapping[str, Any]
 ) -> Impact:
     match fault:
         case Kill():
             return Impact(start, killed=hit, details=details)
         case Pause():
             return Impact(start, paused=hit, details=details)
+        case Hold():
+            return Impact(start, details=details)
         case Slow():
             slowed = dict.fromkeys(hit, fault.factor)
             return Impact(f"{start} {fault.factor:g} times", slowed=slowed, details=details)

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import colorsys
 import difflib
-from collections.abc import Callable, Container, Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
 from random import Random
@@ -25,7 +25,7 @@ from typing import Literal, NamedTuple
 from splitbrain.nemesis.abilities import CRASH_POINTS
 from splitbrain.nemesis.draws import chance, integer, log_uniform, pick, uniform
 from splitbrain.nemesis.old_order import init_accepts_old_order
-from splitbrain.nemesis.plan import succession
+from splitbrain.nemesis.plan import failpoints, succession
 from splitbrain.nemesis.plan.fault_base import FaultError
 from splitbrain.nemesis.plan.faults import Topology
 from splitbrain.nemesis.plan.trigger import Trigger
@@ -168,6 +168,7 @@ class FaultKind:
             another minority stays down while the rest serves clients. The second majority then depends on what the
             nodes that it shares with the first one have stored.
         rolls: for a kind that goes from node to node: how often each episode visits all nodes.
+        draw_windows: for a kind that is armed all the time: its faults for one window of this length after another.
     """
 
     name: str
@@ -186,6 +187,7 @@ class FaultKind:
     draw_first: DrawFaults | None = None
     draw_restarts: DrawFaults | None = None
     rolls: int = 0
+    draw_windows: Callable[[Nodes, Random, float], Iterator[failpoints.Window]] | None = None
 
     @property
     def shade(self) -> str:
@@ -578,7 +580,12 @@ UPGRADES: Mapping[str, FaultKind] = _registry(
         ),
     )
 )  # fmt: skip
-KINDS: Mapping[str, FaultKind] = {**FAULTS, **UPGRADES}
+#: It needs a virtual cluster.
+FAILPOINT = FaultKind(
+    "failpoint", "just before a file change, sync or send, a thread is held, or nodes are killed or paused",
+    failpoints.draw_holds, category="process", draw_windows=failpoints.draw_windows,
+)  # fmt: skip
+KINDS: Mapping[str, FaultKind] = {**FAULTS, **UPGRADES, FAILPOINT.name: FAILPOINT}
 
 DEFAULT_MIX = ("partition", "latency", "kill", "pause")
 

@@ -32,7 +32,7 @@ import math
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from itertools import chain
+from itertools import chain, repeat
 from random import Random
 from typing import NamedTuple, get_args
 
@@ -40,6 +40,7 @@ import msgspec
 
 from splitbrain.nemesis.draws import deck, integer, log_uniform, uniform
 from splitbrain.nemesis.plan.composition import Composition, Together, kinds_in, parse
+from splitbrain.nemesis.plan.failpoints import Window
 from splitbrain.nemesis.plan.fault_base import Aim
 from splitbrain.nemesis.plan.faults import (
     FAULT_TYPES,
@@ -49,6 +50,7 @@ from splitbrain.nemesis.plan.faults import (
     Fault,
     FaultError,
     Hearing,
+    Hold,
     Topology,
     name_of,
 )
@@ -66,6 +68,7 @@ FIRST_SHARE_MAX = 0.6  # of a run, for one episode
 EPISODES = ("single", "single", "burst", "storm")
 TIMED_EPISODES = ("single", "single", "long", "burst", "storm")
 LENGTH_MS_MIN = 100.0
+WINDOW_MS, WINDOW_MS_MIN, WINDOW_RESTARTS = 2_000.0, 600.0, 2
 DOWN_SHARE = 0.1  # of the time that a rolling restart has for each node
 
 
@@ -97,6 +100,11 @@ class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
                 f"event {self.id}: start_ms {self.start_ms} and stop_ms {self.stop_ms} are out of order; "
                 "it must be 0 <= start_ms < stop_ms"
             )
+
+    @property
+    def is_at_site(self) -> bool:
+        """Whether a thread triggers it by reaching a site."""
+        return self.when is not None and self.when.on == "site"
 
 
 def kind_of(event: FaultEvent) -> str:
@@ -235,6 +243,10 @@ def check_plan(events: Plan, nodes: Sequence[str]) -> None:
     _check_ids(events)
     for event in events:
         check(event.fault, nodes)
+        if isinstance(event.fault, Hold) and not event.is_at_site:
+            raise FaultError(
+                f"the fault plan has a 'hold' without a site, {event.id!r}; add when, with on = 'site'"
+            )
 
 
 def _check_ids(events: Plan) -> None:
@@ -252,11 +264,13 @@ class _Episode(NamedTuple):
         gap_ms: how long after.
         times_ms: of each fault the gap before it and its length.
         faults: where they come from; only as many are drawn as happen.
+        windows: where they come from instead, for a kind that is armed all the time.
     """
 
     gap_ms: float
     times_ms: list[tuple[float, float]]
     faults: Iterator[Fault]
+    windows: Iterator[Window] | None = None
 
 
 class _Drawer:
@@ -275,6 +289,7 @@ class _Drawer:
         self._stream = stream
         self._interval_ms = interval_ms
         self._intensity = intensity
+        self._window_ms = WINDOW_MS
         self._streams: Counter[str] = Counter()
         self._numbers: Counter[str] = Counter()
 
@@ -282,7 +297,7 @@ class _Drawer:
         """The events between two times."""
         span_ms = end_ms - start_ms
         if isinstance(composition, str):
-            episodes = self._episodes(self._kinds[composition], span_ms)
+            episodes = self._episodes_of(self._kinds[composition], span_ms)
             yield from self._place(episodes, start_ms, end_ms)
         elif composition.manner == "any":
             for part in composition.parts:
@@ -304,7 +319,7 @@ class _Drawer:
 
     def _mixed(self, composition: Together, span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
         names = [str(part) for part in composition.parts]
-        parts = [self._episodes(self._kinds[name], span_ms) for name in names]
+        parts = [self._episodes_of(self._kinds[name], span_ms) for name in names]
         for turn in deck(self._random(str(composition)), range(len(parts))):
             yield next(parts[turn])
 
@@ -336,6 +351,15 @@ class _Drawer:
                 faults, times = singles, _single(random, mean_ms)
             yield one, _Episode(gap_ms, times, faults), random
 
+    def _episodes_of(self, one: FaultKind, span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+        """Return the episodes of any kind. Windows follow each other without a pause, and fill the time."""
+        if one.draw_windows is None:
+            return self._episodes(one, span_ms)
+        count = max(1, round(span_ms / max(self._window_ms / self._intensity, WINDOW_MS_MIN)))
+        random, length_ms = self._random(one.name), max(1, math.floor(span_ms / count))
+        windows = one.draw_windows(self._nodes, random, length_ms)
+        return repeat((one, _Episode(0.0, [(0.0, length_ms)], iter(()), windows), random))
+
     def _roll(self, one: FaultKind, length_ms: float) -> list[tuple[float, float]]:
         """Return the gaps and lengths of a rolling restart that takes so long."""
         steps = one.rolls * len(self._nodes)
@@ -360,7 +384,12 @@ class _Drawer:
                 if to_ms > end_ms:
                     return
                 stop_ms = max(int(to_ms), int(from_ms) + 1)
-                for fault, when in self._script(one, episode, random, length_ms):
+                script = (
+                    next(episode.windows)
+                    if episode.windows
+                    else self._script(one, episode, random, length_ms)
+                )
+                for fault, when in script:
                     self._numbers[one.name] += 1
                     yield FaultEvent(
                         id=f"{one.name}-{self._numbers[one.name]}",
@@ -395,6 +424,7 @@ class _TimedDrawer(_Drawer):
     ) -> None:
         super().__init__(nodes, stream, interval_ms, intensity, kinds)
         self._timing = timing
+        self._window_ms = WINDOW_RESTARTS * max(timing)
         self._order = [one.name for one in kinds if is_disruptive(one)]
 
     def _episodes(self, one: FaultKind, span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:

@@ -88,7 +88,7 @@ class Timing(NamedTuple):
 def is_disruptive(kind: FaultKind) -> bool:
     """Whether a fault of this kind can make a system unavailable until it has recovered."""
     is_degrading = kind.category == "clock" or kind.name in _DEGRADING
-    return not is_degrading and kind.only_with is None
+    return not is_degrading and kind.only_with is None and kind.draw_windows is None
 
 
 _DEGRADING = frozenset({"latency", "jitter", "distance", "duplicate", "reorder", "stragglers", "slow"})

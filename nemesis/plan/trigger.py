@@ -4,7 +4,13 @@ from __future__ import annotations
 
 import msgspec
 
-from splitbrain.nemesis.plan.fault_base import FaultError, require_above_zero, require_not_negative
+from splitbrain.nemesis.plan.fault_base import (
+    FaultError,
+    require_above_zero,
+    require_not_negative,
+    require_probability,
+)
+from splitbrain.nemesis.sites import Effect
 from splitbrain.nemesis.target import EventKind
 
 
@@ -18,6 +24,15 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         times: the maximum number of injections while the fault is armed.
         skip: the number of matching events to ignore first.
         until_next: whether the next matching event ends the fault, if it occurs before `hold_ms` has elapsed.
+
+    The other fields are for `on="site"`. The thread is held at its site during `delay_ms`, and during a `hold` fault.
+
+        site: the name of a site, in which `*` stands for any text. It may leave out the part from "after" on.
+        effects: the kinds of call that count; all if it is empty.
+        recovering: whether the node must be recovering from a restart, or must not; None for either.
+        rate_hz: if it is not 0, only random visits count: about so many in a second, and equally many of each site.
+        share: with a rate, the part of the sites that are used.
+        seed: of these random choices.
     """
 
     on: EventKind
@@ -26,10 +41,27 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     times: int = 1
     skip: int = 0
     until_next: bool = False
+    site: str = "*"
+    effects: tuple[Effect, ...] = ()
+    recovering: bool | None = None
+    rate_hz: float = 0.0
+    share: float = 1.0
+    seed: int = 0
 
     def __post_init__(self) -> None:
         require_above_zero("trigger", "hold_ms", self.hold_ms)
         require_not_negative("trigger", "delay_ms", self.delay_ms)
+        require_probability("trigger", self.share, "share")
+        if self.rate_hz:
+            require_above_zero("trigger", "rate_hz", self.rate_hz)
+        if self.on != "site" and (
+            self.site != "*" or self.effects or self.recovering is not None or self.rate_hz
+        ):
+            raise FaultError(
+                f"trigger: on is {self.on!r}, but site, effects, recovering and rate_hz need on = 'site'"
+            )
+        if self.on == "site" and self.until_next:
+            raise FaultError("trigger: until_next is set, but on is 'site'; remove until_next")
         if self.times < 1:
             raise FaultError(f"trigger: times is {self.times}; it must be 1 or more")
         if self.skip < 0:

@@ -24,9 +24,9 @@ from splitbrain.harness.errors import ConfigError, CutShort
 PART_BYTES = 1 << 16
 LINE_BYTES_MAX = 1 << 26
 UNWRITTEN_BYTES_MAX = 1 << 28
-LOG_BYTES_MAX = 1 << 26  # of standard error; a longer log is cut down to its last `LOG_BYTES_KEPT`
+LOG_BYTES_MAX = 1 << 26  # of standard error; a longer log keeps its first and last `LOG_BYTES_KEPT`
 LOG_BYTES_KEPT = 1 << 20
-LOG_CUT = b"splitbrain: this log exceeded 64 MiB, and its earlier lines were dropped\n"
+LOG_CUT = b"\nsplitbrain: this log exceeded 64 MiB, and lines were dropped here\n"
 QUIET_S = 0.005  # where one cannot look into a process, it is idle after so long without a word
 ENDED_LOOKS = 32  # a process that has ended looks busy: it is asked for every so many looks
 WORDS_LINES = 12
@@ -175,10 +175,10 @@ class NodeProcess:
                 return
             with self.log.open("r+b", buffering=0) as file:
                 file.seek(-LOG_BYTES_KEPT, os.SEEK_END)
-                kept = file.read(LOG_BYTES_KEPT)
-                file.truncate(len(LOG_CUT) + len(kept))  # the node appends behind this
-                file.seek(0)
-                file.write(LOG_CUT + kept)
+                kept = LOG_CUT + file.read(LOG_BYTES_KEPT)
+                file.truncate(LOG_BYTES_KEPT + len(kept))  # the node appends behind this
+                file.seek(LOG_BYTES_KEPT)
+                file.write(kept)
 
     def exit_message(self) -> str:
         """Describe the end of a process that was not killed by a fault."""

@@ -130,7 +130,12 @@ class Monitor:
         return self._latest[1]
 
     async def _status(self, name: str) -> Any:
-        return None if self._nodes[name].is_paused else await self._access.status(name)
+        node = self._nodes[name]
+        incarnations = node.incarnations[-1:]
+        status = None if node.is_paused else await self._access.status(name)
+        for incarnation in incarnations:
+            incarnation.was_ready |= status is not None
+        return status
 
     async def primaries(self) -> Sequence[str]:
         """Return all nodes that claim to lead."""
@@ -147,7 +152,9 @@ class Monitor:
         node = self._nodes[name]
         recorder = leaders.ClaimRecorder(node, self._events)
         plan = self._machines.plan
-        is_fixed = plan.config.failover_s == 0 and not any(event.when for event in plan.faults)
+        is_fixed = plan.config.failover_s == 0 and not any(
+            event.when and not event.is_at_site for event in plan.faults
+        )
         interval_s = leaders.FIXED_LEADER_INTERVAL_S if is_fixed else leaders.INTERVAL_S
         while True:
             status = await self._status(name)
@@ -175,7 +182,9 @@ class Monitor:
         with contextlib.suppress(OSError), file.open("w", encoding="utf-8") as samples:
             while True:
                 at_s = round(self._now_ns() / 1e9, 3)
-                for name, status in (await self.statuses()).items():
+                # Where polls are costly, those for the leader serve as samples too.
+                is_polled = self._machines.poll_s_min and self._polled and self._events.listeners
+                for name, status in (dict(self._polled) if is_polled else await self.statuses()).items():
                     samples.write(json.dumps({"at_s": at_s, "node": name, "status": status}) + "\n")
                     if status is None and self._nodes[name].can_respond:
                         await self._supervisor.is_up(name)  # gives a crash its time
@@ -221,7 +230,7 @@ class Monitor:
             statuses = await self.statuses()
             silent = [name for name in silent if name in up and statuses[name] is None]
             is_ready = up and all(statuses[name] is not None for name in up) and self.claims.leader(statuses)
-            if is_ready or asyncio.get_running_loop().time() > deadline_s:
+            if is_ready or not up or asyncio.get_running_loop().time() > deadline_s:
                 return {name: mask(self._access.why_silent([name])) for name in silent}
             await asyncio.sleep(max(READY_POLL_S, self._machines.poll_s_min))
 

@@ -23,11 +23,13 @@ class Incarnation:
         log_offset: where its output begins in the node's log.
         faults: those that have reached it, each with the offset in the log from which on it did.
         failing_from: the offset at which its disk was first made to fail; no call may have met that.
+        was_ready: it has answered a poll.
     """
 
     log_offset: int = 0
     faults: dict[Exposure, int] = field(default_factory=dict)
     failing_from: int | None = None
+    was_ready: bool = False
 
 
 @dataclass(slots=True)

@@ -104,7 +104,11 @@ def _why_not(event: FaultEvent, plan: Plan, system: Driver, *, is_direct: bool) 
         return why
     if isinstance(event.fault, Custom | Upgrade) and (why := _why_not_own(event.fault, plan, system)):
         return why
-    if event.when is not None and event.when.on not in POLLED_EVENTS and not _service_of(system).logs_events:
+    if (
+        event.when is not None
+        and event.when.on not in (*POLLED_EVENTS, "site")
+        and not _service_of(system).logs_events
+    ):
         return "it is triggered by node events, and splitbrain cannot parse this system's logs"
     libraries = {library_of(name) for name in asked}
     if is_direct and "clock" in libraries and not CAN_TRACE:

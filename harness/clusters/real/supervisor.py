@@ -46,8 +46,20 @@ class Supervisor:
             cause: Cause = (
                 "clock-skew" if node.has_logged(self._machines.service.clock_exit_message) else "status"
             )
+            is_restarting = not node.incarnations[-1].was_ready and any(
+                one.was_ready for one in node.incarnations
+            )
             self.exits.append(
-                NodeExit(name, incarnation, cause, message, node.faults_at(), self._now_ns(), error=output)
+                NodeExit(
+                    name,
+                    incarnation,
+                    cause,
+                    message,
+                    node.faults_at(),
+                    self._now_ns(),
+                    error=output,
+                    is_failed_restart=is_restarting,
+                )
             )
             if self.exits[-1].excuse == "clock-skew":
                 self._stopped_by_skew.add(name)

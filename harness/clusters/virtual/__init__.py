@@ -9,6 +9,7 @@ cluster      the event loop, and the faults that the simulator injects
 machines     the nodes and the clients' process, as `Machines`
 streams      asyncio streams to a node and to the clients' process
 host         one traced program at a time, and its steps
+sites        the calls at which its threads can be held
 environment  the variables that a host sees
 file_view    the files that a host sees
 net          TCP and UDP

@@ -21,6 +21,7 @@ from splitbrain.harness.errors import CutShort, Interrupted, SetupError
 from splitbrain.harness.record.facts import LogMatch
 from splitbrain.harness.record.files import HISTORY
 from splitbrain.harness.sim.kernel import loop as sim_loop
+from splitbrain.nemesis.sites import SiteListener
 from splitbrain.nemesis.target import ClockRule, Ruleset
 
 T = TypeVar("T")
@@ -66,7 +67,7 @@ class VirtualCluster(RealCluster):
         super().__init__(machines, _VirtualRunLoop(machines.loop))
         self._digests = {program.name: _digest(program, program.stat().st_mtime_ns) for program in programs}
         self._environment = fingerprints(programs, machines.project)
-        self._is_cut_short = False
+        self._is_open = self._is_cut_short = False
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         machines = self.machines
@@ -87,6 +88,7 @@ class VirtualCluster(RealCluster):
             if advice := self._advice_on_date(str(error)):
                 raise SetupError(f"{error}\n{advice}") from None
             raise
+        self._is_open = True
         if (until_s := self.machines.plan.until_s) is not None:
             self.machines.loop.call_later(until_s, self.interrupt)
 
@@ -117,6 +119,9 @@ class VirtualCluster(RealCluster):
     def log_matches(self) -> Sequence[LogMatch] | str | None:
         """Return the panics in the logs, unless a call that cannot be simulated may have caused them."""
         return None if self._is_cut_short else super().log_matches()
+
+    def watch_sites(self, listener: SiteListener) -> None:
+        self.machines.site_listener = lambda visit: listener(visit) if self._is_open else None
 
     async def set_network(self, rules: Ruleset) -> None:
         self._packets_met = Counter(self.machines.links.met)

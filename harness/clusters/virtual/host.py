@@ -16,11 +16,13 @@ from splitbrain.harness.clusters.virtual.net import udp
 from splitbrain.harness.clusters.virtual.net.abi import UnsupportedCall
 from splitbrain.harness.clusters.virtual.net.internet import Interface
 from splitbrain.harness.clusters.virtual.net.sockets import SocketTable
+from splitbrain.harness.clusters.virtual.sites import HostSites
 from splitbrain.harness.config.credentials.masking import read_tail
 from splitbrain.harness.config.seeds import Streams, below, pick
 from splitbrain.harness.errors import CutShort
 from splitbrain.harness.sim.kernel.loop import NEVER_US
 from splitbrain.nemesis.linux.tracer.control import RUNNING, Reply, call_name
+from splitbrain.nemesis.sites import SiteListener
 
 #: The mean duration of a sync; each incarnation draws one.
 SYNC_LATENCIES_NS = (100_000, 500_000, 500_000, 3_000_000)
@@ -58,6 +60,7 @@ class Host:
         self._sockets = SocketTable(interface, functools.partial(self.wake, 0), self._note_unavailable)
         self._running: tuple[TracedProcess, subprocess.Popen[bytes]] | None = None
         self._incarnation = self._pid_index = 0
+        self._sites: HostSites | None = None
         self._signal = 0
         self._unavailable: dict[str, int] = {}  # when the program first made each unavailable call
         self._due_us = NEVER_US
@@ -72,6 +75,7 @@ class Host:
         options: Sequence[str],
         *,
         has_pipes: bool = False,
+        on_site: SiteListener | None = None,
     ) -> subprocess.Popen[bytes]:
         """Start a program with these options for the tracer, and if requested with pipes for input and output."""
         self._incarnation += 1
@@ -82,7 +86,9 @@ class Host:
         last_pid = PIDS[self._pid_index % len(PIDS)]
         host = ("--host", self.name, self.interface.address, str(pick(rng, SYNC_LATENCIES_NS)), str(last_pid))
         with (
-            tracee.starting([*host, *options], log=self._log, preload=PRELOAD) as (wrapper, descriptor),
+            tracee.starting(
+                [*host, *options, *(["--sites"] if on_site else [])], log=self._log, preload=PRELOAD
+            ) as (wrapper, descriptor),
             self._log.open("ab") as log,
         ):
             process = subprocess.Popen(  # noqa: S603 - the system's own command line, without a shell
@@ -91,6 +97,11 @@ class Host:
                 stdout=subprocess.PIPE if has_pipes else log,
                 stderr=log, env=variables, pass_fds=[descriptor], bufsize=0, start_new_session=True,
             )  # fmt: skip
+        if on_site is not None:
+            root, wake = Path(f"/proc/{process.pid}/root"), functools.partial(self.wake, 0)
+            self._sites = tracee.control.sites = HostSites(
+                self.name, on_site, self._sockets, root, wake, is_restart=self._incarnation > 1
+            )
         self._running, self.exit_code, self._due_us = (tracee, process), None, NEVER_US
         self.wake(below(rng, START_DELAY_US_MAX))
         return process
@@ -149,7 +160,8 @@ class Host:
 
     def _step(self, tracee: TracedProcess) -> None:
         signal, self._signal, self._waiting_since_s = self._signal, 0, None
-        reply = tracee.step(self._check_wait, signal)
+        released = self._sites.released if self._sites is not None else []
+        reply = tracee.step(self._check_wait, signal, released.pop(0) if released else 0)
         if reply is None:
             raise CutShort(f"the tracer of {self.name} failed: {self._last_line()}")
         if reply.unsupported[0]:
@@ -160,7 +172,7 @@ class Host:
         if reply.exit_status != RUNNING:
             self._handle_exit(reply)
         else:
-            self.wake(max(1, tracee.due_us() - self._loop.now_us))
+            self.wake(1 if released else max(1, tracee.due_us() - self._loop.now_us))
 
     def _note_unavailable(self, name: str) -> None:
         if len(self._unavailable) < UNAVAILABLE_MAX:

@@ -24,7 +24,7 @@ from splitbrain.harness.clusters.virtual import environment, streams
 from splitbrain.harness.clusters.virtual.file_view import DATA, FileView
 from splitbrain.harness.clusters.virtual.host import Host
 from splitbrain.harness.clusters.virtual.net import udp
-from splitbrain.harness.clusters.virtual.net.internet import Interface, Internet
+from splitbrain.harness.clusters.virtual.net.internet import CLIENTS, CLIENTS_ADDRESS, Interface, Internet
 from splitbrain.harness.clusters.virtual.net.traffic import Traffic
 from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.config.dates import start_of
@@ -38,9 +38,8 @@ from splitbrain.harness.systems.base import Service
 from splitbrain.nemesis.linux import backend
 from splitbrain.nemesis.linux.damage import inflict
 from splitbrain.nemesis.linux.tracer import preload_of
+from splitbrain.nemesis.sites import SiteListener
 from splitbrain.nemesis.target import Damage, LinkProbe, ProcessState
-
-CLIENTS, CLIENTS_ADDRESS = "clients", "10.0.1.1"
 
 
 class VirtualMachines(Machines):
@@ -57,6 +56,7 @@ class VirtualMachines(Machines):
         self.links.observer = functools.partial(udp.record, self.traffic, is_lost=True)
         self.hosts: dict[str, Host] = {}
         self._addresses = {name: f"10.0.0.{number}" for number, name in enumerate(plan.nodes, start=1)}
+        self.site_listener: SiteListener | None = None
         self._tracer = tracer
         self._views: dict[str, FileView] = {}
         self.epoch_s = int(start_of(plan.config.date).timestamp()) if plan.config.date else EPOCH_S
@@ -133,7 +133,9 @@ class VirtualMachines(Machines):
 
     async def start(self, node: str) -> None:
         argv, variables = environment.node_launch(self._argv(sys.executable, node, DATA), self._views[node])
-        self.hosts[node].start(argv, variables, [*self._options_of(node), "--directory", str(DATA)])
+        self.hosts[node].start(
+            argv, variables, [*self._options_of(node), "--directory", str(DATA)], on_site=self.site_listener
+        )
 
     async def kill(self, node: str) -> None:
         self.hosts[node].kill()

@@ -3,6 +3,7 @@
 tracee.c       what both uses share: attaching, hiding the vDSO, and answering a reading of the clock
 virtual_time.h a program that runs another one in steps, on the simulator's clock
 control.py     the other end of that program's control socket
+backtrace.py   the functions in which a thread is held, from symbols.py and call_frames.py
 clock_skew.c   the part of the clock shim that reaches Go and static programs on a real cluster
 """
 

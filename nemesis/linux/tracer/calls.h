@@ -157,7 +157,15 @@ call_handler perform_transfer;
 void perform_file_write(struct thread *thread, int copy, const struct stat *file);
 call_handler perform_fsync, perform_syncfs, perform_sync, perform_msync, perform_sync_file_range;
 
+/* sites.c */
+extern bool has_sites;
+bool hold_at_site(struct thread *thread);
+void release_from_site(pid_t tid);
+
 /* files.c */
+void read_string(pid_t tid, uint64_t address, char *into, size_t space);
+struct stat named_file(struct thread *thread);
+int open_flags(struct thread *thread);
 call_handler perform_on_file, perform_on_name;
 leave_handler leave_stat, leave_statx, leave_open, leave_create, leave_remove, leave_link, leave_resize, leave_chmod,
     leave_utime, leave_unix_bind;

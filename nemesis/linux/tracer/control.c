@@ -3,27 +3,32 @@
 
 #include <fcntl.h>
 #include <stdio.h>
+#include <string.h>
 #include <sys/time.h>
 
 #define WATCH_US 4000 /* how often a running thread is checked for an untraced blocking call, and for spinning */
-#define CHANGES_MAX 1024
+#define CHANGES_BYTES_MAX 65536
 
-enum outgoing { REPLY, SOCKET_CALL };
+enum outgoing { REPLY, SOCKET_CALL, DEFERRED_CALL, SITE, STACK };
 
 struct reply reply = {.message = REPLY, .exit_status = -1};
 
 /* A request or a result. The changes are followed by a result's address, control messages and payload. */
 static struct {
-  int64_t change_count; /* if it is CHANGES_MAX, the message holds nothing else, and another one follows */
+  int64_t changes_size;
+  int64_t is_continued; /* the message holds only changes, and another one follows */
   union {
     struct request request;
     struct {
       int64_t value, timeout_ns, flags, is_partial, address_size, control_size;
     } result;
   };
-  struct socket_change changes[CHANGES_MAX];
-  char space[ADDRESS_BYTES_MAX + CONTROL_BYTES_MAX + CHUNK_BYTES];
+  char data[CHANGES_BYTES_MAX + ADDRESS_BYTES_MAX + CONTROL_BYTES_MAX + CHUNK_BYTES];
 } incoming;
+
+/* Deferred calls, and then one item that needs a response. */
+static char outgoing[DEFERRED_BYTES_MAX + 2 * CHUNK_BYTES];
+static size_t outgoing_size;
 
 static int control;
 static volatile sig_atomic_t is_watch_due;
@@ -63,8 +68,12 @@ static size_t receive(void) {
   do {
     while ((size = read(control, &incoming, sizeof incoming)) < 0 && errno == EINTR) set_watch(false);
     if (size <= 0) return 0;
-    for (int64_t i = 0; i < incoming.change_count; i++) apply_change(incoming.changes + i);
-  } while (incoming.change_count == CHANGES_MAX);
+    struct socket_change change;
+    for (int64_t at = 0; at < incoming.changes_size; at += sizeof change + change.preview_size) {
+      memcpy(&change, incoming.data + at, sizeof change);
+      apply_change(&change, incoming.data + at + sizeof change);
+    }
+  } while (incoming.is_continued);
   set_watch(true);
   return size;
 }
@@ -75,20 +84,67 @@ bool receive_request(struct request *request) {
   return true;
 }
 
-bool send_reply(void) { return send(control, &reply, sizeof reply, MSG_NOSIGNAL) == sizeof reply; }
+static void append(struct iovec part) {
+  if (part.iov_len > 0) memcpy(outgoing + outgoing_size, part.iov_base, part.iov_len);
+  outgoing_size += part.iov_len;
+}
+
+static bool flush(void) {
+  size_t size = outgoing_size;
+  outgoing_size = 0;
+  return TEMP_FAILURE_RETRY(send(control, outgoing, size, MSG_NOSIGNAL)) > 0;
+}
+
+/* Sends the message, and returns the size of the response. */
+static size_t exchange(void) {
+  size_t size = flush() ? receive() : 0;
+  if (size == 0) shut_down(0);
+  return size;
+}
+
+bool send_reply(void) {
+  append((struct iovec){&reply, sizeof reply});
+  return flush();
+}
 
 /* Makes the simulator end the run as unknown after this step. */
 void report_unsupported(const char *name) { snprintf(reply.unsupported, sizeof reply.unsupported, "%s", name); }
 
+/* Returns whether the thread must be held at the site. */
+bool report_site(const struct site *site) {
+  append((struct iovec){&(int64_t){SITE}, sizeof(int64_t)});
+  append((struct iovec){(void *)site, offsetof(struct site, text) + strlen(site->text)});
+  exchange();
+  return incoming.result.value != 0;
+}
+
+void report_stack(const void *snapshot, size_t size) {
+  append((struct iovec){&(int64_t){STACK}, sizeof(int64_t)});
+  append((struct iovec){(void *)snapshot, size});
+  exchange();
+}
+
+static void append_call(enum outgoing kind, uint32_t inode, const struct socket_call *call) {
+  int64_t header[] = {kind, call->operation, inode, call->first, call->second, call->done_bytes, call->control_space};
+  int64_t sizes[] = {call->address.iov_len, call->control.iov_len, call->payload.iov_len};
+  append((struct iovec){header, sizeof header});
+  append((struct iovec){sizes, sizeof sizes});
+  append(call->address);
+  append(call->control);
+  append(call->payload);
+}
+
+/* Queues a call whose result the tracer knows. Returns false if there is no room for it. */
+bool defer_call(uint32_t inode, struct socket_call call) {
+  if (outgoing_size + call.payload.iov_len > DEFERRED_BYTES_MAX) return false;
+  append_call(DEFERRED_CALL, inode, &call);
+  return true;
+}
+
 struct socket_result call_simulator(uint32_t inode, struct socket_call call) {
-  int64_t header[] = {SOCKET_CALL,        call.operation,       inode,
-                      call.first,         call.second,          call.done_bytes,
-                      call.control_space, call.address.iov_len, call.control.iov_len};
-  struct iovec parts[] = {{header, sizeof header}, call.address, call.control, call.payload};
-  struct msghdr message = {.msg_iov = parts, .msg_iovlen = COUNT(parts)};
-  size_t size;
-  if (TEMP_FAILURE_RETRY(sendmsg(control, &message, MSG_NOSIGNAL)) < 0 || (size = receive()) == 0) shut_down(0);
-  char *address = (char *)(incoming.changes + incoming.change_count);
+  append_call(SOCKET_CALL, inode, &call);
+  size_t size = exchange();
+  char *address = incoming.data + incoming.changes_size;
   char *controls = address + incoming.result.address_size, *payload = controls + incoming.result.control_size;
   return (struct socket_result){
       .value = incoming.result.value,

@@ -12,17 +12,20 @@ import msgspec
 
 WAIT_US = 50_000
 CHUNK_BYTES = 65_536
-MESSAGE_BYTES_MAX = CHUNK_BYTES + 4096
-CHANGES_MAX = 1024
+DEFERRED_BYTES_MAX, PREVIEW_BYTES_MAX, CHANGES_BYTES_MAX = 16_384, 4096, 65_536
+MESSAGE_BYTES_MAX = DEFERRED_BYTES_MAX + 2 * CHUNK_BYTES
 NEVER_NS = 1 << 62
 RUNNING = -1
-#: In the state of a socket, beside its poll events: a receive would wait without a timeout; a close may wait.
-IS_EMPTY, LINGERS = 0x4000, 0x8000
-#: The inode of a socket, its state, and the events that have occurred anew.
-CHANGE = struct.Struct("=IHH")
-_HEADER = struct.Struct("=7q")
+#: In the state of a socket, beside its poll events; see `sockets.h`.
+IS_STEADY, IS_EMPTY, LINGERS = 0x1000, 0x4000, 0x8000
+#: The inode of a socket, its state, the events that have occurred anew, and the size of the input that follows.
+CHANGE = struct.Struct("=IHHI")
+_HEADER = struct.Struct("=8q")
 _REPLY = struct.Struct("=8x5q64s64s")
-_SOCKET_CALL = struct.Struct("=8x8q")
+_SOCKET_CALL = struct.Struct("=8x9q")
+_SITE = struct.Struct("=8x3q")
+_STACK = struct.Struct("=8x4Q")
+_IS_REPLY, _IS_SOCKET_CALL, _IS_DEFERRED_CALL, _IS_SITE, _IS_STACK = range(5)
 
 
 class Reply(NamedTuple):
@@ -113,6 +116,35 @@ def call_name(field: bytes) -> str:
     return field.partition(b"\0")[0].decode()
 
 
+class SiteCall(NamedTuple):
+    """A call with an effect outside its process, which a thread is about to make; see `struct site`."""
+
+    tid: int
+    callers: int
+    socket: int
+    text: bytes
+
+
+class Stack(NamedTuple):
+    """The registers of a held thread, the top of its stack, and the lines for code in its `/proc/PID/maps`."""
+
+    instruction: int
+    pointer: int
+    frame_pointer: int
+    memory: bytes
+    mappings: bytes
+
+
+class Sites(Protocol):
+    """Decides where threads are held, for a tracer with the option `--sites`."""
+
+    def visit(self, call: SiteCall) -> bool:
+        """Return whether to hold the thread before this call. That also ends the step."""
+
+    def on_held(self, stack: Stack) -> None:
+        """Take the stack of the thread that is held."""
+
+
 class Control:
     """A control socket. The tracer inherits `tracer_end`, which the caller then closes."""
 
@@ -121,56 +153,89 @@ class Control:
         for end in (self._socket, self.tracer_end):
             end.settimeout(None)  # whatever default an adapter has set
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("=2q", 0, WAIT_US))
+        self.sites: Sites | None = None
         self._sockets = sockets
+        self._buffer = memoryview(bytearray(MESSAGE_BYTES_MAX))
 
     def step(
-        self, monotonic_ns: int, wall_offset_ns: int, on_wait: Callable[[], object], signal: int = 0
+        self,
+        monotonic_ns: int,
+        wall_offset_ns: int,
+        on_wait: Callable[[], object],
+        signal: int = 0,
+        released_tid: int = 0,
     ) -> Reply | None:
         """Run the program until it is idle; return None if the tracer has ended.
 
         `on_wait` is called every `WAIT_US` of a long step, and ends the wait by raising an exception.
         """
         try:
-            self._send((monotonic_ns, wall_offset_ns, signal, 0, 0, 0))
+            self._send((monotonic_ns, wall_offset_ns, signal, released_tid, 0, 0))
             while True:
                 try:
-                    message = self._socket.recv(MESSAGE_BYTES_MAX)
+                    size = self._socket.recv_into(self._buffer)
                 except BlockingIOError:
                     on_wait()
                     continue
-                if not message:
+                if not size:
                     return None
-                if not message[0]:
-                    return Reply._make(_REPLY.unpack(message))
-                self._perform(message)
+                if (reply := self._handle(self._buffer[:size].tobytes())) is not None:
+                    return reply
         except ConnectionError:
             return None
 
-    def _perform(self, message: bytes) -> None:
-        assert self._sockets is not None, "only a host has simulated sockets"
-        operation, inode, first, second, done, space, address_size, control_size = _SOCKET_CALL.unpack_from(
-            message
-        )
-        control_at = _SOCKET_CALL.size + address_size
-        payload_at = control_at + control_size
-        address, control = message[_SOCKET_CALL.size : control_at], message[control_at:payload_at]
-        result = self._sockets.perform(
-            SocketCall(operation, inode, first, second, done, space, address, control, message[payload_at:])
-        )
+    def _handle(self, message: bytes) -> Reply | None:
+        """Perform the deferred calls of a message, and respond to its last item unless that ends the step."""
+        at = 0
+        while (kind := message[at]) == _IS_DEFERRED_CALL:
+            _, at = self._perform(message, at)
+        if kind == _IS_REPLY:
+            return Reply._make(_REPLY.unpack_from(message, at))
+        if kind == _IS_SOCKET_CALL:
+            result, _ = self._perform(message, at)
+        else:
+            result = SocketResult(self._report_site(message[at:]))
         address, control = result.address, result.control
         self._send(
             (result.value, result.timeout_ns, result.flags, result.is_partial, len(address), len(control)),
             address + control + result.payload,
         )
+        return None
+
+    def _perform(self, message: bytes, at: int) -> tuple[SocketResult, int]:
+        assert self._sockets is not None, "only a host has simulated sockets"
+        operation, inode, first, second, done, space, address_size, control_size, size = (
+            _SOCKET_CALL.unpack_from(message, at)
+        )
+        at += _SOCKET_CALL.size
+        control_at = at + address_size
+        payload_at = control_at + control_size
+        parts = (
+            message[at:control_at],
+            message[control_at:payload_at],
+            message[payload_at : payload_at + size],
+        )
+        return self._sockets.perform(
+            SocketCall(operation, inode, first, second, done, space, *parts)
+        ), payload_at + size
+
+    def _report_site(self, item: bytes) -> bool:
+        assert self.sites is not None, "the tracer was asked for sites"
+        if item[0] == _IS_SITE:
+            return self.sites.visit(SiteCall._make((*_SITE.unpack_from(item), item[_SITE.size :])))
+        *registers, size = _STACK.unpack_from(item)
+        end = _STACK.size + size
+        self.sites.on_held(Stack._make((*registers, item[_STACK.size : end], item[end:])))
+        return False
 
     def _send(self, fields: tuple[int, ...], data: bytes = b"") -> None:
-        changes = self._sockets.take_changes() if self._sockets is not None else []
-        while len(changes) >= CHANGES_MAX:
-            self._socket.send(
-                _HEADER.pack(CHANGES_MAX, *fields) + b"".join(changes[:CHANGES_MAX]), socket.MSG_NOSIGNAL
-            )
-            del changes[:CHANGES_MAX]
-        self._socket.send(_HEADER.pack(len(changes), *fields) + b"".join(changes) + data, socket.MSG_NOSIGNAL)
+        changes = b""
+        for change in self._sockets.take_changes() if self._sockets is not None else ():
+            if len(changes) + len(change) > CHANGES_BYTES_MAX:
+                self._socket.send(_HEADER.pack(len(changes), 1, *fields) + changes, socket.MSG_NOSIGNAL)
+                changes = b""
+            changes += change
+        self._socket.send(_HEADER.pack(len(changes), 0, *fields) + changes + data, socket.MSG_NOSIGNAL)
 
     def close(self) -> None:
         """Make the tracer kill the program and exit."""

@@ -29,7 +29,7 @@ struct interest {
 static struct interest *by_eventfd[INTERESTS_MAX];
 
 static uint32_t requested(const struct interest *interest, uint16_t events) {
-  return events & (interest->request.events | EPOLLERR | EPOLLHUP) & ~(SOCKET_IS_EMPTY | SOCKET_LINGERS);
+  return events & (interest->request.events | EPOLLERR | EPOLLHUP) & ~SOCKET_FLAGS;
 }
 
 static void update(struct interest *interest, uint16_t edges) {

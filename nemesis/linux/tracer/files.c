@@ -16,7 +16,7 @@ struct location {
   bool is_descriptor;
 };
 
-static void read_string(pid_t tid, uint64_t address, char *into, size_t space) {
+void read_string(pid_t tid, uint64_t address, char *into, size_t space) {
   size_t size = 0;
   while (address != 0 && size < space - 1 && memchr(into, '\0', size) == NULL) {
     size_t part = PAGE_SIZE - (address + size) % PAGE_SIZE; /* the next page may not be mapped */
@@ -48,7 +48,7 @@ static struct location locate(struct thread *thread) {
 }
 
 /* Returns the status of the file that a call names; st_mode is 0 if there is none. */
-static struct stat named_file(struct thread *thread) {
+struct stat named_file(struct thread *thread) {
   const struct call_type *type = thread->call.type;
   struct location at = locate(thread);
   bool is_on_link = !at.is_descriptor && (type->is_on_link || arg(thread, type->flags) & AT_SYMLINK_NOFOLLOW);
@@ -122,10 +122,15 @@ int64_t leave_statx(struct thread *thread, int64_t result) {
 
 /* -- changing them ------------------------------------------------------------------------------------------------ */
 
-int64_t leave_open(struct thread *thread, int64_t result) {
+int open_flags(struct thread *thread) {
   const struct call_type *type = thread->call.type;
   int flags = type->number == SYS_creat ? O_CREAT | O_TRUNC : arg(thread, type->file_flags);
   if (type->data != 0) read_memory(thread->tid, arg(thread, type->data), &flags, sizeof flags);
+  return flags;
+}
+
+int64_t leave_open(struct thread *thread, int64_t result) {
+  int flags = open_flags(thread);
   struct stat file;
   if (!stat_descriptor(thread, result, &file) || !S_ISREG(file.st_mode)) return result;
   bool is_new_name = flags & O_CREAT && thread->call.file.st_mode == 0;

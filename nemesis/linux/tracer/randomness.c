@@ -6,7 +6,7 @@
 #define SLOW_SYNC_FACTOR 10
 #define VIRTUAL_PID_MIN (1 << 22) /* above every real one */
 
-int64_t timer_latency_ns, sync_latency_ns;
+int64_t timer_latency_ns, sync_latency_ns, go_monitor_ns;
 uint32_t counter_offset; /* programs seed generators from the time-stamp counter, so each process has its own */
 
 static uint64_t step_key, entropy, schedule_stream, latency_stream;
@@ -24,6 +24,7 @@ void seed_streams(uint64_t seed) {
   step_key = next_random(&seed);
   counter_offset = next_random(&seed);
   last_virtual_pid = VIRTUAL_PID_MIN + next_random(&seed) % VIRTUAL_PID_MIN;
+  go_monitor_ns = NS_PER_MS + next_random(&seed) % (9 * NS_PER_MS);
 }
 
 /* The choices of a step depend on its time and not on earlier steps, so that editing a plan changes little else. */

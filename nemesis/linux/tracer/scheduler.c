@@ -277,6 +277,7 @@ static void run(struct thread *thread) {
     struct call *call = &thread->call;
     if (call->is_pending) {
       if (is_last_turn) return;
+      if (hold_at_site(thread)) return;
       perform_call(thread);
       if (!call->is_file_access) is_last_turn = clocks->now_ns > step_end_ns || draw_choice(SWITCH_ODDS) == 0;
       if (thread->state != READY) return;
@@ -329,7 +330,7 @@ static void expire(struct thread *thread) {
 /* Runs one thread, or expires one timeout that is due by `horizon_ns`; returns whether there was any. */
 static bool advance(int64_t horizon_ns) {
   settle();
-  collect_closed_sockets();
+  if (ready_count() == 0) collect_closed_sockets();
   continue_suspended();
   if (clocks->now_ns > step_end_ns || reply.unsupported[0] != '\0') {
     reply.deadline_ns = clocks->now_ns;
@@ -363,6 +364,9 @@ static void set_wall_clock(int64_t offset_ns) {
   move_wall_timers(jump_ns);
 }
 
+/* Lets no other thread run before the simulator has acted. */
+void end_step(void) { step_end_ns = 0; }
+
 void step(const struct request *request) {
   if (clocks->now_ns < request->monotonic_ns) clocks->now_ns = request->monotonic_ns;
   if (clocks->wall_offset_ns != request->wall_offset_ns) set_wall_clock(request->wall_offset_ns);
@@ -371,6 +375,7 @@ void step(const struct request *request) {
   for (int i = 0; i < thread_count && request->signal != 0; i++)
     if (threads[i]->tid == threads[i]->pid) kill(threads[i]->pid, request->signal);
   expect_signal(0, request->signal);
+  release_from_site(request->released_tid);
   while (handle_event(ANY_THREAD, WNOHANG)) {} /* something outside may have woken or killed a thread */
   while (next_timer_ns() < request->monotonic_ns) fire_next_timer(); /* the kernel's timers ran during a pause */
   while (advance(request->monotonic_ns + LEAD_NS)) {}

@@ -2,6 +2,7 @@
 #include "sockets.h"
 
 #include <stdlib.h>
+#include <string.h>
 #include <sys/epoll.h>
 #include <sys/un.h>
 
@@ -83,10 +84,11 @@ static void set_state(struct socket *socket, uint16_t state) {
 }
 
 /* The only change of a closed socket is the end of its lingering. */
-void apply_change(const struct socket_change *change) {
+void apply_change(const struct socket_change *change, const char *preview) {
   struct socket *socket = *link_of(change->inode);
   if (socket != NULL) {
     set_state(socket, change->state);
+    socket->unread = memcpy(socket->preview, preview, socket->unread_size = change->preview_size);
     update_interests(socket, change->edges);
   }
   for (int i = 0; i < thread_count && change->edges != 0; i++) {
@@ -98,12 +100,14 @@ void apply_change(const struct socket_change *change) {
 
 static void remove_socket(struct socket *socket) {
   uint32_t inode = socket->inode;
+  bool is_steady = socket->state & SOCKET_IS_STEADY;
   *link_of(inode) = socket->next;
   socket_count--;
   set_state(socket, 0);
   remove_interests(socket);
   close(socket->our_end);
   free(socket);
+  if (is_steady && defer_call(inode, (struct socket_call){.operation = CLOSE})) return;
   int64_t linger_ns = call_simulator(inode, (struct socket_call){.operation = CLOSE}).timeout_ns;
   for (int i = 0; i < thread_count && linger_ns > 0; i++)
     if (threads[i]->call.lingering == inode) throttle(threads[i], linger_ns);

@@ -5,6 +5,23 @@
 
 static struct socket_result failure(int error) { return (struct socket_result){.value = error}; }
 
+/* Performs a part of a send or a receive, if possible without waiting for the simulator. */
+static struct socket_result transfer_part(struct thread *thread, struct socket_call call) {
+  struct socket *socket = thread->call.socket;
+  bool is_plain = !(call.first & ~(MSG_DONTWAIT | MSG_NOSIGNAL)) && call.done_bytes == 0;
+  bool is_known = socket->state & SOCKET_IS_STEADY && is_plain && (call.operation == SEND || socket->unread_size > 0);
+  if (!is_known || !defer_call(socket->inode, call)) return forward(thread, call);
+  if (call.operation == SEND) return (struct socket_result){.value = call.payload.iov_len};
+  struct iovec data = {socket->unread,
+                       socket->unread_size < (size_t)call.second ? socket->unread_size : (size_t)call.second};
+  socket->unread += data.iov_len;
+  if ((socket->unread_size -= data.iov_len) == 0) {
+    socket->state = (socket->state & ~(POLLIN | POLLRDNORM)) | SOCKET_IS_EMPTY;
+    update_interests(socket, 0);
+  }
+  return (struct socket_result){.value = data.iov_len, .payload = data};
+}
+
 static struct socket_result send_message(struct thread *thread, const struct buffers *buffers, int flags) {
   static char address[ADDRESS_BYTES_MAX], control[CONTROL_BYTES_MAX], chunk[CHUNK_BYTES];
   const struct msghdr *header = &buffers->header;
@@ -20,7 +37,7 @@ static struct socket_result send_message(struct thread *thread, const struct buf
     call.done_bytes = *done;
     call.payload = (struct iovec){chunk, buffers->size - *done < sizeof chunk ? buffers->size - *done : sizeof chunk};
     if (!copy_buffers(buffers, *done, chunk, call.payload.iov_len, false)) return failure(-EFAULT);
-    struct socket_result result = forward(thread, call);
+    struct socket_result result = transfer_part(thread, call);
     if (result.value < 0 || (*done += result.value) == buffers->size) return result;
   }
 }
@@ -44,7 +61,7 @@ static struct socket_result receive_message(struct thread *thread, const struct 
   do {
     if (thread->call.socket->state & SOCKET_IS_EMPTY && !(flags & (MSG_OOB | MSG_ERRQUEUE))) return failure(-EAGAIN);
     call.done_bytes = *done;
-    if ((result = forward(thread, call)).value < 0) return result;
+    if ((result = transfer_part(thread, call)).value < 0) return result;
     if (!copy_buffers(buffers, *done, result.payload.iov_base, result.payload.iov_len, true)) return failure(-EFAULT);
     int error = write_metadata(buffers, &result);
     if (error != 0) return failure(error);

@@ -6,6 +6,9 @@
  *
  * Every message from the simulator lists the sockets whose state has changed. That lets the tracer answer poll, select
  * and epoll by itself.
+ *
+ * A switch to the simulator costs more than all the rest of a call. So on a steady socket, whose short transfers have a
+ * known result, the tracer completes them itself, and reports them in order with its next message.
  */
 #pragma once
 #include "calls.h"
@@ -15,8 +18,12 @@
 #define ADDRESS_BYTES_MAX 128
 
 /* The state of a socket is its poll events, and these. */
-#define SOCKET_IS_EMPTY 0x4000 /* a receive would wait, without a timeout */
-#define SOCKET_LINGERS 0x8000  /* a close may wait */
+#define SOCKET_IS_EMPTY 0x4000  /* a receive would wait, without a timeout */
+#define SOCKET_LINGERS 0x8000   /* a close may wait */
+#define SOCKET_IS_STEADY 0x1000 /* it is connected to another host, and has room for DEFERRED_BYTES_MAX */
+#define SOCKET_FLAGS (SOCKET_IS_EMPTY | SOCKET_LINGERS | SOCKET_IS_STEADY)
+#define DEFERRED_BYTES_MAX 16384
+#define PREVIEW_BYTES_MAX 4096
 
 enum operation {
   OPEN,
@@ -42,12 +49,16 @@ struct socket {
   uint16_t state;
   struct interest *interests;
   struct socket *next; /* in its bucket */
+  char *unread;        /* if the socket is steady, this may point to a copy of all its input */
+  size_t unread_size;
+  char preview[PREVIEW_BYTES_MAX];
 };
 
 struct socket_change {
   uint32_t inode;
   uint16_t state;
-  uint16_t edges; /* the events that have occurred anew */
+  uint16_t edges;        /* the events that have occurred anew */
+  uint32_t preview_size; /* of the data that follows */
 };
 
 /* control.py explains the fields of these two. */
@@ -66,6 +77,7 @@ struct socket_result {
 
 /* control.c */
 struct socket_result call_simulator(uint32_t inode, struct socket_call call);
+bool defer_call(uint32_t inode, struct socket_call call);
 
 /* socket_table.c */
 void open_socket_table(void);
@@ -75,7 +87,7 @@ struct socket *socket_of_copy(int copy);
 void hold_socket(struct thread *thread, struct socket *socket, int copy);
 bool find_socket(struct thread *thread, int descriptor);
 void release_socket(struct thread *thread);
-void apply_change(const struct socket_change *change);
+void apply_change(const struct socket_change *change, const char *preview);
 void collect_closed_sockets(void);
 call_handler perform_close;
 

@@ -31,7 +31,7 @@ bool is_sample_due(const struct thread *thread, int64_t *due_ns) {
   return true;
 }
 
-static uint64_t hash(const void *data, size_t size) { /* FNV-1a */
+uint64_t hash(const void *data, size_t size) { /* FNV-1a */
   uint64_t digest = 0xcbf29ce484222325;
   for (size_t i = 0; i < size; i++) digest = (digest ^ ((const uint8_t *)data)[i]) * 0x100000001b3;
   return digest;

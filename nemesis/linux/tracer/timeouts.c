@@ -3,6 +3,10 @@
 
 #include <linux/futex.h>
 
+/* Go's monitor thread sleeps for this long in a loop, which would be a third of all calls. It oversleeps instead, as on
+ * a busy machine. glibc sleeps with another call. */
+#define GO_MONITOR_NS 20000
+
 /* EINTR, or one of the kernel's internal codes for a call that it may restart. */
 bool is_interruption(int64_t result) { return result == -EINTR || (result <= -512 && result >= -516); }
 
@@ -75,6 +79,7 @@ void perform_timed(struct thread *thread) {
   if (!call->is_retry) {
     int64_t given_ns = timeout_ns(thread);
     if (given_ns < 0) return;
+    if (given_ns == GO_MONITOR_NS && call->type->number == SYS_nanosleep) given_ns = go_monitor_ns;
     if (given_ns == 0) call->is_poll = call->has_expired = true;
     else if (given_ns != NEVER) set_deadline(thread, find_origin_ns(thread) + given_ns);
   }

@@ -38,7 +38,16 @@
 
 struct request {
   int64_t monotonic_ns, wall_offset_ns;
-  int64_t signal; /* to send to all processes first, or 0 */
+  int64_t signal;       /* to send to all processes first, or 0 */
+  int64_t released_tid; /* a thread that is held at a site and may continue, or 0 */
+};
+
+/* A call with an effect outside its process, which a thread is about to make. */
+struct site {
+  int64_t tid;
+  int64_t callers; /* a digest of the return addresses, if the program keeps frame pointers; or 0 */
+  int64_t socket;  /* its inode, for a send */
+  char text[1024]; /* the effect and the names of its files, with slashes between them */
 };
 
 struct reply {
@@ -60,7 +69,7 @@ enum state {
   IN_KERNEL, /* in a traced call, or just created: it will stop before it runs */
   IN_VFORK,  /* likewise, but its sleep is uninterruptible */
   PARKED,    /* stopped before a call that would block */
-  THROTTLED, /* stopped until its deadline, because it polls in a loop or its call takes time */
+  THROTTLED, /* stopped until its deadline, because it polls in a loop or its call takes time; or held */
   SUSPENDED, /* by SIGSTOP or the like, until SIGCONT */
   ZOMBIE,    /* a main thread that ended before the other threads */
 };
@@ -74,8 +83,9 @@ struct call {
   registers regs;               /* before the tracer changed them */
   const struct call_type *type; /* its row in calls.c */
   leave_handler *on_leave;
-  bool is_pending;        /* it has been neither emulated nor started */
-  bool is_retry;          /* it has been parked, and has its deadline */
+  bool is_pending; /* it has been neither emulated nor started */
+  bool is_retry;   /* it has been parked, and has its deadline */
+  bool has_reported_site;
   bool is_in_kernel;      /* the thread must stop when it returns */
   bool is_prompt;         /* it is known not to block there */
   bool is_emulated;       /* the kernel skips it */
@@ -147,9 +157,11 @@ void check_control(void);
 bool receive_request(struct request *request);
 bool send_reply(void);
 void report_unsupported(const char *name);
+bool report_site(const struct site *site);
+void report_stack(const void *snapshot, size_t size);
 
 /* randomness.c */
-extern int64_t timer_latency_ns, sync_latency_ns;
+extern int64_t timer_latency_ns, sync_latency_ns, go_monitor_ns;
 extern uint32_t counter_offset;
 void seed_streams(uint64_t seed);
 void rekey_streams(int64_t step_ns);
@@ -181,11 +193,13 @@ uint64_t descriptor_field(int copy, const char *label, int base);
 
 /* scheduler.c */
 void step(const struct request *request);
+void end_step(void);
 bool run_to_trap(pid_t tid, int request, int signal);
 void recheck_sleepers(uint64_t address);
 void expect_signal(pid_t target, int signal);
 
 /* spins.c */
+uint64_t hash(const void *data, size_t size);
 bool is_sample_due(const struct thread *thread, int64_t *due_ns);
 bool sample_spin(struct thread *thread);
 

@@ -18,7 +18,7 @@ struct watch *watch(struct thread *thread, int descriptor, short events) {
 
 /* Returns those of the watched events that are present. Errors and hang-ups count only if they are watched. */
 short ready_events(const struct watch *watched) {
-  if (watched->socket != NULL) return watched->socket->state & watched->events & ~(SOCKET_IS_EMPTY | SOCKET_LINGERS);
+  if (watched->socket != NULL) return watched->socket->state & watched->events & ~SOCKET_FLAGS;
   struct pollfd state = {watched->copy, watched->events, 0};
   TEMP_FAILURE_RETRY(poll(&state, 1, 0));
   return state.revents & watched->events;

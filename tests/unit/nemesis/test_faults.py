@@ -16,6 +16,7 @@ from splitbrain.nemesis.plan.faults import (
     Duplicate,
     Fault,
     FaultError,
+    Hold,
     Kill,
     Latency,
     Loss,
@@ -67,6 +68,7 @@ EXAMPLES = [
     Slow(aim="trigger", nodes=("n3",), factor=10),
     Crash(aim="primaries", nodes=("n3",), point="after-sync"),
     Kill(aim="leader", nodes=("n3", "n4")),
+    Hold(aim="one", nodes=("n3",)),
     Pause(aim="minority", nodes=("n3", "n4")),
 ]
 
@@ -316,6 +318,7 @@ def test_descriptions_and_details():
         "slow trigger: n3 10 times",
         "crash primaries: n1 at after-sync",
         "kill leader: n1 n4",
+        "hold one: n3",
         "pause minority: n3 n4",
     ]
     assert ["leader" in impact.details for impact in impacts] == [wants_leader(fault) for fault in EXAMPLES]

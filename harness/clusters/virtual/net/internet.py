@@ -18,6 +18,7 @@ from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.sim.net import ports
 
+CLIENTS, CLIENTS_ADDRESS = "clients", "10.0.1.1"
 MTU, LOOPBACK_MTU = 1500, 65535
 WILDCARDS = (ports.ANY, ports.ANY6)
 SOCKADDR_BYTES, SOCKADDR6_BYTES_MIN = 16, 24

@@ -7,12 +7,13 @@ import functools
 import socket
 from collections.abc import Callable
 
+from splitbrain.harness.clusters.virtual.net.abi import Address
 from splitbrain.harness.clusters.virtual.net.internet import Interface
 from splitbrain.harness.clusters.virtual.net.ip_socket import DONE, IpSocket, would_block
 from splitbrain.harness.clusters.virtual.net.tcp import TcpSocket
 from splitbrain.harness.clusters.virtual.net.udp import UdpSocket
 from splitbrain.harness.sim.kernel.failures import os_error
-from splitbrain.nemesis.linux.tracer.control import CHANGE, Operation, SocketCall, SocketResult
+from splitbrain.nemesis.linux.tracer.control import CHANGE, IS_STEADY, Operation, SocketCall, SocketResult
 
 #: An operation that does not change the table is the method of a socket with its name.
 _METHODS = {operation.value: operation.name.lower() for operation in Operation}
@@ -44,7 +45,7 @@ class SocketTable:
         handler = self._handlers.get(call.operation) or getattr(
             self._sockets[call.inode], _METHODS[call.operation], _not_supported
         )
-        self._events[call.inode] = 0
+        self._events.setdefault(call.inode, 0)
         self._is_in_call = True
         try:
             return handler(call)
@@ -61,9 +62,15 @@ class SocketTable:
         changes = []
         for inode, events in self._events.items():
             sock = self._sockets.get(inode)
-            changes.append(CHANGE.pack(inode, sock.state() if sock is not None else 0, events))
+            state = sock.state() if sock is not None else 0
+            preview = sock.preview() if state & IS_STEADY and isinstance(sock, TcpSocket) else b""
+            changes.append(CHANGE.pack(inode, state, events, len(preview)) + preview)
         self._events.clear()
         return changes
+
+    def ends_of(self, inode: int) -> tuple[Address, Address | None]:
+        """Return the local and the remote address of a socket."""
+        return self._sockets[inode].local, self._sockets[inode].peer()
 
     def close_all(self) -> None:
         """Close the sockets of a program that has ended."""

@@ -23,6 +23,7 @@ from splitbrain.harness.clusters.virtual.net.abi import (
 from splitbrain.harness.clusters.virtual.net.connection import (
     CLOSED,
     CLOSING,
+    ESTABLISHED,
     FIN_WAIT1,
     LAST_ACK,
     LISTEN,
@@ -35,7 +36,16 @@ from splitbrain.harness.clusters.virtual.net.ip_socket import DONE, IpSocket, di
 from splitbrain.harness.sim.kernel.failures import os_error
 from splitbrain.harness.sim.kernel.loop import US_PER_S
 from splitbrain.harness.sim.net.pipe import RETRY_US_MIN
-from splitbrain.nemesis.linux.tracer.control import CHUNK_BYTES, IS_EMPTY, LINGERS, SocketCall, SocketResult
+from splitbrain.nemesis.linux.tracer.control import (
+    CHUNK_BYTES,
+    DEFERRED_BYTES_MAX,
+    IS_EMPTY,
+    IS_STEADY,
+    LINGERS,
+    PREVIEW_BYTES_MAX,
+    SocketCall,
+    SocketResult,
+)
 
 # The defaults of Linux.
 BACKLOG_MAX = 4096
@@ -107,6 +117,8 @@ class TcpSocket(IpSocket):
         if self._listener is not None:
             return READABLE if self._listener.queue else 0
         connection = self._connection
+        if self._is_steady():
+            return IS_STEADY | WRITABLE | (READABLE if connection.unread else IS_EMPTY)
         state = ERROR if connection.error else 0
         if connection.state == CLOSED or (connection.is_read_shut and connection.is_write_shut):
             state |= HANGUP
@@ -121,6 +133,25 @@ class TcpSocket(IpSocket):
         ):
             state |= WRITABLE
         return state | LINGERS if self.options.lingers and self.options.linger_s else state
+
+    def _is_steady(self) -> bool:
+        """Return whether short transfers and a close cannot wait, fail, or affect this host's other sockets."""
+        connection, sender, chosen = self._connection, self._connection.sender, self.options
+        if sender is None or sender.is_local or connection.state != ESTABLISHED or connection.is_read_shut:
+            return False
+        if (
+            chosen.receive_timeout_us
+            or chosen.linger_s
+            or chosen.unsent_low_water
+            or chosen.receive_low_water > 1
+        ):
+            return False
+        return 2 * (sender.queued() + DEFERRED_BYTES_MAX) <= sender.capacity()
+
+    def preview(self) -> bytes:
+        """Return all its input, if that is short."""
+        unread = self._connection.unread
+        return bytes(unread) if len(unread) <= PREVIEW_BYTES_MAX else b""
 
     def peer(self) -> Address | None:
         return None if self._connection.state in (CLOSED, SYN_SENT) else self._connection.remote

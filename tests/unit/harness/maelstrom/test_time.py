@@ -293,7 +293,7 @@ def test_an_interrupted_run_is_unknown(node, tmp_path):
 
 
 @BOTH_CLOCKS
-def test_a_log_is_bounded_and_keeps_its_end(node, tmp_path, monkeypatch, clock):
+def test_a_log_is_bounded_and_keeps_its_start_and_end(node, tmp_path, monkeypatch, clock):
     monkeypatch.setattr(node_process, "LOG_BYTES_MAX", 20_000)
     monkeypatch.setattr(node_process, "LOG_BYTES_KEPT", 1_000)
     noisy = """
@@ -301,6 +301,6 @@ def test_a_log_is_bounded_and_keeps_its_end(node, tmp_path, monkeypatch, clock):
         os.write(2, f"{'x' * 3000} {os.fstat(2).st_size}\\n".encode()); reply(type="echo_ok", echo=b["echo"])
 """
     found = run(node(HEAD, READY, noisy), tmp_path, "--clock", clock, nodes=1)
-    first, *lines = (found.directory / "nodes" / "n0.log").read_bytes().splitlines(keepends=True)
-    assert first == node_process.LOG_CUT
-    assert 0 < max(int(line.split()[-1]) for line in lines) <= 20_000
+    start, end = (found.directory / "nodes" / "n0.log").read_bytes().split(node_process.LOG_CUT)
+    assert len(start) == 1_000
+    assert 0 < max(int(line.split()[-1]) for line in end.splitlines()) <= 20_000

@@ -1,0 +1,64 @@
+"""Names the functions on the stack of a held thread, as far as its programs have symbols."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import struct
+from collections.abc import Iterator
+from pathlib import Path
+
+from splitbrain.nemesis.linux.tracer import call_frames
+from splitbrain.nemesis.linux.tracer.control import Stack
+from splitbrain.nemesis.linux.tracer.symbols import Binary
+
+FRAMES_MAX, SHOWN = 24, 2
+_MAPPING = re.compile(rb"^(\w+)-(\w+) r-xp (\w+) \S+ \d+ +/(.*)$", re.MULTILINE)
+#: The functions of these libraries, and of the standard libraries of Go and Rust, say nothing about the server.
+_LIBRARY = re.compile(r"lib(c|pthread|stdc\+\+|c\+\+)[.-]|ld-")
+_STANDARD = re.compile(
+    r"(syscall|os|io|bufio|net|fmt|log|runtime|internal|crypto|encoding)[./]|golang\.org/x/|std::|core::"
+)
+#: Nor does the stack of an interpreter.
+_INTERPRETER = re.compile(r"(lib)?(python|ruby|perl|node\b|jvm|java|nio\b|beam)|.*\.cpython-")
+
+
+def callers(stack: Stack, root: Path) -> tuple[str, ...]:
+    """Return the innermost functions of the program itself; `root` is the root of its file system."""
+    names: list[str] = []
+    with contextlib.suppress(OSError, ValueError, LookupError, struct.error):  # the end of what can be read
+        for file, name in _frames(stack, root):
+            if _INTERPRETER.match(file) or len(names) == SHOWN:
+                break
+            if name and not _LIBRARY.match(file) and not _STANDARD.match(name):
+                names.append(name.rpartition("/")[2])
+    return tuple(names)
+
+
+def _frames(stack: Stack, root: Path) -> Iterator[tuple[str, str]]:
+    def word_at(address: int) -> int:
+        if address < stack.pointer:
+            raise LookupError(address)
+        return int(struct.unpack_from("=Q", stack.memory, address - stack.pointer)[0])
+
+    instruction, pointer, frame_pointer = stack.instruction, stack.pointer, stack.frame_pointer
+    for _ in range(FRAMES_MAX):
+        path, offset = _place_of(instruction - 1, stack.mappings)  # a return address lies behind its call
+        with contextlib.closing(Binary(root / path)) as binary:
+            address = binary.address_of(offset)
+            is_wanted = not _LIBRARY.match(path.name) and not _INTERPRETER.match(path.name)
+            yield path.name, binary.function_at(address) if is_wanted else ""
+            rule = call_frames.rule_at(binary, address)
+        pointer = (frame_pointer if rule.register == call_frames.RBP else pointer) + rule.offset
+        instruction = word_at(pointer - 8)
+        if rule.saved_rbp:
+            frame_pointer = word_at(pointer + rule.saved_rbp)
+
+
+def _place_of(address: int, mappings: bytes) -> tuple[Path, int]:
+    """Return the file that is mapped at an address, and the offset in it."""
+    for start, end, offset, path in _MAPPING.findall(mappings):
+        if int(start, 16) <= address < int(end, 16):
+            return Path(os.fsdecode(path)), address - int(start, 16) + int(offset, 16)
+    raise LookupError(address)

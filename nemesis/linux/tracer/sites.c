@@ -1,0 +1,123 @@
+/* The sites of failpoints: before each call with an effect outside its process, the simulator may hold the thread. */
+#include "sockets.h"
+
+#include <fcntl.h>
+#include <stdio.h>
+#include <string.h>
+
+#define FRAMES_MAX 10
+#define FIXED_CODE_START 0x400000
+#define FIXED_CODE_END 0x10000000 /* Go programs lie between these, and keep frame pointers */
+#define STACK_PAGES 8
+#define MAPPINGS_BYTES_MAX 65536
+
+bool has_sites;
+
+/* Returns what a call does to its file or socket, or NULL if it changes nothing. */
+static const char *effect_of(struct thread *thread) {
+  const struct call_type *type = thread->call.type;
+  if ((type->perform == perform_transfer && !type->is_input) || type->perform == perform_sendfile) return "write";
+  if (type->perform == perform_fsync || type->perform == perform_syncfs) return "sync";
+  if (type->leave == leave_resize) return type->number == SYS_fallocate ? "allocate" : "truncate";
+  if (type->leave == leave_link) return type->old_path != 0 ? "rename" : "link";
+  if (type->leave != leave_remove && type->leave != leave_create && type->leave != leave_open) return NULL;
+  mode_t mode = named_file(thread).st_mode;
+  int flags = type->leave == leave_open ? open_flags(thread) : O_CREAT;
+  if (type->leave == leave_remove) return mode != 0 ? "remove" : NULL;
+  if (mode == 0) return flags & O_CREAT ? "create" : NULL;
+  return S_ISREG(mode) && flags & O_TRUNC ? "truncate" : NULL;
+}
+
+/* Python writes its cache of bytecode in some runs only. */
+static bool add_name(struct site *site, const char *path) {
+  size_t size = strlen(site->text);
+  snprintf(site->text + size, sizeof site->text - size, "/%.255s", basename(path));
+  return strstr(path, "__pycache__") == NULL;
+}
+
+static bool add_path(struct site *site, struct thread *thread, position at) {
+  char path[PATH_MAX] = "";
+  read_string(thread->tid, arg(thread, at), path, sizeof path);
+  return add_name(site, path);
+}
+
+static bool add_descriptor(struct site *site, struct thread *thread) {
+  static struct stat log;
+  struct stat file;
+  char link[64], path[PATH_MAX] = "";
+  int descriptor = arg(thread, 1);
+  if (!stat_descriptor(thread, descriptor, &file) || (log.st_mode == 0 && fstat(STDERR_FILENO, &log) != 0))
+    return false;
+  if (socket_of(&file) != NULL) {
+    site->socket = socket_of(&file)->inode;
+    strcpy(site->text, "send");
+    return true;
+  }
+  if (file.st_ino == log.st_ino && file.st_dev == log.st_dev) {
+    strcpy(site->text, "log");
+    return true;
+  }
+  snprintf(link, sizeof link, "/proc/%d/fd/%d", thread->tid, descriptor);
+  return (S_ISREG(file.st_mode) || S_ISDIR(file.st_mode)) && readlink(link, path, sizeof path - 1) > 0 &&
+         add_name(site, path);
+}
+
+static bool is_fixed_code(uint64_t address) { return address >= FIXED_CODE_START && address < FIXED_CODE_END; }
+
+static uint64_t digest_of_callers(const struct thread *thread) {
+  struct {
+    uint64_t next, caller;
+  } frame = {thread->call.regs.rbp, thread->call.regs.rip};
+  uint64_t callers[FRAMES_MAX], count = 0;
+  while (count < FRAMES_MAX && is_fixed_code(frame.caller)) {
+    callers[count++] = frame.caller;
+    if (!read_memory(thread->tid, frame.next, &frame, sizeof frame)) break;
+  }
+  return count > 2 ? hash(callers, count * sizeof *callers) : 0;
+}
+
+static void send_stack(const struct thread *thread) {
+  static struct snapshot {
+    uint64_t instruction, pointer, frame_pointer, stack_size;
+    char data[STACK_PAGES * PAGE_SIZE + MAPPINGS_BYTES_MAX];
+  } snapshot;
+  const registers *regs = &thread->call.regs;
+  size_t size = 0;
+  for (int page = 0; page < STACK_PAGES; page++) {
+    size_t part = PAGE_SIZE - (regs->rsp + size) % PAGE_SIZE;
+    if (read_memory(thread->tid, regs->rsp + size, snapshot.data + size, part)) size += part;
+  }
+  memcpy(&snapshot, (uint64_t[]){regs->rip, regs->rsp, regs->rbp, size}, offsetof(struct snapshot, data));
+  char line[PATH_MAX];
+  snprintf(line, sizeof line, "/proc/%d/maps", thread->tid);
+  FILE *mappings = fopen(line, "re");
+  while (mappings != NULL && fgets(line, sizeof line, mappings) != NULL && size + sizeof line < sizeof snapshot.data)
+    if (strstr(line, " r-xp ") != NULL) size = stpcpy(snapshot.data + size, line) - snapshot.data;
+  if (mappings != NULL) fclose(mappings);
+  report_stack(&snapshot, offsetof(struct snapshot, data) + size);
+}
+
+/* Before a pending call is performed. Returns whether the thread is held. */
+bool hold_at_site(struct thread *thread) {
+  struct call *call = &thread->call;
+  if (!has_sites || call->has_reported_site || (call->type = find_call_type(call->regs.orig_rax)) == NULL) return false;
+  call->has_reported_site = true;
+  const char *effect = effect_of(thread);
+  if (effect == NULL) return false;
+  struct site site = {.tid = thread->tid};
+  strcpy(site.text, effect);
+  if (call->type->old_path != 0) add_path(&site, thread, call->type->old_path);
+  if (call->type->path != 0 ? !add_path(&site, thread, call->type->path) : !add_descriptor(&site, thread)) return false;
+  site.callers = digest_of_callers(thread);
+  if (!report_site(&site)) return false;
+  send_stack(thread);
+  thread->state = THROTTLED;
+  thread->deadline_ns = NEVER;
+  end_step();
+  return true;
+}
+
+void release_from_site(pid_t tid) {
+  struct thread *thread = tid != 0 ? find_thread(tid) : NULL;
+  if (thread != NULL && thread->state == THROTTLED && thread->call.is_pending) thread->state = READY;
+}

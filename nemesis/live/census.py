@@ -1,0 +1,68 @@
+"""Counts the visits of sites in one run, so that each site gets an equal share of the faults.
+
+A server appends to its log a thousand times for each snapshot that it renames. A fault at a random call would never
+meet the rename. So the chance of a visit is in inverse proportion to how often its site has been visited.
+"""
+
+from __future__ import annotations
+
+import zlib
+from collections import Counter
+from collections.abc import Sequence
+
+from splitbrain.nemesis.plan.trigger import Trigger
+from splitbrain.nemesis.sites import Visit
+
+SITES_MAX = 5000
+CHANCE_MAX = 0.5  # or the first of several rare sites would hide the others
+RECOVERY_CHANCE = 0.15
+LEAD_MS_MAX = 200
+
+
+class Census:
+    """The visits so far."""
+
+    def __init__(self) -> None:
+        self._visits: Counter[tuple[str, int]] = Counter()
+        self._sites_by_effect: Counter[str] = Counter()
+        #: By node and site: the last millisecond with a visit, the one before that, and the visits in the last.
+        self._latest: dict[tuple[str, str], tuple[int, int, int]] = {}
+
+    def add(self, visit: Visit, now_ms: float) -> bool:
+        """Count a visit; return False if there are too many sites for another one."""
+        key = visit.site, visit.callers
+        if key not in self._visits and len(self._visits) >= SITES_MAX:
+            return False
+        self._sites_by_effect[visit.effect] += not visit.is_recovering and not self._visits[key]
+        self._visits[key] += not visit.is_recovering
+        last_ms, earlier_ms, count = self._latest.get((visit.node, visit.site), (-1, -1, 0))
+        is_same = last_ms == int(now_ms)
+        self._latest[visit.node, visit.site] = (
+            (last_ms, earlier_ms, count + 1) if is_same else (int(now_ms), last_ms, 1)
+        )
+        return True
+
+    def chance(self, visit: Visit, when: Trigger, now_ms: float) -> float:
+        """Return the probability that a visit triggers a fault which has a rate."""
+        if visit.is_recovering:
+            return RECOVERY_CHANCE
+        if (
+            zlib.crc32(f"{visit.site}{visit.callers}".encode()) * (2 * when.seed + 1) % 997
+            >= 997 * when.share
+        ):
+            return 0.0
+        sites = sum(self._sites_by_effect[effect] for effect in when.effects or self._sites_by_effect)
+        interval_s = (1 + now_ms / 1000) / self._visits[visit.site, visit.callers]
+        return min(CHANCE_MAX, when.rate_hz * interval_s / (sites * when.share))
+
+    def address_of(self, visit: Visit) -> tuple[int, int]:
+        """Return a time, and how many visits of this site by this node lie between it and the latest one.
+
+        The time is well before the visit and well after the previous one, so both may move a little in an edited plan.
+        """
+        last_ms, earlier_ms, count = self._latest[visit.node, visit.site]
+        return max(last_ms - LEAD_MS_MAX, (earlier_ms + last_ms + 1) // 2), count - 1
+
+    def sites(self) -> Sequence[str]:
+        """Return the names of the sites."""
+        return sorted({site for site, _ in self._visits})

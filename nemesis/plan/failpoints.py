@@ -1,0 +1,58 @@
+"""Draws the faults of the kind `failpoint`, which are injected at sites (`nemesis.sites`).
+
+A run is a series of windows. In each, threads are held at random sites, and one site may end in a kill or a pause.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from functools import partial
+from random import Random
+
+from splitbrain.nemesis.draws import chance, deck, integer, log_uniform, pick
+from splitbrain.nemesis.plan.faults import Fault, Hold, Kill, Pause
+from splitbrain.nemesis.plan.trigger import Trigger
+
+Window = list[tuple[Fault, Trigger]]
+
+HOLDS_MS = (2.0, 150.0)
+HOLDS_HZ = 3.0
+DOWN_MS = (5.0, 100.0)
+KILLS_PER_WINDOW = 3.0  # a rate; the first visit that is chosen ends the search
+PAUSE_SHARE = 0.6  # of a window
+RECOVERY_CRASH_CHANCE = 0.3  # more would keep a server in its start-up
+#: Frequent kills prevent rare work such as snapshots, so some runs use only a part of the sites.
+SHARES = (1.0, 1.0, 0.3)
+ACTIONS = ("kill", "kill", "hold and kill", "hold and kill", "hold and kill")
+CLUSTER_ACTIONS = (*ACTIONS, "kill all", "pause")
+
+
+def draw_holds(nodes: Sequence[str], _random: Random) -> Iterator[Fault]:
+    """Yield the one fault that every window has."""
+    while True:
+        yield Hold(aim="trigger", nodes=(nodes[0],))
+
+
+def draw_windows(nodes: Sequence[str], random: Random, length_ms: float) -> Iterator[Window]:
+    """Yield the faults that are armed together, for one window after another."""
+    at_site = partial(Trigger, on="site", seed=integer(random, 0, 1 << 30), recovering=False)
+    ending = partial(
+        at_site, share=pick(random, SHARES), rate_hz=round(1000 * KILLS_PER_WINDOW / length_ms, 3)
+    )
+    kill, holds = Kill(aim="trigger", nodes=(nodes[0],)), draw_holds(nodes, random)
+
+    def draw_ms(limits: tuple[float, float]) -> float:
+        return round(log_uniform(random, *limits))
+
+    for action in deck(random, CLUSTER_ACTIONS if len(nodes) > 1 else ACTIONS):
+        times = 1 + round(HOLDS_HZ * length_ms / 1000)
+        window: Window = [(next(holds), at_site(hold_ms=draw_ms(HOLDS_MS), rate_hz=HOLDS_HZ, times=times))]
+        if action == "pause":
+            window.append((Pause(aim="trigger", nodes=(nodes[0],)), ending(hold_ms=PAUSE_SHARE * length_ms)))
+        else:
+            fault = Kill(aim="all", nodes=tuple(nodes)) if action == "kill all" else kill
+            delay_ms = 0.0 if action == "kill" else draw_ms(HOLDS_MS)
+            window.append((fault, ending(hold_ms=draw_ms(DOWN_MS), delay_ms=delay_ms, effects=("file",))))
+        if chance(random, RECOVERY_CRASH_CHANCE):
+            window.append((kill, ending(hold_ms=draw_ms(DOWN_MS), effects=("file",), recovering=True)))
+        yield window

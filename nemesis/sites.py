@@ -1,0 +1,43 @@
+"""Sites: the calls of an unmodified program before which a fault can be injected, and the clusters that report them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Literal, Protocol, runtime_checkable
+
+Effect = Literal["file", "sync", "send", "log"]
+
+
+@dataclass(slots=True)
+class Visit:
+    """A thread of a node is about to make a call.
+
+    Attributes:
+        call: such as `rename(state.tmp, state)`.
+        site: the call without numbers in file names, and with the thread's previous call if there are no `callers`.
+        callers: a digest of the call stack, or 0. Unlike `site`, it differs between builds.
+        is_recovering: the node has restarted, and has not yet sent anything to a client.
+        functions: once the thread is held, the innermost callers that have symbols.
+    """
+
+    node: str
+    effect: Effect
+    call: str
+    site: str
+    callers: int = 0
+    is_recovering: bool = False
+    functions: tuple[str, ...] = ()
+
+
+#: Returns None, or a future until whose end the thread is held.
+SiteListener = Callable[[Visit], asyncio.Future[None] | None]
+
+
+@runtime_checkable
+class SiteTarget(Protocol):
+    """A cluster that can hold a thread at a site."""
+
+    def watch_sites(self, listener: SiteListener) -> None:
+        """Report each visit of a site; to be called before the nodes start."""

@@ -1,0 +1,107 @@
+"""Faults between two system calls find the bugs of an unmodified server, and spare a correct one."""
+
+import json
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+pytestmark = pytest.mark.usefixtures("host_tracer")
+
+SUPPORT = Path(__file__).parents[1] / "support"
+LOAD = (
+    "--cluster",
+    "virtual",
+    "--system",
+    "one_register.py:OneRegister",
+    "--keys",
+    1,
+    "--ops-per-key",
+    9999,
+    "--concurrency",
+    2,
+)
+
+
+@pytest.fixture
+def project(tmp_path):
+    shutil.copy(SUPPORT / "one_register.py", tmp_path)
+    subprocess.run(
+        ["cc", "-O1", "-fno-inline", "-o", tmp_path / "server", SUPPORT / "one_register.c"], check=True
+    )
+    return tmp_path
+
+
+@pytest.fixture
+def run(cli, project):
+    def run_with(fault, defect, *options, **when):
+        event = {
+            "id": "a",
+            "start_ms": 400,
+            "stop_ms": 1400,
+            "fault": {"fault": fault, "aim": "named", "nodes": ["n1"]},
+        }
+        trigger = {"when": {"on": "site", "hold_ms": 80, **when}} if when else {}
+        (project / "faults.json").write_text(json.dumps([event | trigger]))
+        short = ("--time-limit", 2, "--rate", 30, "--recovery", 0, "--seed", 1, "--fault-plan", "faults.json")
+        return cli("run", *LOAD, *short, "--system-option", f"defect={defect}", *options, cwd=project)
+
+    return run_with
+
+
+def results_of(project):
+    return json.loads((project / "store/latest/results.json").read_text())
+
+
+def test_a_kill_at_a_named_site_is_exact_and_names_the_function(run, project):
+    done = run("kill", "in-place", site="write(state)")
+    assert (done.returncode, "n1 could not restart" in done.stdout) == (1, True), done
+    results = results_of(project)
+    assert results["facts"]["is_exact"]
+    assert (
+        results["fault_events"][1]["text"]
+        == "n1 is killed before write(state), in save_state, called by serve"
+    )
+    assert results["checks"]["exercised"]["sites"]["write(state) after truncate(state)"] == 1
+
+
+def test_a_held_thread_continues(run, project):
+    assert run("hold", "none", site="rename(*, state)", times=2).returncode == 0
+    holds = results_of(project)["fault_events"][1:]
+    assert [(one["proof"], round(one["stop_s"] - one["start_s"], 2)) for one in holds] == [
+        ("proved", 0.08)
+    ] * 2
+    events = map(json.loads, (project / "store/latest/history.jsonl").read_text().splitlines()[1:])
+    completed_s = [event["time_ns"] / 1e9 for event in events if event["type"] == "ok"]
+    assert [
+        at_s for at_s in completed_s if holds[0]["start_s"] + 0.01 < at_s < holds[0]["stop_s"] - 0.01
+    ] == []
+
+
+def test_a_site_that_is_never_reached_is_no_pass(run):
+    assert run("kill", "none", site="remove(*)").returncode == 2
+
+
+def test_what_cannot_be_injected_is_rejected(run):
+    for done, message in (
+        (run("hold", "none"), "add when"),
+        (run("kill", "none", "--cluster", "local", site="*"), "give --cluster virtual"),
+    ):
+        assert (done.returncode, message in done.stderr) == (254, True), done
+
+
+@pytest.mark.parametrize(("defect", "code"), [("none", 0), ("in-place", 1)])
+def test_a_sweep_has_failpoints_by_default(cli, project, inline_workers, defect, code):
+    options = ("--seeds", "0:2", "--time-limit", 4, "--rate", 20, "--system-option", f"defect={defect}")
+    done = cli("sweep", *LOAD, *options, cwd=project)
+    assert (done.returncode, "failpoints hit" in done.stdout + done.stderr) == (code, True), done
+
+
+@pytest.mark.long
+def test_random_failpoints_shrink_to_one_site(cli, project):
+    options = ("--fault", "failpoint", "--time-limit", 9, "--rate", 30, "--system-option", "defect=in-place")
+    assert cli("run", *LOAD, *options, "--seed", 1, cwd=project).returncode == 1
+    shrunk = json.loads(cli("shrink", "latest", "--tries", 1, "--json", cwd=project).stdout)
+    faults = json.loads((project / shrunk["run_dir"] / "plan.json").read_text())["faults"]
+    assert [fault["when"]["site"].partition(" after")[0] for fault in faults] == ["write(state)"]

@@ -1,0 +1,37 @@
+/* A server of one register, with one request for each connection. With the argument "in-place" it rewrites its file
+ * instead of replacing it, and cannot start after a crash in between. */
+#include <fcntl.h>
+#include <netinet/in.h>
+#include <stdio.h>
+#include <string.h>
+#include <unistd.h>
+
+static char value[64] = "null";
+
+static void save_state(const char *path) {
+  int file = open(path, O_WRONLY | O_CREAT | O_TRUNC, 0600);
+  if (write(file, value, sizeof value) < 0 || fsync(file) != 0 || rename(path, "state") != 0) _exit(2);
+  close(file);
+}
+
+static void serve(int client, const char *path) {
+  char request[sizeof value] = "";
+  if (read(client, request, sizeof request - 1) > 0 && request[0] != '?') {
+    memcpy(value, request, sizeof value);
+    save_state(path);
+  }
+  send(client, value, strlen(value), MSG_NOSIGNAL);
+  close(client);
+}
+
+int main(int argc, char **argv) {
+  int file = open("state", O_RDONLY), listener = socket(AF_INET, SOCK_STREAM, 0);
+  if (file >= 0 && read(file, value, sizeof value) != sizeof value) {
+    puts("the state is incomplete");
+    return 1;
+  }
+  struct sockaddr_in address = {.sin_family = AF_INET, .sin_port = htons(7000)};
+  setsockopt(listener, SOL_SOCKET, SO_REUSEADDR, &(int){1}, sizeof(int));
+  if (bind(listener, (void *)&address, sizeof address) != 0 || listen(listener, 64) != 0) return 2;
+  for (;;) serve(accept(listener, NULL, NULL), strcmp(argv[argc - 1], "in-place") == 0 ? "state" : "state.tmp");
+}
