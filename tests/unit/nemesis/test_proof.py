@@ -125,7 +125,7 @@ def test_a_fault_that_is_not_in_force_is_refuted(monkeypatch):
     for verb in ("set_network", "kill", "pause", "set_clock"):
         monkeypatch.setattr(f"splitbrain.harness.clusters.sim.messages.SimCluster.{verb}", nothing)
     for name in ("partition", "latency", "kill", "pause", "clock"):
-        done = attempt(planned(event(PROVED[name][0])))
+        done = try_candidate(planned(event(PROVED[name][0])))
         (record,) = done.record.faults
         assert record.evidence.verdict == "refuted", name
         assert "fault fault-1 was not active" in done.record.problems[0]
@@ -153,7 +153,7 @@ def test_a_clock_that_is_right_proves_no_fault_of_it(monkeypatch, faults):
     monkeypatch.setattr("splitbrain.harness.clusters.sim.messages.SimCluster.set_clock", nothing)
     monkeypatch.setattr("splitbrain.harness.clusters.sim.messages.SimCluster.probe_clock", read)
     events = [event(fault, start_ms=500 - at, name=f"clock-{at}") for at, fault in enumerate(faults)]
-    for record in attempt(planned(*events)).record.faults:
+    for record in try_candidate(planned(*events)).record.faults:
         assert record.evidence.verdict != "proved", record
 
 

@@ -94,7 +94,7 @@ def test_what_is_wrong_stays_what_was_wrong_first(monkeypatch, first):
     if first != "etcd-register":
         plan = msgspec.structs.replace(plan, ops=tuple(op for op in plan.ops if op.f != "cas"))
     pretended = Pretended()
-    monkeypatch.setattr(shrinker, "attempt", pretended)
+    monkeypatch.setattr(shrinker, "try_candidate", pretended)
     monkeypatch.setattr(edits, "cut_off_end", lambda plan, *_: plan)
     shrunk = shrink(plan, Budget(seconds=240.0, attempts=2000))
     assert shrunk.run.violations[0].what == first
@@ -108,12 +108,12 @@ def keeping(what, budget):
 
 
 def test_a_plan_that_fails_in_another_way_only_is_not_shrunk(monkeypatch):
-    monkeypatch.setattr(shrinker, "attempt", Pretended())
+    monkeypatch.setattr(shrinker, "try_candidate", Pretended())
     assert keeping(LIVENESS, Budget(attempts=1)).cases == ()
 
 
 def test_the_failure_to_keep_can_be_another_one_than_the_first(monkeypatch):
-    monkeypatch.setattr(shrinker, "attempt", Pretended())
+    monkeypatch.setattr(shrinker, "try_candidate", Pretended())
     monkeypatch.setattr(edits, "cut_off_end", lambda plan, *_: plan)
     shrunk = keeping("invariant Log Matching", Budget(seconds=240.0, attempts=2000))
     assert len(shrunk.case.ops) + len(shrunk.case.faults) == 1
@@ -141,7 +141,7 @@ def test_ctrl_c_gives_the_best_so_far_and_is_passed_on_before_there_is_any(stale
     def interrupted(*_args, **_options):
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(shrinker, "attempt", interrupted)
+    monkeypatch.setattr(shrinker, "try_candidate", interrupted)
     with pytest.raises(KeyboardInterrupt):
         shrink(plan, BUDGET)
 
