@@ -41,7 +41,18 @@ LOCAL: Mapping[str, str] = DOCKER
 COMPOSE: Mapping[str, str] = dict.fromkeys(SIGNALS, "Docker") | {"custom": "requests"}
 VIRTUAL: Mapping[str, str] = {
     name: how for name, how in _REAL.items() if "library" not in how
-} | dict.fromkeys((*abilities.NETWORK, *abilities.CLOCK, *SIGNALS), "simulation")
+} | dict.fromkeys(
+    (
+        *abilities.NETWORK,
+        *abilities.CLOCK,
+        *SIGNALS,
+        "disk",
+        "disk-stalled",
+        *BY_LIBRARY_AND_FILES,
+        abilities.BEFORE_SYNC,
+    ),
+    "simulation",
+)
 
 
 def library_of(ability: str) -> str | None:

@@ -27,8 +27,10 @@ def check_disk(record: RunRecord, *, has_failed: bool) -> tuple[Check, ...]:
     blind = next((loss for loss in losses if loss.unseen), None)
     if blind is None:
         return (Check("disk", "valid", lines or limits, details),)
-    cause = "the disk shim cannot see how a node syncs"
-    line = f"{cause}: {blind.node} uses {blind.unseen[0]}; such programs need --disk-backend fuse"
+    is_virtual = record.facts.get("disk_backend") == "tracer"
+    cause = f"the {'virtual cluster' if is_virtual else 'disk shim'} cannot see how a node syncs"
+    remedy = f"{'--cluster local ' * is_virtual}--disk-backend fuse"
+    line = f"{cause}: {blind.node} uses {blind.unseen[0]}; such programs need {remedy}"
     return (Check("disk", "unknown", (line, *lines), details | {"cause": cause}),)
 
 

@@ -1,4 +1,4 @@
-"""Draws the faults of the kind `failpoint`, which are injected at sites (`nemesis.sites`).
+"""Draws the faults of the kinds `failpoint` and `failpoint-disk`, which are injected at sites (`nemesis.sites`).
 
 A run is a series of windows. In each, threads are held at random sites, and one site may end in a kill or a pause.
 """
@@ -10,7 +10,7 @@ from functools import partial
 from random import Random
 
 from splitbrain.nemesis.draws import chance, deck, integer, log_uniform, pick
-from splitbrain.nemesis.plan.faults import Fault, Hold, Kill, Pause
+from splitbrain.nemesis.plan.faults import Disk, Fault, Hold, Kill, Pause, PowerLoss
 from splitbrain.nemesis.plan.trigger import Trigger
 
 Window = list[tuple[Fault, Trigger]]
@@ -18,6 +18,7 @@ Window = list[tuple[Fault, Trigger]]
 HOLDS_MS = (2.0, 150.0)
 HOLDS_HZ = 3.0
 DOWN_MS = (5.0, 100.0)
+ERROR_MS = 200.0
 KILLS_PER_WINDOW = 3.0  # a rate; the first visit that is chosen ends the search
 PAUSE_SHARE = 0.6  # of a window
 RECOVERY_CRASH_CHANCE = 0.3  # more would keep a server in its start-up
@@ -56,3 +57,18 @@ def draw_windows(nodes: Sequence[str], random: Random, length_ms: float) -> Iter
         if chance(random, RECOVERY_CRASH_CHANCE):
             window.append((kill, ending(hold_ms=draw_ms(DOWN_MS), effects=("file",), recovering=True)))
         yield window
+
+
+def draw_disk_windows(nodes: Sequence[str], random: Random, length_ms: float) -> Iterator[Window]:
+    """Yield one power loss or disk error at a site for each window."""
+    here, rate_hz = (nodes[0],), round(1000 * KILLS_PER_WINDOW / length_ms, 3)
+    at_site = partial(Trigger, on="site", seed=integer(random, 0, 1 << 30), recovering=False, rate_hz=rate_hz)
+    outage, error = at_site(hold_ms=DOWN_MS[1], effects=("file", "sync")), partial(at_site, hold_ms=ERROR_MS)
+    choices: Window = [
+        (PowerLoss(aim="all", nodes=tuple(nodes)), outage),
+        (PowerLoss(aim="all", nodes=tuple(nodes), torn_write=1.0), outage),
+        (PowerLoss(aim="trigger", nodes=here), outage),
+        (Disk(aim="trigger", nodes=here, sync_error=1.0), error(effects=("sync",))),
+        (Disk(aim="trigger", nodes=here, write_error=1.0), error(effects=("file",))),
+    ]
+    return ([choice] for choice in deck(random, choices))

@@ -580,12 +580,16 @@ UPGRADES: Mapping[str, FaultKind] = _registry(
         ),
     )
 )  # fmt: skip
-#: It needs a virtual cluster.
+#: These need a virtual cluster.
 FAILPOINT = FaultKind(
     "failpoint", "just before a file change, sync or send, a thread is held, or nodes are killed or paused",
     failpoints.draw_holds, category="process", draw_windows=failpoints.draw_windows,
 )  # fmt: skip
-KINDS: Mapping[str, FaultKind] = {**FAULTS, **UPGRADES, FAILPOINT.name: FAILPOINT}
+_DISK_FAILPOINT = FaultKind(
+    "failpoint-disk", "just before a file change or sync, the power fails, or the disk returns an error",
+    draw_power_losses(("all",), torn=False), category="disk", draw_windows=failpoints.draw_disk_windows,
+)  # fmt: skip
+KINDS: Mapping[str, FaultKind] = {**FAULTS, **UPGRADES, **_registry((FAILPOINT, _DISK_FAILPOINT))}
 
 DEFAULT_MIX = ("partition", "latency", "kill", "pause")
 

@@ -117,7 +117,7 @@ def test_what_it_cannot_do_is_rejected_before_the_run(cli, tmp_path):
     cli("run", "--time-limit", 0.1, cwd=tmp_path)
     for words, message in (
         (
-            ("run", "--cluster", "virtual", "--fault", "power-loss"),
+            ("run", "--cluster", "virtual", "--fault", "misdirected-write"),
             "which cluster 'virtual' does not support",
         ),
         (("replay", "latest", "--until", 1), "--until needs a virtual cluster"),

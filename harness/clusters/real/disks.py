@@ -1,4 +1,4 @@
-"""Disk faults of real nodes, by a FUSE disk or by the `LD_PRELOAD` shim."""
+"""Disk faults of real nodes, by a FUSE disk, the tracer of a virtual node, or the `LD_PRELOAD` shim."""
 
 from __future__ import annotations
 
@@ -47,13 +47,13 @@ class Disk:
 
     async def set_rule(self, rule: DiskRule, is_up: Callable[[str], Awaitable[bool]]) -> None:
         """Make the disk behave exactly like this."""
-        if self._machines.shims is None:
+        if self._machines.shims is None and self._name not in self._fuse:
             return
         was_losing, self.rule = self.rule.lose_unsynced, rule
         if rule.before_sync and not was_losing:
             self._fuse.missed_sync.add(self._name)  # until it is reached
         self._note_rule()
-        await self._machines.shims.set_disk(self._name, rule)
+        await self._machines.set_disk(self._name, rule)
         if rule.lose_unsynced and not was_losing and not await is_up(self._name):
             self._is_loss_due = True  # no kill will follow: another fault has stopped the node already
             await self.lose_if_due()

@@ -15,7 +15,7 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 
@@ -72,7 +72,9 @@ def _is_engine_here() -> bool:
 
 
 def is_used(plan: Plan) -> bool:
-    """Whether the nodes of this plan get FUSE disks."""
+    """Whether the nodes of this plan get FUSE disks, or on a virtual cluster their equivalent."""
+    if plan.config.cluster_kind.is_traced:
+        return any(need.startswith("disk") for need in _needs(plan))
     if plan.config.disk_backend != "auto":
         return plan.config.disk_backend == "fuse"
     return any(need.startswith(PREFIXES) for need in _needs(plan)) and not why_unavailable(
@@ -99,6 +101,19 @@ def check(plan: Plan) -> None:
 
 def _last_line(text: str) -> str:
     return text.strip().rpartition("\n")[2] or "no message"
+
+
+class DiskServer(Protocol):
+    """Keeps the journal of one node, and takes the commands of `nemesis.linux.fuse.server`."""
+
+    async def ask(self, *command: Any) -> Any:
+        """Perform a command."""
+
+    def problem(self) -> str:
+        """Return an error message if it has failed, and else ""."""
+
+    def close(self) -> None:
+        """End it."""
 
 
 class _Server:
@@ -181,7 +196,7 @@ class FuseDisks:
         self._seed = plan.seed
         self._model = plan.config.crash_model
         self._logs = logs
-        self._servers: dict[str, _Server] = {}
+        self._servers: dict[str, DiskServer] = {}
 
     def __contains__(self, node: str) -> bool:
         return node in self._servers
@@ -198,6 +213,10 @@ class FuseDisks:
         arguments = map(str, (pid, path, real, rule_file, f"{self._seed}/{node}", self._model))
         self._servers[node] = _Server(node, [*prefix, *SERVER, *arguments], self._logs / f"{node}-disk.log")
         await self.starting(node)
+
+    def attach(self, node: str, server: DiskServer) -> None:
+        """Use a server that needs no mount."""
+        self._servers[node] = server
 
     def environment(self, data: Path) -> dict[str, str]:
         """Return the variable that makes a node sync the files which it installs."""

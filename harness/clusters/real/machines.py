@@ -24,6 +24,7 @@ from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.network import Network
 from splitbrain.nemesis.target import (
     Damage,
+    DiskRule,
     LinkProbe,
     ProcessState,
 )
@@ -196,6 +197,11 @@ class Machines(ABC):
         """Return the file that the node's clock follows, as the node has it now."""
         assert self.shims is not None, "clocks are probed only where they are changed"
         return self.shims.directory / shims.file_of(node, "clock")
+
+    async def set_disk(self, node: str, rule: DiskRule) -> None:
+        """Make a node's disk follow a rule."""
+        assert self.shims is not None, "the run has a disk backend"
+        await self.shims.set_disk(node, rule)
 
     async def disk_counts(self, node: str) -> Mapping[str, int]:
         """Return how many calls each disk fault has met since the start of the run."""

@@ -7,6 +7,7 @@ real clusters, on the simulator's event loop. Each module imports only those bel
 provider     checks, examines and creates the cluster
 cluster      the event loop, and the faults that the simulator injects
 machines     the nodes and the clients' process, as `Machines`
+disks        power loss and disk errors
 streams      asyncio streams to a node and to the clients' process
 host         one traced program at a time, and its steps
 sites        the calls at which its threads can be held

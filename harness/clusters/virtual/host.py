@@ -21,7 +21,7 @@ from splitbrain.harness.config.credentials.masking import read_tail
 from splitbrain.harness.config.seeds import Streams, below, pick
 from splitbrain.harness.errors import CutShort
 from splitbrain.harness.sim.kernel.loop import NEVER_US
-from splitbrain.nemesis.linux.tracer.control import RUNNING, Reply, call_name
+from splitbrain.nemesis.linux.tracer.control import RUNNING, DiskHandler, Reply, call_name
 from splitbrain.nemesis.sites import SiteListener
 
 #: The mean duration of a sync; each incarnation draws one.
@@ -44,6 +44,7 @@ class Host:
     Attributes:
         exit_code: of the last program if it ended by itself; negative for a signal.
         preemptions: how often a thread was interrupted at a point that the seed does not determine.
+        root: its file system, while a program runs.
         after_step: called whenever the program has run, and stands still again.
         on_exit: called when the program has ended by itself.
     """
@@ -60,6 +61,8 @@ class Host:
         self._sockets = SocketTable(interface, functools.partial(self.wake, 0), self._note_unavailable)
         self._running: tuple[TracedProcess, subprocess.Popen[bytes]] | None = None
         self._incarnation = self._pid_index = 0
+        self.on_disk_call: DiskHandler | None = None
+        self._released: list[int] = []
         self._sites: HostSites | None = None
         self._signal = 0
         self._unavailable: dict[str, int] = {}  # when the program first made each unavailable call
@@ -97,10 +100,10 @@ class Host:
                 stdout=subprocess.PIPE if has_pipes else log,
                 stderr=log, env=variables, pass_fds=[descriptor], bufsize=0, start_new_session=True,
             )  # fmt: skip
+        self.root, tracee.control.on_disk_call = Path(f"/proc/{process.pid}/root"), self.on_disk_call
         if on_site is not None:
-            root, wake = Path(f"/proc/{process.pid}/root"), functools.partial(self.wake, 0)
             self._sites = tracee.control.sites = HostSites(
-                self.name, on_site, self._sockets, root, wake, is_restart=self._incarnation > 1
+                self.name, on_site, self._sockets, self.root, self.release, is_restart=self._incarnation > 1
             )
         self._running, self.exit_code, self._due_us = (tracee, process), None, NEVER_US
         self.wake(below(rng, START_DELAY_US_MAX))
@@ -127,6 +130,24 @@ class Host:
         self.terminate()
         self.is_paused, self._signal = False, 0
         self._sockets.close_all()
+        self._released.clear()
+        if self._sites is not None:
+            self._sites.holds.clear()
+
+    @property
+    def is_running(self) -> bool:
+        """Whether it has a program."""
+        return self._running is not None
+
+    @property
+    def is_at_site(self) -> bool:
+        """Whether a thread is held at a site."""
+        return self._sites is not None and bool(self._sites.holds)
+
+    def release(self, tid: int) -> None:
+        """Let a held thread continue."""
+        self._released.append(tid)
+        self.wake(0)
 
     def resume(self) -> None:
         """End a pause."""
@@ -160,7 +181,7 @@ class Host:
 
     def _step(self, tracee: TracedProcess) -> None:
         signal, self._signal, self._waiting_since_s = self._signal, 0, None
-        released = self._sites.released if self._sites is not None else []
+        released = self._released
         reply = tracee.step(self._check_wait, signal, released.pop(0) if released else 0)
         if reply is None:
             raise CutShort(f"the tracer of {self.name} failed: {self._last_line()}")

@@ -5,11 +5,12 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
+import resource
 import shutil
 import signal
 import socket
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,7 @@ from splitbrain.harness.clusters.real.machines import LINE_BYTES_MAX, Launch, Ma
 from splitbrain.harness.clusters.real.process import describe_exit
 from splitbrain.harness.clusters.tracing import UPTIME_US, current_cpu
 from splitbrain.harness.clusters.virtual import environment, streams
+from splitbrain.harness.clusters.virtual.disks import VirtualDisk
 from splitbrain.harness.clusters.virtual.file_view import DATA, FileView
 from splitbrain.harness.clusters.virtual.host import Host
 from splitbrain.harness.clusters.virtual.net import udp
@@ -39,7 +41,7 @@ from splitbrain.nemesis.linux import backend
 from splitbrain.nemesis.linux.damage import inflict
 from splitbrain.nemesis.linux.tracer import preload_of
 from splitbrain.nemesis.sites import SiteListener
-from splitbrain.nemesis.target import Damage, LinkProbe, ProcessState
+from splitbrain.nemesis.target import Damage, DiskRule, LinkProbe, ProcessState
 
 
 class VirtualMachines(Machines):
@@ -58,6 +60,7 @@ class VirtualMachines(Machines):
         self._addresses = {name: f"10.0.0.{number}" for number, name in enumerate(plan.nodes, start=1)}
         self.site_listener: SiteListener | None = None
         self._tracer = tracer
+        self._disks: dict[str, VirtualDisk] = {}
         self._views: dict[str, FileView] = {}
         self.epoch_s = int(start_of(plan.config.date).timestamp()) if plan.config.date else EPOCH_S
         self.project = project_of(plan.config.system)
@@ -91,9 +94,26 @@ class VirtualMachines(Machines):
             if name != CLIENTS:
                 self._data_of(name).mkdir(exist_ok=True)
                 view.add_node(self._data_of(name), self.project)
+                self._add_disk(name)
+
+    def _add_disk(self, node: str) -> None:
+        if not self.fuse.is_used:
+            return
+        _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)  # a journal holds each unsynced file open
+        resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
+        rng, is_strict = (
+            Streams(self.plan.seed).stream(f"virtual/disk/{node}"),
+            self.plan.config.crash_model == "strict",
+        )
+        disk = self._disks[node] = VirtualDisk(
+            self.hosts[node], self._data_of(node), rng, is_strict=is_strict
+        )
+        self.hosts[node].on_disk_call = disk.perform
+        self.fuse.attach(node, disk)
 
     def _options_of(self, host: str) -> list[str]:
-        return ["--file-times", str(self._file_times), *self._views[host].options()]
+        disk = ["--disk", str(DATA)] if host in self._disks else []
+        return ["--file-times", str(self._file_times), *disk, *self._views[host].options()]
 
     def remove(self) -> None:
         self._resources.close()
@@ -104,6 +124,7 @@ class VirtualMachines(Machines):
     def facts(self) -> dict[str, Any]:
         return {
             "network_backend": None,
+            "disk_backend": "tracer" if self._disks else None,
             "preempted_hosts": [name for name, host in self.hosts.items() if host.preemptions],
         }
 
@@ -133,6 +154,7 @@ class VirtualMachines(Machines):
 
     async def start(self, node: str) -> None:
         argv, variables = environment.node_launch(self._argv(sys.executable, node, DATA), self._views[node])
+        variables |= self.fuse.environment(DATA)
         self.hosts[node].start(
             argv, variables, [*self._options_of(node), "--directory", str(DATA)], on_site=self.site_listener
         )
@@ -146,7 +168,7 @@ class VirtualMachines(Machines):
             host.is_paused = True
         elif number == signal.SIGCONT:
             host.resume()
-        else:
+        elif number != signal.SIGKILL:  # `kill` follows at once
             host.send_signal(number)
 
     async def exit_status(self, node: str) -> str | None:
@@ -156,6 +178,12 @@ class VirtualMachines(Machines):
         return "paused" if self.hosts[node].is_paused else "running"
 
     # -- disks
+
+    async def set_disk(self, node: str, rule: DiskRule) -> None:
+        self._disks[node].rule = rule
+
+    async def disk_counts(self, node: str) -> Mapping[str, int]:
+        return +self._disks[node].counts if node in self._disks else {}
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
         return inflict(self._data_of(node), damage)

@@ -23,10 +23,10 @@ class HostSites:
 
     Args:
         root: the root of the host's file system, for the symbols of its programs.
-        wake: requests a step.
+        release: lets a held thread continue.
 
     Attributes:
-        released: the held threads that may continue.
+        holds: the threads that are held; cleared when the incarnation ends.
     """
 
     def __init__(
@@ -35,18 +35,13 @@ class HostSites:
         listener: SiteListener,
         sockets: SocketTable,
         root: Path,
-        wake: Callable[[], None],
+        release: Callable[[int], None],
         *,
         is_restart: bool,
     ) -> None:
-        self.released: list[int] = []
-        self._node, self._listener, self._sockets, self._root, self._wake = (
-            node,
-            listener,
-            sockets,
-            root,
-            wake,
-        )
+        self.holds: set[int] = set()
+        self._node, self._listener, self._sockets, self._root = node, listener, sockets, root
+        self._release_thread = release
         self._is_recovering = is_restart
         self._previous: dict[int, str] = {}  # the last site of each thread
         self._held: Visit | None = None
@@ -63,6 +58,7 @@ class HostSites:
         if (hold := self._listener(visit)) is None:
             return False
         self._held = visit
+        self.holds.add(call.tid)
         hold.add_done_callback(lambda _: self._release(call.tid))
         return True
 
@@ -72,8 +68,9 @@ class HostSites:
         self._held.functions = backtrace.callers(stack, self._root)
 
     def _release(self, tid: int) -> None:
-        self.released.append(tid)
-        self._wake()
+        if tid in self.holds:
+            self.holds.remove(tid)
+            self._release_thread(tid)
 
     def _describe_send(self, inode: int) -> tuple[Effect, str, str]:
         local, remote = self._sockets.ends_of(inode)

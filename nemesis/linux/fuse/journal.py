@@ -1,4 +1,4 @@
-"""Changes the files below the current directory, and remembers how to undo each change until it is synced.
+"""Changes the files below a directory, and remembers how to undo each change until it is synced.
 
 Rules of this module
     1. Syncing a file makes its contents durable, and syncing a directory its entries. Many systems rely on ext4, where
@@ -7,6 +7,7 @@ Rules of this module
     2. Owners, modes and times are durable at once.
     3. Beyond the limits below, the oldest changes become durable, as when a kernel writes back under memory pressure.
     4. One caller at a time.
+    5. A context manager records the change that its block makes, unless the block raises `OSError`.
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ import ctypes
 import os
 import stat
 import time
-from collections.abc import Callable, Container
+from collections.abc import Callable, Container, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
@@ -90,7 +92,7 @@ class NameChange:
     source: str | None = None
     removed: _Removed | None = None
     is_exchange: bool = False
-    at_ns: int = field(default_factory=time.monotonic_ns)
+    at_ns: int = 0
     durable_ns: int | None = None
 
     @property
@@ -122,11 +124,14 @@ class Journal:
         is_strict: whether it follows the strict crash model.
     """
 
-    def __init__(self, *, is_strict: bool = True) -> None:
+    def __init__(
+        self, *, is_strict: bool = True, root: str = ".", now_ns: Callable[[], int] = time.monotonic_ns
+    ) -> None:
+        self._root, self._now_ns = root, now_ns
         self.is_strict = is_strict
         self._failed: dict[int, _FailedFile] = {}  # by inode
         self._failed_bytes = 0
-        self._last_ns = 0
+        self.last_change_ns = 0
         self.write_backs = 0
         self._files: dict[int, _DirtyFile] = {}  # by inode, the oldest first
         self._names: list[NameChange] = []
@@ -136,31 +141,53 @@ class Journal:
 
     def write(self, descriptor: int, at: int, data: bytes) -> int:
         """Write to a file that is open for reading and writing; return the number of bytes written."""
-        status = os.fstat(descriptor)
-        old = os.pread(descriptor, len(data), at) if at < status.st_size else b""
-        written = os.pwrite(descriptor, data, at)
-        self._record(descriptor, Write(status.st_ino, at, data[:written]), _Undo(at, old, status.st_size))
+        written = 0
+        with self.writing(descriptor, at, len(data), lambda: written):
+            written = os.pwrite(descriptor, data, at)
         return written
+
+    @contextmanager
+    def writing(self, descriptor: int, at: int, size: int, written: Callable[[], int]) -> Iterator[None]:
+        """Record a write of up to `size` bytes."""
+        status = os.fstat(descriptor)
+        old = os.pread(descriptor, min(size, status.st_size - at), at) if at < status.st_size else b""
+        yield
+        if data := os.pread(descriptor, written(), at):
+            self._record(descriptor, Write(status.st_ino, at, data), _Undo(at, old, status.st_size))
 
     def truncate(self, descriptor: int, size: int) -> None:
         """Shorten or extend a file."""
+        with self.resizing(descriptor, size):
+            os.ftruncate(descriptor, size)
+
+    @contextmanager
+    def resizing(self, descriptor: int, size: int | None) -> Iterator[None]:
+        """Record a change to this size; for None, one that can only extend the file."""
         status = os.fstat(descriptor)
-        cut_bytes = max(0, status.st_size - size)
-        old = os.pread(descriptor, min(cut_bytes, PENDING_BYTES_MAX), size).rstrip(b"\0")
-        os.ftruncate(descriptor, size)
-        if size != status.st_size:
+        cut_bytes = 0 if size is None else max(0, status.st_size - size)
+        old = os.pread(descriptor, min(cut_bytes, PENDING_BYTES_MAX), size or 0).rstrip(b"\0")
+        yield
+        if (size := os.fstat(descriptor).st_size) != status.st_size:
             self._record(descriptor, Truncate(status.st_ino, size), _Undo(size, old, status.st_size))
         if cut_bytes > PENDING_BYTES_MAX:  # the undo record is incomplete
             self.write_backs += 1
             self._drop(status.st_ino)
 
-    def sync_file(self, descriptor: int) -> None:
-        """Make the contents and the name of a file durable."""
+    def sync_file(self, descriptor: int, until_ns: int | None = None) -> None:
+        """Make the name of a file durable, and its contents up to a `last_change_ns`; by default all."""
         inode = os.fstat(descriptor).st_ino
-        self._drop(inode)
+        file = self._files.get(inode)
+        if file is None or until_ns is None or file.changes[-1].at_ns <= until_ns:
+            self._drop(inode)
+        else:
+            count = sum(change.at_ns <= until_ns for change in file.changes)
+            freed = sum(map(_size_of, file.changes[:count], file.undo))
+            del file.changes[:count], file.undo[:count]
+            file.held_bytes -= freed
+            self._held_bytes -= freed
         named = next((change for change in reversed(self._names) if change.inode == inode), None)
         if named is not None and named.durable_ns is None:
-            named.durable_ns = time.monotonic_ns() + (NAME_DELAY_NS if self.is_strict else 0)
+            named.durable_ns = self._now_ns() + (NAME_DELAY_NS if self.is_strict else 0)
             self._commit_due_names()
 
     def fail_sync(self, descriptor: int) -> bool:
@@ -190,7 +217,7 @@ class Journal:
                 os.pwrite(descriptor, undo.under(part), part.at)
                 if inode not in self._files and undo.size < part.end == os.fstat(descriptor).st_size:
                     os.ftruncate(descriptor, max(part.at, undo.size))
-            discards += dropped.discarded(_name_of(descriptor))
+            discards += dropped.discarded(_name_of(descriptor, self._root))
             os.close(descriptor)
         self._failed.clear()
         self._failed_bytes = 0
@@ -203,14 +230,14 @@ class Journal:
         self._hold(descriptor, change, undo)
 
     def _hold(self, descriptor: int, change: Change, undo: _Undo) -> None:
-        self._last_ns = max(self._last_ns + 1, time.monotonic_ns())
-        change = change._replace(at_ns=self._last_ns)
+        self.last_change_ns = max(self.last_change_ns + 1, self._now_ns())
+        change = change._replace(at_ns=self.last_change_ns)
         file = self._files.get(change.inode)
         if file is None:
             file = self._files[change.inode] = _DirtyFile(os.dup(descriptor))
         file.changes.append(change)
         file.undo.append(undo)
-        size = RECORD_BYTES + len(undo.data) + (len(change.data) if isinstance(change, Write) else 0)
+        size = _size_of(change, undo)
         file.held_bytes += size
         self._held_bytes += size
         if self._is_full():
@@ -233,24 +260,41 @@ class Journal:
 
     # -- names ----------------------------------------------------------------------------------------------------
 
+    def _real(self, path: str) -> str:
+        return os.path.join(self._root, path)
+
     def created(self, path: str) -> None:
         """Record an entry that the caller has just created."""
-        self._append(NameChange(path, os.lstat(path).st_ino))
+        self._append(NameChange(path, os.lstat(self._real(path)).st_ino))
 
     def remove(self, path: str, *, is_directory: bool = False) -> NameChange:
         """Remove a name."""
-        change = NameChange(
-            path, removed=_replacing(path, lambda: (os.rmdir if is_directory else os.unlink)(path))
-        )
-        self._append(change)
-        return change
+        with self.removing(path):
+            (os.rmdir if is_directory else os.unlink)(self._real(path))
+        return self._names[-1]
+
+    @contextmanager
+    def removing(self, path: str) -> Iterator[None]:
+        """Record the removal of a name."""
+        with _replacing(self._real(path)) as removed:
+            yield
+        self._append(NameChange(path, removed=removed))
 
     def rename(self, source: str, path: str, *, after: NameChange | None = None) -> None:
         """Rename an entry; `after` is an earlier removal of `path` that must be atomic with this."""
-        inode = os.lstat(source).st_ino
-        if os.path.lexists(path) and os.lstat(path).st_ino == inode:
-            return  # two names of one file: POSIX leaves both
-        change = NameChange(path, inode, source, _replacing(path, lambda: os.rename(source, path)))
+        with self.renaming(source, path, after=after):
+            os.rename(self._real(source), self._real(path))
+
+    @contextmanager
+    def renaming(self, source: str, path: str, *, after: NameChange | None = None) -> Iterator[None]:
+        """Record a rename."""
+        inode = os.lstat(self._real(source)).st_ino
+        with _replacing(self._real(path)) as removed:
+            yield
+        if removed is not None and removed.status.st_ino == inode:  # two names of one file: POSIX leaves both
+            _close(removed)
+            return
+        change = NameChange(path, inode, source, removed)
         is_half_durable = after is not None and after not in self._names
         if after is not None and not is_half_durable and self._is_movable(after):
             self._names.remove(after)
@@ -261,8 +305,12 @@ class Journal:
 
     def exchange(self, source: str, path: str) -> None:
         """Swap two entries atomically."""
-        _exchange(source, path)
-        self._append(NameChange(path, os.lstat(path).st_ino, source, is_exchange=True))
+        _exchange(self._real(source), self._real(path))
+        self.exchanged(source, path)
+
+    def exchanged(self, source: str, path: str) -> None:
+        """Record that two entries have just been swapped."""
+        self._append(NameChange(path, os.lstat(self._real(path)).st_ino, source, is_exchange=True))
 
     def _is_movable(self, change: NameChange) -> bool:
         """Whether no later change concerns the same path, or a directory above it."""
@@ -280,18 +328,19 @@ class Journal:
         if not self.is_strict:
             self.sync_names()
             return
-        directory = f"./{_name_of(descriptor)}".removesuffix("/.")
+        directory = f"./{_name_of(descriptor, self._root)}".removesuffix("/.")
         self._commit_due_names()
         self._commit_names(crash_names.synced_with(directory, [change.paths for change in self._names]))
 
     def _commit_due_names(self) -> None:
-        now_ns = time.monotonic_ns()
+        now_ns = self._now_ns()
         for count in range(len(self._names), 0, -1):
             if (durable_ns := self._names[count - 1].durable_ns) is not None and durable_ns <= now_ns:
                 self._commit_names(range(count))
                 return
 
     def _append(self, change: NameChange) -> None:
+        change.at_ns = self._now_ns()
         self._names.append(change)
         if len(self._names) > PENDING_NAMES_MAX:
             self.write_backs += 1
@@ -319,7 +368,7 @@ class Journal:
         survivors = self._survivors(rule, rng, reorders=reorders and self.is_strict)
         for (inode, file), kept in zip(list(self._files.items()), survivors, strict=True):
             _reset(file, kept)
-            discards += crash_model.discarded(_name_of(file.descriptor), file.changes, kept)
+            discards += crash_model.discarded(_name_of(file.descriptor, self._root), file.changes, kept)
             self._drop(inode)
         discards += self.evict()
         self._commit_due_names()
@@ -329,7 +378,7 @@ class Journal:
             self._commit_names(range(crash_model.surviving_names(len(self._names), rng)))
         names = [change.as_discard() for change in self._names]
         for change in reversed(self._names):
-            _undo(change)
+            _undo(change, self._real)
         self.sync_names()
         byte_count = sum(one.end - one.start for one in discards if one.end)
         return Discarded(byte_count, len(names), summarize([*discards, *names]))
@@ -344,6 +393,10 @@ class Journal:
         ]
 
 
+def _size_of(change: Change, undo: _Undo) -> int:
+    return RECORD_BYTES + len(undo.data) + (len(change.data) if isinstance(change, Write) else 0)
+
+
 def _reset(file: _DirtyFile, kept: list[Change]) -> None:
     """Reset a file to its last sync, and apply the changes that survive."""
     for at, data, size in reversed(file.undo):
@@ -356,9 +409,11 @@ def _reset(file: _DirtyFile, kept: list[Change]) -> None:
             os.ftruncate(file.descriptor, change.size)
 
 
-def _name_of(descriptor: int) -> str:
-    """Return the path that an open file has now, relative to the current directory."""
-    return os.path.relpath(Path(f"/proc/self/fd/{descriptor}").readlink(), Path("/proc/self/cwd").readlink())
+def _name_of(descriptor: int, root: str) -> str:
+    """Return the path that an open file has now, relative to a directory."""
+    return os.path.relpath(
+        Path(f"/proc/self/fd/{descriptor}").readlink(), Path("/proc/self/cwd").readlink() / root
+    )
 
 
 def _exchange(one: str, other: str) -> None:
@@ -367,8 +422,9 @@ def _exchange(one: str, other: str) -> None:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 
-def _replacing(path: str, call: Callable[[], None]) -> _Removed | None:
-    """Make a call that removes whatever `path` names, and return what is needed to restore that."""
+@contextmanager
+def _replacing(path: str) -> Iterator[_Removed | None]:
+    """For a block that removes whatever `path` names: yield what is needed to restore that."""
     removed = None
     if os.path.lexists(path):
         status = os.lstat(path)
@@ -379,11 +435,10 @@ def _replacing(path: str, call: Callable[[], None]) -> _Removed | None:
             content = os.readlink(path)
         removed = _Removed(status, content)
     try:
-        call()
+        yield removed
     except OSError:
         _close(removed)
         raise
-    return removed
 
 
 def _close(removed: _Removed | None) -> None:
@@ -391,13 +446,14 @@ def _close(removed: _Removed | None) -> None:
         os.close(removed.content)
 
 
-def _undo(change: NameChange) -> None:
+def _undo(change: NameChange, real: Callable[[str], str]) -> None:
+    path = real(change.path)
     if change.source is not None:
-        (_exchange if change.is_exchange else os.rename)(change.path, change.source)
+        (_exchange if change.is_exchange else os.rename)(path, real(change.source))
     elif change.inode is not None:
-        (os.rmdir if stat.S_ISDIR(os.lstat(change.path).st_mode) else os.unlink)(change.path)
+        (os.rmdir if stat.S_ISDIR(os.lstat(path).st_mode) else os.unlink)(path)
     if change.removed is not None:
-        _restore(change.path, change.removed)
+        _restore(path, change.removed)
 
 
 def _restore(path: str, removed: _Removed) -> None:

@@ -2,6 +2,7 @@
 #include "sockets.h"
 
 #include <fcntl.h>
+#include <linux/fs.h>
 #include <linux/sockios.h>
 #include <sched.h>
 #include <sys/ioctl.h>
@@ -112,6 +113,8 @@ static const struct call_type table[] = {
     CALL(accept4,           ALWAYS,   perform_accept),
     CALL(shutdown,          ON_HOST,  perform_shutdown),
     CALL(close,             ON_HOST,  perform_close),
+    CALL(dup2,              ON_HOST,  perform_dup),
+    CALL(dup3,              ON_HOST,  perform_dup),
     CALL(getsockname,       ON_HOST,  perform_getsockname),
     CALL(getpeername,       ON_HOST,  perform_getpeername),
     CALL(getsockopt,        ON_HOST,  perform_getsockopt),
@@ -119,7 +122,8 @@ static const struct call_type table[] = {
     CALL(epoll_ctl,         ON_HOST,  perform_epoll_ctl),
     CALL(fcntl,             ON_HOST,  perform_fcntl, .only_if = {EQUALS(2, F_SETFL)}),
     CALL(ioctl,             ON_HOST,  perform_ioctl, .only_if = {EQUALS(2, SIOCINQ), EQUALS(2, SIOCOUTQ),
-                                      EQUALS(2, FIOASYNC), IS_SOCKET_REQUEST}),
+                                      EQUALS(2, FIOASYNC), IS_SOCKET_REQUEST, EQUALS(2, FICLONE),
+                                      EQUALS(2, FICLONERANGE)}),
 
     /* Syncs. */
     CALL(fsync,             ON_HOST,  perform_fsync),
@@ -127,6 +131,7 @@ static const struct call_type table[] = {
     CALL(syncfs,            ON_HOST,  perform_syncfs),
     CALL(sync,              ON_HOST,  perform_sync),
     CALL(sync_file_range,   ON_HOST,  perform_sync_file_range),
+    CALL(mmap,              ON_HOST,  perform_mmap, .only_if = {HAS_ANY(4, MAP_SHARED)}),
     CALL(msync,             ON_HOST,  perform_msync, .only_if = {HAS_ANY(3, MS_SYNC)}),
 
     /* The times of files. */

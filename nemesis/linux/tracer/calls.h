@@ -39,7 +39,7 @@ struct call_type {
   const char *name;
   enum scope scope;
   call_handler *perform;
-  struct condition only_if[4]; /* if there are any, one must hold for the call to be traced */
+  struct condition only_if[6]; /* if there are any, one must hold for the call to be traced */
   position flags;
   position data; /* the structure that the call reads or fills in */
 
@@ -160,9 +160,27 @@ call_handler perform_fsync, perform_syncfs, perform_sync, perform_msync, perform
 /* sites.c */
 extern bool has_sites;
 bool hold_at_site(struct thread *thread);
-void release_from_site(pid_t tid);
+const char *effect_of(struct thread *thread);
+void hold(struct thread *thread);
+void release(pid_t tid);
+
+/* A path by which the tracer reaches a program's file. */
+struct location {
+  char path[PATH_MAX + 64];
+  bool is_descriptor;
+};
+
+/* disk.c */
+extern const char *disk_directory;
+bool begin_disk_change(struct thread *thread);
+void end_disk_change(struct thread *thread, int64_t result);
+void report_creation(struct thread *thread, struct location at);
+bool sync_disk(struct thread *thread, int64_t *result);
+call_handler perform_mmap;
 
 /* files.c */
+struct location locate_argument(struct thread *thread, position directory, position path);
+struct location locate(struct thread *thread);
 void read_string(pid_t tid, uint64_t address, char *into, size_t space);
 struct stat named_file(struct thread *thread);
 int open_flags(struct thread *thread);

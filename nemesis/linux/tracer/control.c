@@ -9,7 +9,7 @@
 #define WATCH_US 4000 /* how often a running thread is checked for an untraced blocking call, and for spinning */
 #define CHANGES_BYTES_MAX 65536
 
-enum outgoing { REPLY, SOCKET_CALL, DEFERRED_CALL, SITE, STACK };
+enum outgoing { REPLY, SOCKET_CALL, DEFERRED_CALL, SITE, STACK, DISK_CALL };
 
 struct reply reply = {.message = REPLY, .exit_status = -1};
 
@@ -116,6 +116,16 @@ bool report_site(const struct site *site) {
   append((struct iovec){(void *)site, offsetof(struct site, text) + strlen(site->text)});
   exchange();
   return incoming.result.value != 0;
+}
+
+/* Returns 0, or the error that the call gets. */
+int64_t report_disk_call(const struct disk_call *call, bool *is_held) {
+  append((struct iovec){&(int64_t){DISK_CALL}, sizeof(int64_t)});
+  append((struct iovec){(void *)call, offsetof(struct disk_call, path) + strlen(call->path) + 1});
+  append((struct iovec){(void *)call->source, strlen(call->source)});
+  exchange();
+  *is_held = incoming.result.is_partial;
+  return incoming.result.value;
 }
 
 void report_stack(const void *snapshot, size_t size) {

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import os
 import socket
 import struct
 from collections.abc import Callable
@@ -24,8 +25,9 @@ _HEADER = struct.Struct("=8q")
 _REPLY = struct.Struct("=8x5q64s64s")
 _SOCKET_CALL = struct.Struct("=8x9q")
 _SITE = struct.Struct("=8x3q")
+_DISK_CALL = struct.Struct("=8x4q16s")
 _STACK = struct.Struct("=8x4Q")
-_IS_REPLY, _IS_SOCKET_CALL, _IS_DEFERRED_CALL, _IS_SITE, _IS_STACK = range(5)
+_IS_REPLY, _IS_SOCKET_CALL, _IS_DEFERRED_CALL, _IS_SITE, _IS_STACK, _IS_DISK_CALL = range(6)
 
 
 class Reply(NamedTuple):
@@ -135,6 +137,30 @@ class Stack(NamedTuple):
     mappings: bytes
 
 
+class DiskCall(NamedTuple):
+    """A call that concerns the data directory.
+
+    Attributes:
+        offset: of a write.
+        size: of a write; the new size of a file; the result, at an `end`; or the duration of a sync, in nanoseconds.
+        flags: of `renameat2` or `fallocate`.
+        name: a change such as `write`, which an `end` follows unless it is failed; or `sync`, `sync all` or `mmap`.
+        source: the old path of a rename, or the path of a descriptor in /proc.
+    """
+
+    tid: int
+    offset: int
+    size: int
+    flags: int
+    name: str
+    path: str
+    source: str
+
+
+#: Returns 0 or the negative error of the call, and whether its thread is held.
+DiskHandler = Callable[[DiskCall], tuple[int, bool]]
+
+
 class Sites(Protocol):
     """Decides where threads are held, for a tracer with the option `--sites`."""
 
@@ -154,6 +180,7 @@ class Control:
             end.settimeout(None)  # whatever default an adapter has set
         self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVTIMEO, struct.pack("=2q", 0, WAIT_US))
         self.sites: Sites | None = None
+        self.on_disk_call: DiskHandler | None = None
         self._sockets = sockets
         self._buffer = memoryview(bytearray(MESSAGE_BYTES_MAX))
 
@@ -193,6 +220,8 @@ class Control:
             return Reply._make(_REPLY.unpack_from(message, at))
         if kind == _IS_SOCKET_CALL:
             result, _ = self._perform(message, at)
+        elif kind == _IS_DISK_CALL:
+            result = self._report_disk_call(message[at:])
         else:
             result = SocketResult(self._report_site(message[at:]))
         address, control = result.address, result.control
@@ -218,6 +247,13 @@ class Control:
         return self._sockets.perform(
             SocketCall(operation, inode, first, second, done, space, *parts)
         ), payload_at + size
+
+    def _report_disk_call(self, item: bytes) -> SocketResult:
+        assert self.on_disk_call is not None, "the tracer was asked for them"
+        *numbers, name = _DISK_CALL.unpack_from(item)
+        paths = os.fsdecode(item[_DISK_CALL.size :]).split("\0")
+        error, is_held = self.on_disk_call(DiskCall._make((*numbers, call_name(name), *paths)))
+        return SocketResult(error, is_partial=is_held)
 
     def _report_site(self, item: bytes) -> bool:
         assert self.sites is not None, "the tracer was asked for sites"

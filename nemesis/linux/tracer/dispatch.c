@@ -59,8 +59,8 @@ void perform_unsupported(struct thread *thread) { reject_call(thread, thread->ca
 void perform_call(struct thread *thread) {
   struct call *call = &thread->call;
   call->type = find_call_type(call->regs.orig_rax);
-  if (call->type != NULL) call->type->perform(thread);
-  else complete_call(thread, -ENOSYS); /* a filter of the program asks for a tracer */
+  if (call->type == NULL) complete_call(thread, -ENOSYS); /* a filter of the program asks for a tracer */
+  else if (!begin_disk_change(thread)) call->type->perform(thread);
   if (!call->is_retry && !call->is_file_access) charge(thread, CALL_NS);
   call->is_pending = call->is_retry = thread->state == PARKED;
   thread->restart_deadline_ns = NEVER;
@@ -68,9 +68,10 @@ void perform_call(struct thread *thread) {
   if (!call->is_in_kernel) {
     release_socket(thread);
     if (thread->state == READY) thread->deadline_ns = NEVER;
-    if (is_logging_calls() && !call->is_emulated) stop_after_call(thread, NULL);
+    if (call->changes_disk && call->is_emulated) end_disk_change(thread, -EINVAL);
+    if ((is_logging_calls() || call->changes_disk) && !call->is_emulated) stop_after_call(thread, NULL);
   }
-  if (call->is_file_access) count_file_call(thread);
+  if (call->is_file_access && !call->changes_disk) count_file_call(thread);
 }
 
 void leave_call(struct thread *thread) {
@@ -78,6 +79,7 @@ void leave_call(struct thread *thread) {
   registers now, regs = call->regs;
   call->is_in_kernel = false;
   if (!trace(PTRACE_GETREGS, thread->tid, 0, &now)) return;
+  if (call->changes_disk) end_disk_change(thread, now.rax);
   regs.rax = call->on_leave != NULL ? call->on_leave(thread, now.rax) : (int64_t)now.rax;
   trace(PTRACE_SETREGS, thread->tid, 0, &regs); /* compilers rely on a call leaving its arguments in their registers */
   release_socket(thread);
@@ -87,6 +89,7 @@ void leave_call(struct thread *thread) {
 
 /* Abandons the call of a thread that has ended, or whose program was replaced. */
 void clear_call(struct thread *thread) {
+  expect_close();
   unpark(thread);
   release_socket(thread);
   thread->call = (struct call){0};

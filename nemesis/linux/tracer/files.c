@@ -10,12 +10,6 @@
 
 #define SELF "/proc/self/"
 
-/* A path by which the tracer reaches a program's file. */
-struct location {
-  char path[PATH_MAX + 64];
-  bool is_descriptor;
-};
-
 void read_string(pid_t tid, uint64_t address, char *into, size_t space) {
   size_t size = 0;
   while (address != 0 && size < space - 1 && memchr(into, '\0', size) == NULL) {
@@ -37,13 +31,13 @@ static struct location locate_name(pid_t tid, int directory, const char *name) {
   return at;
 }
 
-static struct location locate_argument(struct thread *thread, position directory, position path) {
+struct location locate_argument(struct thread *thread, position directory, position path) {
   char name[PATH_MAX] = "";
   read_string(thread->tid, arg(thread, path), name, sizeof name);
   return locate_name(thread->tid, directory != 0 ? (int)arg(thread, directory) : AT_FDCWD, name);
 }
 
-static struct location locate(struct thread *thread) {
+struct location locate(struct thread *thread) {
   return locate_argument(thread, thread->call.type->directory, thread->call.type->path);
 }
 
@@ -153,8 +147,10 @@ int64_t leave_unix_bind(struct thread *thread, int64_t result) {
   uint32_t size = arg(thread, 3);
   if (result != 0 || size > sizeof given.address || !read_memory(thread->tid, arg(thread, 2), &given, size))
     return result;
-  if (given.address.sun_family == AF_UNIX && given.address.sun_path[0] != '\0')
-    stamp_creation(locate_name(thread->tid, AT_FDCWD, given.address.sun_path));
+  if (given.address.sun_family != AF_UNIX || given.address.sun_path[0] == '\0') return result;
+  struct location at = locate_name(thread->tid, AT_FDCWD, given.address.sun_path);
+  stamp_creation(at);
+  report_creation(thread, at);
   return result;
 }
 

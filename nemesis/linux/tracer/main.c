@@ -6,6 +6,7 @@
  *   --host NAME ADDRESS SYNC_LATENCY_NS LAST_PID   make the program a host of a virtual cluster
  *   --file-times FILE                              on such a host, keep the times of files in this table
  *   --sites                                        on such a host, report the sites of failpoints
+ *   --disk PATH                                    on such a host, report the changes of this directory
  *   --mount SOURCE TARGET                          on such a host, replace a file or a directory
  *   --preload LIBRARY                              add to LD_PRELOAD, for the program alone
  *   --directory PATH                               change to this directory
@@ -79,6 +80,9 @@ static char **apply_options(char **words, char **end) {
     } else if (end - words > 0 && is_host && strcmp(*words, "--sites") == 0) {
       has_sites = true;
       words++;
+    } else if (end - words > 1 && is_host && strcmp(*words, "--disk") == 0) {
+      disk_directory = words[1];
+      words += 2;
     } else if (end - words > 2 && is_host && strcmp(*words, "--mount") == 0) {
       mount_over(words[1], words[2]);
       words += 3;

@@ -330,7 +330,8 @@ static void expire(struct thread *thread) {
 /* Runs one thread, or expires one timeout that is due by `horizon_ns`; returns whether there was any. */
 static bool advance(int64_t horizon_ns) {
   settle();
-  if (ready_count() == 0) collect_closed_sockets();
+  if (ready_count() == 0) expect_close();
+  collect_closed_sockets();
   continue_suspended();
   if (clocks->now_ns > step_end_ns || reply.unsupported[0] != '\0') {
     reply.deadline_ns = clocks->now_ns;
@@ -375,7 +376,7 @@ void step(const struct request *request) {
   for (int i = 0; i < thread_count && request->signal != 0; i++)
     if (threads[i]->tid == threads[i]->pid) kill(threads[i]->pid, request->signal);
   expect_signal(0, request->signal);
-  release_from_site(request->released_tid);
+  release(request->released_tid);
   while (handle_event(ANY_THREAD, WNOHANG)) {} /* something outside may have woken or killed a thread */
   while (next_timer_ns() < request->monotonic_ns) fire_next_timer(); /* the kernel's timers ran during a pause */
   while (advance(request->monotonic_ns + LEAD_NS)) {}

@@ -14,7 +14,7 @@
 bool has_sites;
 
 /* Returns what a call does to its file or socket, or NULL if it changes nothing. */
-static const char *effect_of(struct thread *thread) {
+const char *effect_of(struct thread *thread) {
   const struct call_type *type = thread->call.type;
   if ((type->perform == perform_transfer && !type->is_input) || type->perform == perform_sendfile) return "write";
   if (type->perform == perform_fsync || type->perform == perform_syncfs) return "sync";
@@ -111,13 +111,19 @@ bool hold_at_site(struct thread *thread) {
   site.callers = digest_of_callers(thread);
   if (!report_site(&site)) return false;
   send_stack(thread);
-  thread->state = THROTTLED;
-  thread->deadline_ns = NEVER;
+  hold(thread);
   end_step();
   return true;
 }
 
-void release_from_site(pid_t tid) {
+/* Stops a thread until the simulator releases it. */
+void hold(struct thread *thread) {
+  thread->state = THROTTLED;
+  thread->deadline_ns = NEVER;
+  thread->activity = (struct activity){0};
+}
+
+void release(pid_t tid) {
   struct thread *thread = tid != 0 ? find_thread(tid) : NULL;
-  if (thread != NULL && thread->state == THROTTLED && thread->call.is_pending) thread->state = READY;
+  if (thread != NULL && thread->state == THROTTLED && thread->deadline_ns == NEVER) thread->state = READY;
 }

@@ -12,6 +12,7 @@
 static const struct sockaddr_un listener_name = {AF_UNIX, "\0splitbrain"}; /* in the host's network namespace */
 static struct socket *buckets[BUCKETS];
 static int listener, hangups, socket_count, lingering_count;
+static bool may_have_closed;
 
 void open_socket_table(void) {
   listener = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
@@ -119,10 +120,19 @@ static int by_serial(const void *left, const void *right) {
   return (first->serial > second->serial) - (first->serial < second->serial);
 }
 
+/* Notes that a descriptor is being closed. Any other close is noticed when the program is idle. */
+void expect_close(void) { may_have_closed = true; }
+
+void perform_dup(struct thread *thread) {
+  thread->call.is_file_access = true;
+  expect_close();
+}
+
 /* Reports the sockets without any descriptor to the simulator. Dying processes close theirs in no fixed order. */
 void collect_closed_sockets(void) {
   static struct epoll_event closed[SOCKETS_MAX];
-  int count = socket_count > 0 ? epoll_wait(hangups, closed, SOCKETS_MAX, 0) : 0;
+  int count = socket_count > 0 && may_have_closed ? epoll_wait(hangups, closed, SOCKETS_MAX, 0) : 0;
+  may_have_closed = false;
   if (count > 1) qsort(closed, count, sizeof *closed, by_serial);
   for (int i = 0; i < count; i++) remove_socket(closed[i].data.ptr);
 }
@@ -137,6 +147,7 @@ void perform_close(struct thread *thread) {
   struct call *call = &thread->call;
   collect_closed_sockets();
   call->is_file_access = lingering_count == 0 || !find_socket(thread, arg(thread, 1));
+  expect_close();
   if (call->is_file_access) return;
   call->lingering = call->socket->inode;
   release_socket(thread);

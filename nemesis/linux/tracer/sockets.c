@@ -2,6 +2,7 @@
 #include "sockets.h"
 
 #include <fcntl.h>
+#include <linux/fs.h>
 #include <linux/netlink.h>
 #include <linux/sockios.h>
 #include <netinet/in.h>
@@ -193,6 +194,7 @@ void perform_ioctl(struct thread *thread) {
   unsigned request = arg(thread, 2);
   uint64_t address = arg(thread, 3);
   int value;
+  if (request == FICLONE || request == FICLONERANGE) return complete_call(thread, -EOPNOTSUPP); /* as on ext4 */
   if (!find_socket(thread, arg(thread, 1))) return;
   switch (request) {
   case FIOASYNC:

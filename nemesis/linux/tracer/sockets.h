@@ -89,7 +89,8 @@ bool find_socket(struct thread *thread, int descriptor);
 void release_socket(struct thread *thread);
 void apply_change(const struct socket_change *change, const char *preview);
 void collect_closed_sockets(void);
-call_handler perform_close;
+void expect_close(void);
+call_handler perform_close, perform_dup;
 
 /* sockets.c */
 struct socket_result forward(struct thread *thread, struct socket_call call);

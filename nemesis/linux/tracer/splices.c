@@ -12,8 +12,10 @@ static void leave_to_kernel(struct thread *thread, int output) {
   struct stat file;
   int copy = copy_descriptor(thread, output);
   if (copy < 0) return;
-  if (fstat(copy, &file) == 0 && S_ISREG(file.st_mode)) perform_file_write(thread, copy, &file);
-  else perform_blocking(thread);
+  const struct call_type *type = thread->call.type;
+  if (fstat(copy, &file) != 0 || !S_ISREG(file.st_mode)) perform_blocking(thread);
+  else if (disk_directory == NULL || type->number == SYS_sendfile) perform_file_write(thread, copy, &file);
+  else fail_as_unavailable(thread, type->name, type->number == SYS_splice ? EINVAL : ENOSYS); /* disk.c cannot follow */
   close(copy);
 }
 

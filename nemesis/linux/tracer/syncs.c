@@ -6,10 +6,15 @@
 #include <sys/uio.h>
 
 static int64_t await_disk(struct thread *thread, int64_t result) {
-  if (result < 0) return result;
+  if (result < 0 || (thread->state == THROTTLED && thread->deadline_ns == NEVER)) return result;
   thread->activity = (struct activity){0};
   throttle(thread, draw_sync_ns());
   return result;
+}
+
+/* Likewise, for a call that also makes data durable. */
+static int64_t await_sync(struct thread *thread, int64_t result) {
+  return result >= 0 && sync_disk(thread, &result) ? result : await_disk(thread, result);
 }
 
 /* Before a call that writes to a regular file. */
@@ -17,8 +22,9 @@ void perform_file_write(struct thread *thread, int copy, const struct stat *file
   int flags = fcntl(copy, F_GETFL);
   if ((flags & O_ACCMODE) == O_RDONLY) return;
   stamp_file(file, FILE_CONTENT);
-  if (flags & (O_DSYNC | O_DIRECT) || arg(thread, thread->call.type->file_flags) & (RWF_DSYNC | RWF_SYNC))
-    stop_after_call(thread, await_disk);
+  if (flags & O_DSYNC || arg(thread, thread->call.type->file_flags) & (RWF_DSYNC | RWF_SYNC))
+    stop_after_call(thread, await_sync);
+  else if (flags & O_DIRECT) stop_after_call(thread, await_disk);
 }
 
 /* Returns the mode of the call's file, or 0 if its descriptor allows no I/O. */
@@ -33,7 +39,7 @@ static mode_t mode_of_file(struct thread *thread) {
 
 /* The real disk is not synced. A call with invalid arguments goes to the kernel, for its error. */
 
-void perform_sync(struct thread *thread) { complete_call(thread, await_disk(thread, 0)); }
+void perform_sync(struct thread *thread) { complete_call(thread, await_sync(thread, 0)); }
 
 void perform_syncfs(struct thread *thread) {
   if (mode_of_file(thread) != 0) perform_sync(thread);

@@ -39,7 +39,7 @@
 struct request {
   int64_t monotonic_ns, wall_offset_ns;
   int64_t signal;       /* to send to all processes first, or 0 */
-  int64_t released_tid; /* a thread that is held at a site and may continue, or 0 */
+  int64_t released_tid; /* a thread that is held and may continue, or 0 */
 };
 
 /* A call with an effect outside its process, which a thread is about to make. */
@@ -48,6 +48,12 @@ struct site {
   int64_t callers; /* a digest of the return addresses, if the program keeps frame pointers; or 0 */
   int64_t socket;  /* its inode, for a send */
   char text[1024]; /* the effect and the names of its files, with slashes between them */
+};
+
+/* A change of the data directory, its end, or a sync; control.py explains the fields. */
+struct disk_call {
+  int64_t tid, offset, size, flags;
+  char name[16], path[4096], source[4096];
 };
 
 struct reply {
@@ -86,6 +92,7 @@ struct call {
   bool is_pending; /* it has been neither emulated nor started */
   bool is_retry;   /* it has been parked, and has its deadline */
   bool has_reported_site;
+  bool changes_disk;      /* the simulator awaits its result */
   bool is_in_kernel;      /* the thread must stop when it returns */
   bool is_prompt;         /* it is known not to block there */
   bool is_emulated;       /* the kernel skips it */
@@ -158,6 +165,7 @@ bool receive_request(struct request *request);
 bool send_reply(void);
 void report_unsupported(const char *name);
 bool report_site(const struct site *site);
+int64_t report_disk_call(const struct disk_call *call, bool *is_held);
 void report_stack(const void *snapshot, size_t size);
 
 /* randomness.c */

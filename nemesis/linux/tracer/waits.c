@@ -12,7 +12,8 @@ struct watch *watch(struct thread *thread, int descriptor, short events) {
   if (copy < 0) return NULL;
   thread->watched = reallocarray(thread->watched, thread->watched_count + 1, sizeof *thread->watched);
   if (thread->watched == NULL) fail("watch more descriptors");
-  thread->watched[thread->watched_count] = (struct watch){copy, events, socket_of_copy(copy)};
+  struct socket *socket = thread->call.type->await == await_epoll ? NULL : socket_of_copy(copy);
+  thread->watched[thread->watched_count] = (struct watch){copy, events, socket};
   return thread->watched + thread->watched_count++;
 }
 
