@@ -125,6 +125,12 @@ ROWS = {
         Subject("--system etcd --nodes 1 --fault power-loss", "etcd=3.4.3"),
         Subject("--system etcd --nodes 1 --fault power-loss"),
     ),
+    # etcd's issue 14370 again, with process faults alone.
+    "etcd-early-ack-virtual": Row(
+        "set: lost",
+        Subject("--system etcd --nodes 1 --workload set --cluster virtual", "etcd=3.4.16"),
+        Subject("--system etcd --nodes 1 --workload set --cluster virtual"),
+    ),
     "pysyncobj-journal": Row(
         "linearizable",
         Subject("--system pysyncobj --fault power-loss", pypi="pysyncobj==0.3.17"),

@@ -13,22 +13,18 @@ from splitbrain.harness.scenario.variables import Location, current_location, cu
 from splitbrain.harness.sim import properties
 from splitbrain.harness.sim.world import World
 
-BROKEN_MAX = 30
 BUGGIFY_PROBABILITY = 0.25  # that a run enables a given rare path
 
 
-class Assertions:
+class Assertions(properties.Outcomes):
     """The outcome of all assertions; satisfies `properties.Listener`.
 
     Attributes:
-        broken: a message for each `always` that failed, by its name.
-        reached: for each `sometimes`, whether it ever held.
         location: where the first `always` failed.
     """
 
     def __init__(self, world: World) -> None:
-        self.broken: dict[str, str] = {}
-        self.reached: dict[str, bool] = {}
+        super().__init__()
         self.location: Location | None = None
         self._world = world
         self._rare: dict[str, tuple[random.Random, bool]] = {}
@@ -41,19 +37,14 @@ class Assertions:
         location: Location | None = None,
     ) -> None:
         """Record the first failure of an assertion; the default location is the line that is running."""
-        if holds or what in self.broken or len(self.broken) >= BROKEN_MAX:
+        if holds or not self.is_new_failure(what):
             return
         if self.location is None:
             self.location = location or current_location()
         host = self._world.current().host.name
         values = ", ".join(f"{name} = {cut(shown(value))}" for name, value in details.items())
-        message = f'"{what}" does not hold{f": {values}" if values else ""}'
-        self.broken[what] = f"{host}: {message}"
+        message = self.add_failure(host, what, values)
         self._world.emit(host, f"{ASSERTION_FAILED}: {message}")
-
-    def sometimes(self, holds: bool, what: str) -> None:  # noqa: FBT001 - as asserted
-        """Record whether a condition ever held."""
-        self.reached[what] = self.reached.get(what, False) or holds
 
     def buggify(self, name: str, probability: float) -> bool:
         """Decide whether to take a rare path, from a random stream of its name."""

@@ -10,7 +10,7 @@ The checks `harness`, `faults` and, with `Sim.model`, `linearizable` and `stats`
 from __future__ import annotations
 
 import traceback
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 from splitbrain.checkers.history import Op
 from splitbrain.harness.config.credentials.masking import mask
@@ -64,13 +64,6 @@ def is_pytest_outcome(error: BaseException | None) -> bool:
     """Whether the test called `pytest.skip` or the like, which is no failure."""
     names = {kind.__name__ for kind in type(error).__mro__}
     return "OutcomeException" in names and "Failed" not in names
-
-
-def check_properties(broken: Mapping[str, str]) -> Check:
-    """Judge the properties; `broken` holds a message for the name of each one that did not hold."""
-    if not broken:
-        return Check("property", "valid")
-    return Check("property", "invalid", tuple(map(mask, broken.values())), {"anomaly": next(iter(broken))})
 
 
 def check_recorded(ops: Sequence[Op]) -> Check:

@@ -22,7 +22,7 @@ from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.scenario import blind_assertions
 from splitbrain.harness.scenario.capture import Capture
-from splitbrain.harness.scenario.checks import check_properties, check_recorded, check_test
+from splitbrain.harness.scenario.checks import check_recorded, check_test
 from splitbrain.harness.scenario.context import Scenario, Sim, Test
 from splitbrain.harness.scenario.crashes import check_nodes, exits_of
 from splitbrain.harness.scenario.differences import clock_hint, missing_attribute
@@ -45,7 +45,7 @@ from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.world import World
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.effect import without_effect
-from splitbrain.harness.verdict.run_checks import check_faults, check_harness
+from splitbrain.harness.verdict.run_checks import check_faults, check_harness, check_properties
 from splitbrain.nemesis.node_exits import NodeExit
 from splitbrain.nemesis.plan.composition import kinds_in, parse
 from splitbrain.nemesis.plan.kinds import kind

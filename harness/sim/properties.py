@@ -14,6 +14,10 @@ import contextlib
 from collections.abc import Iterator, Mapping
 from typing import Any, Protocol
 
+BROKEN_MAX = 30
+#: The file to which an Antithesis SDK writes the assertions of a real server.
+SDK_OUTPUT_VARIABLE = "ANTITHESIS_SDK_LOCAL_OUTPUT"
+
 
 class Listener(Protocol):
     """The simulated run."""
@@ -26,6 +30,34 @@ class Listener(Protocol):
 
     def buggify(self, name: str, probability: float) -> bool:
         """Whether to take a rare path now."""
+
+
+class Outcomes:
+    """What became of the assertions of one run, in the simulator or on real nodes.
+
+    Attributes:
+        broken: a message for each `always` that failed, by its name.
+        reached: for each `sometimes`, whether it ever held.
+    """
+
+    def __init__(self) -> None:
+        self.broken: dict[str, str] = {}
+        self.reached: dict[str, bool] = {}
+
+    def is_new_failure(self, what: str) -> bool:
+        """Return whether a failure of this `always` would be recorded."""
+        return what not in self.broken and len(self.broken) < BROKEN_MAX
+
+    def add_failure(self, host: str, what: str, values: str) -> str:
+        """Record the first failure of an `always`, and return its message."""
+        message = f'"{what}" does not hold{f": {values}" if values else ""}'
+        if self.is_new_failure(what):
+            self.broken[what] = f"{host}: {message}"
+        return message
+
+    def sometimes(self, holds: bool, what: str) -> None:  # noqa: FBT001 - as asserted
+        """Record whether a condition ever held."""
+        self.reached[what] = self.reached.get(what, False) or holds
 
 
 _listeners: list[Listener] = []

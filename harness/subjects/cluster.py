@@ -140,6 +140,7 @@ def summarize(execution: Execution) -> Result:
         answered=figures.ok,
         faults=figures.faults,
         sim_seconds=figures.sim_seconds,
+        properties=figures.facts.get("sometimes", {}),
         server_version=figures.facts.get("server_version"),
     )
 

@@ -159,6 +159,7 @@ class Service(ABC):
         membership: the requests that change the membership.
         faults: the faults that the system defines, by name.
         log_patterns: regular expressions for panics and failed assertions.
+        assertions_file: the output of an Antithesis SDK, if the adapter chooses it.
         clock_exit_message: what a node logs when it exits because clocks disagree.
         ready_timeout_s, look_timeout_s: the time limits for a new cluster, and for a node to report its status.
         roles: of the nodes, in their order.
@@ -182,7 +183,7 @@ class Service(ABC):
     membership: MemberService | None = None
     faults: Mapping[str, FaultMethod] = {}
     log_patterns: tuple[str, ...] = ()
-    clock_exit_message = ""
+    clock_exit_message = assertions_file = ""
     ready_timeout_s, look_timeout_s = 30.0, 0.25
     roles: tuple[str, ...] = ()
     keep: tuple[str, ...] | None = None

@@ -24,6 +24,7 @@ from typing import Any
 
 from splitbrain.harness.config.credentials.masking import known, mask
 from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems.base import ClientOptions, Driver, Outcome, Service
 from splitbrain.harness.systems.client_paths import client_command_of, locate
 from splitbrain.harness.systems.contract import (
@@ -76,6 +77,7 @@ class ExternalService(Service):
         )
         self.reports_version = type(system).server_version is not System.server_version
         self.clock_exit_message = system.clock_exit_message
+        self.assertions_file = system.environment.get(SDK_OUTPUT_VARIABLE, "")
         self.faults = faults_of(system)
         self.log_patterns = _checked_patterns(system)
 

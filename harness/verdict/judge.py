@@ -59,6 +59,7 @@ from splitbrain.harness.verdict.run_checks import (
     check_faults,
     check_harness,
     check_operations,
+    check_properties,
 )
 from splitbrain.harness.verdict.signature import normalize
 
@@ -92,6 +93,8 @@ def check_run(
         available := check_availability(spans, config, record, ops),
         check_exercise(ops, config, record, availability.Availability(**available.details)),
     ]
+    if broken := record.facts.get("failed_assertions"):
+        checks.append(check_properties(broken))
     checks += check_disk(record, has_failed=merged(checks) == "invalid" or bool(record.crashes))
     if config.faults or record.faults:
         checks.append(check_effect(spans, config, record))

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.checkers.workloads.stats import check_stats
+from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import Valid
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.verdict.checks import Check
@@ -28,6 +29,13 @@ def check_faults(missing: Mapping[str, FaultWithoutEffect], *, is_required: bool
     valid: Valid = "unknown" if missing and is_required else "valid"
     reasons = {kind: finding.explanation() for kind, finding in missing.items()}
     return Check.of("faults", valid, [*missing.values()], without_effect=reasons)
+
+
+def check_properties(broken: Mapping[str, str]) -> Check:
+    """Judge the properties; `broken` holds a message for the name of each one that did not hold."""
+    if not broken:
+        return Check("property", "valid")
+    return Check("property", "invalid", tuple(map(mask, broken.values())), {"anomaly": next(iter(broken))})
 
 
 def check_harness(record: RunRecord) -> Check:

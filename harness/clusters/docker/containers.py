@@ -524,6 +524,17 @@ class Box:
                 )
         return bytes(packed)
 
+    def read(self, node: str, path: str) -> bytes:
+        """Return the contents of a container's file; nothing if it has none."""
+        try:
+            archive = self.get(node, PurePosixPath(path))
+        except importlib.import_module("docker").errors.NotFound:
+            return b""
+        with tarfile.open(fileobj=io.BytesIO(archive)) as packed:
+            member = packed.next()
+            file = packed.extractfile(member) if member is not None and member.isfile() else None
+            return file.read() if file is not None else b""
+
     def reach(self) -> ShellReach:
         """How commands get into the network of a node."""
         return ShellReach(self._command)

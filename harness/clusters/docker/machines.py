@@ -17,7 +17,7 @@ from splitbrain.harness.clusters.base import LOAD_BALANCER
 from splitbrain.harness.clusters.docker import client_container, images, system_image
 from splitbrain.harness.clusters.docker import node as docker_node
 from splitbrain.harness.clusters.docker.containers import Box, engine, in_thread
-from splitbrain.harness.clusters.docker.node import DATA, SHIM_FILES
+from splitbrain.harness.clusters.docker.node import CONTROL, DATA, SHIM_FILES
 from splitbrain.harness.clusters.docker.output import Outputs
 from splitbrain.harness.clusters.docker.user_image import UserImage
 from splitbrain.harness.clusters.real import (
@@ -32,6 +32,7 @@ from splitbrain.harness.clusters.real.process import CLOCK_SCRIPT, ahead_ms, sta
 from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems.base import Service
 from splitbrain.nemesis.linux import damage as damages
 from splitbrain.nemesis.linux import power, tree
@@ -133,7 +134,11 @@ class DockerMachines(Machines):
         variables = shims.environment(
             self.shim_kinds, libraries, SHIM_FILES, node, DATA, notes_synced=self._notes_synced
         )
+        variables[SDK_OUTPUT_VARIABLE] = self._assertions_file(node, DATA, CONTROL)
         return variables | self.fuse.environment(DATA)
+
+    async def read_assertions(self, node: str) -> bytes:
+        return await asyncio.to_thread(self._box.read, node, self._assertions_file(node, DATA, CONTROL))
 
     def _start_balancer(self, address: str) -> None:
         nodes = {node: self._addresses[node] for node in self._names}

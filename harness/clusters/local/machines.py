@@ -17,11 +17,12 @@ from splitbrain.harness.clusters.base import LOAD_BALANCER
 from splitbrain.harness.clusters.real import balancer, kept, scratch, shims
 from splitbrain.harness.clusters.real.cgroups import Groups
 from splitbrain.harness.clusters.real.http import Connection
-from splitbrain.harness.clusters.real.machines import Launch, Machines
+from splitbrain.harness.clusters.real.machines import Launch, Machines, read_local_assertions
 from splitbrain.harness.clusters.real.process import describe_exit, state_of
 from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems.base import Service
 from splitbrain.nemesis.linux import power, shim, tree
 from splitbrain.nemesis.linux.backend import Backend
@@ -180,7 +181,11 @@ class LocalMachines(Machines):
         variables = shims.environment(
             self.shim_kinds, self._libraries, files, node, data, notes_synced=self._notes_synced
         )
+        variables[SDK_OUTPUT_VARIABLE] = self._assertions_file(node, data, files)
         return dict(os.environ) | variables | self.fuse.environment(data)
+
+    async def read_assertions(self, node: str) -> bytes:
+        return read_local_assertions(self._environment(node, self._data_of(node))[SDK_OUTPUT_VARIABLE])
 
     def pids(self, node: str) -> Sequence[int]:
         return tree.members(self._processes[node].pid)

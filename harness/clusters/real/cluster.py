@@ -127,7 +127,9 @@ class RealCluster(RealTarget):
         for node in self.nodes:
             await loop.close_step(self.supervisor.is_up(node))
             await loop.close_step(self.supervisor.disks[node].note_exposure())
-        loop.problems += [why for why in machines.fuse.problems() if why not in loop.problems]
+            await loop.close_step(self.supervisor.assertions.collect(node))
+        problems = (*machines.fuse.problems(), *self.supervisor.assertions.problems)
+        loop.problems += [why for why in problems if why not in loop.problems]
         await loop.close_step(self.access.close())
         if machines.network is not None:
             await loop.close_step(machines.network.heal())
@@ -207,6 +209,8 @@ class RealCluster(RealTarget):
         machines, excused = self.machines, count_excused(self.exits())
         return {
             "server_version": self._server_version or None,
+            "failed_assertions": self.supervisor.assertions.outcomes.broken,
+            "sometimes": self.supervisor.assertions.outcomes.reached,
             "node_versions": self.monitor.versions.changes,
             "roles": dict(zip(self.nodes, machines.service.roles, strict=False)),
             "is_leaderless": self.monitor.claims.is_leaderless,

@@ -6,7 +6,7 @@ import asyncio
 import signal
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from pathlib import Path
+from pathlib import Path, PurePath
 from typing import Any, Protocol
 
 from splitbrain.harness.clusters.real import shims
@@ -35,6 +35,7 @@ Launch = Callable[[str], Awaitable[None]]
 #: Kills all nodes, calls a function for each, and starts them as if for the first time.
 Restart = Callable[[Callable[[str], Awaitable[None]]], Awaitable[None]]
 
+ASSERTION_BYTES_MAX = 32 << 20
 LINE_BYTES_MAX = 64 << 20  # from the clients' process
 
 
@@ -187,6 +188,18 @@ class Machines(ABC):
             python, name, self.addresses(), data, config.bug, first_path=first_path, is_wiped=node.is_wiped
         )
 
+    # -- the local output of an Antithesis SDK
+
+    async def read_assertions(self, node: str) -> bytes:
+        """Return the first `ASSERTION_BYTES_MAX` of it; nothing if there is none, or if we do not start the server."""
+        del node
+        return b""
+
+    def _assertions_file(self, node: str, data: PurePath, outside: PurePath) -> str:
+        """Return the file: in a directory that no disk fault reaches, unless the adapter has chosen one."""
+        chosen = self.service.assertions_file
+        return str(data / chosen if chosen else outside / f"{node}-assertions.jsonl")
+
     # -- clocks and disks; a kind of cluster that lacks these abilities gets no such call
 
     async def wall_ahead_ms(self, node: str) -> float:
@@ -218,3 +231,11 @@ class Machines(ABC):
     async def wipe(self, node: str) -> None:
         """Remove the files of a node that is down."""
         raise NotImplementedError
+
+
+def read_local_assertions(file: str | Path) -> bytes:
+    """Implement `Machines.read_assertions` for a file of this machine."""
+    if not Path(file).is_file():
+        return b""
+    with Path(file).open("rb") as output:
+        return output.read(ASSERTION_BYTES_MAX)

@@ -6,6 +6,7 @@ import asyncio
 import signal
 from collections.abc import Awaitable, Callable
 
+from splitbrain.harness.clusters.real.assertions import ServerAssertions
 from splitbrain.harness.clusters.real.disks import Disk
 from splitbrain.harness.clusters.real.events import EventStream
 from splitbrain.harness.clusters.real.machines import Machines
@@ -26,6 +27,7 @@ class Supervisor:
     def __init__(self, machines: Machines, events: EventStream, now_ns: Callable[[], int]) -> None:
         self.exits: list[NodeExit] = []
         self.disks = {name: Disk(machines, node, now_ns) for name, node in machines.nodes.items()}
+        self.assertions = ServerAssertions(machines)
         self.slowness = SlowProcesses(self._may_run, machines.send_signal)
         self._machines, self._nodes, self._events, self._now_ns = machines, machines.nodes, events, now_ns
         self._skewed: set[str] = set()  # the nodes whose clocks are wrong
@@ -88,6 +90,7 @@ class Supervisor:
         node, disk = self._nodes[name], self.disks[name]
         self._stopped_by_skew.discard(name)
         await disk.note_exposure()
+        await self.assertions.collect(name)
         node.begin_incarnation()
         if self._skewed:
             node.expose("clock-skew")

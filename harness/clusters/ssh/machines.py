@@ -14,7 +14,7 @@ from pathlib import Path, PurePosixPath
 from splitbrain.harness.clusters.base import LOAD_BALANCER
 from splitbrain.harness.clusters.real import balancer, kept, scratch, shims
 from splitbrain.harness.clusters.real.http import Connection
-from splitbrain.harness.clusters.real.machines import Launch, Machines
+from splitbrain.harness.clusters.real.machines import ASSERTION_BYTES_MAX, Launch, Machines
 from splitbrain.harness.clusters.real.process import CLOCK_SCRIPT, ahead_ms, state_of
 from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.clusters.ssh.connections import CommandError, pool_for
@@ -22,6 +22,7 @@ from splitbrain.harness.clusters.ssh.site import Site
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems.base import Service
 from splitbrain.nemesis.linux import damage as damages
 from splitbrain.nemesis.linux import disk, power
@@ -178,7 +179,12 @@ class SshMachines(Machines):
         files = PurePosixPath(site.directory)
         return shims.environment(
             self.shim_kinds, libraries, files, node, self._data, notes_synced=self._notes_synced
-        )
+        ) | {SDK_OUTPUT_VARIABLE: self._assertions_file(node, self._data, files)}
+
+    async def read_assertions(self, node: str) -> bytes:
+        file = shlex.quote(self._environment(node)[SDK_OUTPUT_VARIABLE])
+        script = f"[ ! -f {file} ] || head -c {ASSERTION_BYTES_MAX} {file}"
+        return await self._site.pool.call(self._site.pool.run, node, script)
 
     @property
     def _data(self) -> Path:

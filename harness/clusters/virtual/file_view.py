@@ -60,6 +60,13 @@ class FileView:
         """Return the path that a private file has for the harness."""
         return self._private / path.relative_to(PRIVATE)
 
+    def real_path(self, path: Path) -> Path:
+        """Return the path that any file of the host has for the harness."""
+        for source, target in reversed(self._mounts()):
+            if path.is_relative_to(target):
+                path = source / path.relative_to(target)
+        return path
+
     def _mount_directory(self, source: Path, path: Path) -> None:
         self._outside(path).mkdir(parents=True, exist_ok=True)
         self._sources[self._outside(path)] = source
@@ -143,8 +150,11 @@ class FileView:
         elif source.is_file() and os.access(source, os.R_OK) and not self._outside(path).exists():
             shutil.copy(source, self._outside(path))
 
-    def options(self) -> list[str]:
-        """Return the options that make the tracer mount all this."""
+    def _mounts(self) -> list[tuple[Path, Path]]:
         mounts = [(source, target) for target, source in self._sources.items() if target.exists()]
         mounts += [(self._private, PRIVATE), *((own, shared) for shared, own in self._temporaries.items())]
-        return [word for source, target in mounts for word in ("--mount", str(source), str(target))]
+        return mounts
+
+    def options(self) -> list[str]:
+        """Return the options that make the tracer mount all this."""
+        return [word for source, target in self._mounts() for word in ("--mount", str(source), str(target))]

@@ -18,12 +18,18 @@ from msgspec.structs import replace
 
 from splitbrain.harness.clusters.real import kept, scratch
 from splitbrain.harness.clusters.real.http import Connection
-from splitbrain.harness.clusters.real.machines import LINE_BYTES_MAX, Launch, Machines, PipedProcess
+from splitbrain.harness.clusters.real.machines import (
+    LINE_BYTES_MAX,
+    Launch,
+    Machines,
+    PipedProcess,
+    read_local_assertions,
+)
 from splitbrain.harness.clusters.real.process import describe_exit
 from splitbrain.harness.clusters.tracing import UPTIME_US, current_cpu
 from splitbrain.harness.clusters.virtual import environment, streams
 from splitbrain.harness.clusters.virtual.disks import VirtualDisk
-from splitbrain.harness.clusters.virtual.file_view import DATA, FileView
+from splitbrain.harness.clusters.virtual.file_view import DATA, PRIVATE, FileView
 from splitbrain.harness.clusters.virtual.host import Host
 from splitbrain.harness.clusters.virtual.net import udp
 from splitbrain.harness.clusters.virtual.net.internet import CLIENTS, CLIENTS_ADDRESS, Interface, Internet
@@ -36,6 +42,7 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.kernel.clock import EPOCH_S, SimClock
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import SimNetwork
+from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems.base import Service
 from splitbrain.nemesis.linux import backend
 from splitbrain.nemesis.linux.damage import inflict
@@ -154,9 +161,16 @@ class VirtualMachines(Machines):
 
     async def start(self, node: str) -> None:
         argv, variables = environment.node_launch(self._argv(sys.executable, node, DATA), self._views[node])
-        variables |= self.fuse.environment(DATA)
+        variables |= self.fuse.environment(DATA) | {
+            SDK_OUTPUT_VARIABLE: self._assertions_file(node, DATA, PRIVATE)
+        }
         self.hosts[node].start(
             argv, variables, [*self._options_of(node), "--directory", str(DATA)], on_site=self.site_listener
+        )
+
+    async def read_assertions(self, node: str) -> bytes:
+        return read_local_assertions(
+            self._views[node].real_path(Path(self._assertions_file(node, DATA, PRIVATE)))
         )
 
     async def kill(self, node: str) -> None:

@@ -1,0 +1,74 @@
+"""Collects the assertions that servers make with an Antithesis SDK, from the SDK's local output.
+
+The Go SDK empties its file at each start, so the file is read before every restart, and at the end of the run.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import json
+from typing import Any
+
+import msgspec
+
+from splitbrain.harness.clusters.real.machines import ASSERTION_BYTES_MAX, Machines
+from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.sim.properties import Outcomes
+
+TEXT_CHARS_MAX = 200
+
+
+class _Assertion(msgspec.Struct):
+    """One evaluation; without `hit`, only a declaration."""
+
+    message: str
+    assert_type: str
+    hit: bool = True
+    must_hit: bool = False
+    condition: Any = False
+    details: Any = None
+
+
+class _Line(msgspec.Struct):
+    antithesis_assert: _Assertion
+
+
+class ServerAssertions:
+    """The assertions of one run.
+
+    Attributes:
+        problems: why some may be missing.
+    """
+
+    def __init__(self, machines: Machines) -> None:
+        self.outcomes = Outcomes()
+        self.problems: list[str] = []
+        self._machines = machines
+
+    async def collect(self, node: str) -> None:
+        """Add what a node has written so far. Reading a line again changes nothing."""
+        if self._machines.service.is_bundled or not self._machines.nodes[node].incarnations:
+            return
+        try:
+            output = await self._machines.read_assertions(node)
+        except Exception as error:  # noqa: BLE001 - each kind of cluster has its own errors
+            self.problems.append(f"the assertions of {node} cannot be read: {error}")
+            return
+        if len(output) >= ASSERTION_BYTES_MAX:
+            self.problems.append(
+                f"only the first {ASSERTION_BYTES_MAX >> 20} MiB of the assertions of {node} were read"
+            )
+        for line in io.BytesIO(output):
+            with contextlib.suppress(
+                ValueError, msgspec.ValidationError
+            ):  # another kind of event, or cut by a kill
+                self._add(node, msgspec.convert(json.loads(line), _Line).antithesis_assert)
+
+    def _add(self, node: str, assertion: _Assertion) -> None:
+        name, is_place = mask(assertion.message)[:TEXT_CHARS_MAX], assertion.assert_type == "reachability"
+        if assertion.assert_type == "sometimes" or (is_place and assertion.must_hit):
+            self.outcomes.sometimes(assertion.hit and (is_place or bool(assertion.condition)), name)
+        elif assertion.hit and (is_place or not assertion.condition):
+            details = mask(json.dumps(assertion.details))[:TEXT_CHARS_MAX] if assertion.details else ""
+            self.outcomes.add_failure(node, name, details)

@@ -1,0 +1,58 @@
+"""The assertions that a real server makes with the Antithesis SDK decide the verdict."""
+
+import json
+
+import pytest
+
+from tests.e2e.test_virtual_cluster import KILL, write_server
+
+pytestmark = pytest.mark.usefixtures("host_tracer")
+
+SHORT = ("--system", "db.py:Store", "--rate", 30, "--recovery", 0, "--time-limit", 1.5)
+FAILURE = {
+    "antithesis_assert": {
+        "message": "books balance",
+        "assert_type": "always",
+        "hit": True,
+        "condition": False,
+    }
+}
+#: Like the Go SDK, it empties the file at each start. Only the first incarnation of a node fails.
+FAILS_ONCE = (
+    "Path(os.environ['ANTITHESIS_SDK_LOCAL_OUTPUT']).write_text("
+    f"'{{\"cut' if Path('journal').exists() else {json.dumps(FAILURE)!r})"
+)
+
+
+def with_sdk(folder, statement):
+    write_server(folder, f"from antithesis import assertions as sdk; {statement}")
+
+
+@pytest.mark.parametrize(
+    "cluster", ["virtual", *(pytest.param(kind, marks=pytest.mark.system) for kind in ("local", "docker"))]
+)
+def test_a_failure_outlasts_a_restart(cli, tmp_path, cluster):
+    write_server(tmp_path, FAILS_ONCE)
+    adapter = (
+        (tmp_path / "db.py")
+        .read_text()
+        .replace("node.python, __file__", "node.python, '-c', Path(__file__).read_text()")
+    )
+    (tmp_path / "db.py").write_text(adapter)  # a container does not have the file
+    (tmp_path / "kill.json").write_text(json.dumps(KILL))
+    done = cli("run", *SHORT, "--cluster", cluster, "--fault-plan", "kill.json", cwd=tmp_path)
+    assert (done.returncode, 'n1: "books balance" does not hold' in done.stdout) == (1, True), done
+
+
+@pytest.mark.parametrize(
+    ("statement", "code", "text"),
+    [
+        ("sdk.always(True, 'a', {}); sdk.sometimes(True, 'b', {}); sdk.reachable('c', {})", 0, "0 invalid"),
+        ("sdk.unreachable('a leak', {'bytes': 7})", 1, "property check failed (a leak)"),
+        ("sdk.sometimes(False, 'a snapshot', {})", 2, "never held in any of 1 seed: a snapshot"),
+    ],
+)
+def test_the_python_sdk_in_a_sweep(cli, tmp_path, inline_workers, statement, code, text):
+    with_sdk(tmp_path, statement)
+    done = cli("sweep", *SHORT, "--cluster", "virtual", "--fault", "none", "--seeds", "0:1", cwd=tmp_path)
+    assert (done.returncode, text in done.stdout + done.stderr) == (code, True), done
