@@ -105,6 +105,11 @@ def run_own(call: CheckerCall, history: History) -> Verdict:
     return _verdict(answer, name, len(history.operations))
 
 
+def is_malfunction(verdict: Verdict) -> bool:
+    """Return whether `run_own` made this verdict for a checker that raised, or returned something else."""
+    return verdict.valid == "unknown" and (verdict.cause or "").startswith(f"the checker {verdict.checker} ")
+
+
 def line_of(error: BaseException, files: Container[str]) -> str:
     """The last line in one of these files that the error came through, as ``line 3 of mine.py``; "" for none."""
     lines = [frame for frame in extract_tb(error.__traceback__) if frame.filename in files]

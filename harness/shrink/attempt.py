@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 from splitbrain.checkers import Op
+from splitbrain.checkers.plugins.user_checker import is_malfunction, is_own
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters.base import Cluster, Insight
 from splitbrain.harness.clusters.sim.messages import SimCluster
@@ -17,6 +18,7 @@ from splitbrain.harness.record.recorder import MemoryRecorder
 from splitbrain.harness.run.in_memory import MemoryRun, run_in_memory
 from splitbrain.harness.sim.messages.host import Observer, SimHost
 from splitbrain.harness.verdict.findings import NodeCrashed
+from splitbrain.harness.verdict.linearizable import judge_run
 from splitbrain.harness.verdict.signature import CRASH
 from splitbrain.harness.verdict.violations import (
     CONFIGURATIONS_MAX,
@@ -27,6 +29,7 @@ from splitbrain.harness.verdict.violations import (
     find_violations,
     violations_of,
 )
+from splitbrain.harness.workloads import checkers_of
 from splitbrain.nemesis.node_exits import unexcused
 
 __all__ = ["Attempt", "MemoryRecorder", "Violation", "attempt", "find_violations", "violations_of"]
@@ -66,7 +69,7 @@ def attempt(plan: Plan, *, wanted: str = "", prepare: Callable[[Cluster], None] 
         prepare: a function that is called with the cluster before it starts.
 
     Raises:
-        ConfigError: the plan cannot run in the simulator.
+        ConfigError: the plan cannot run in the simulator, or a user-defined checker does not work.
         SetupError: there is no violation, but the run was not performed as planned.
     """
     if plan.config.is_scenario or not plan.config.cluster_kind.is_simulated:
@@ -77,7 +80,12 @@ def attempt(plan: Plan, *, wanted: str = "", prepare: Callable[[Cluster], None] 
     check_operations(plan, "the plan")
     clusters.check(plan)
     outcome = _run(plan, wanted, prepare, STORED_CONFIGURATIONS_MAX)
-    if not outcome.violations and (record := outcome.record) and (record.problems or record.interrupted):
+    if outcome.violations:
+        return outcome
+    for call in checkers_of(plan.config):
+        if is_own(call.name) and is_malfunction(verdict := judge_run(outcome.ops, call)[0]):
+            raise ConfigError(f"the run has no verdict: {verdict.cause}")
+    if (record := outcome.record) and (record.problems or record.interrupted):
         raise SetupError(f"the run has no verdict: {next(iter(record.problems), 'it was interrupted')}")
     return outcome
 

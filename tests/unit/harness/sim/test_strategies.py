@@ -133,3 +133,10 @@ def test_a_failure_in_a_users_own_test_shrinks_and_is_kept_for_the_next_time(tmp
 def test_an_attempt_that_cannot_start_raises_its_error(setting, message):
     with pytest.raises(splitbrain.SplitbrainError, match=message):
         splitbrain.strategies.attempt(splitbrain.draw_plan(splitbrain.Config(time_limit_s=1, **setting)))
+
+
+def test_an_attempt_whose_checker_crashes_is_no_pass(tmp_path):
+    (tmp_path / "broken.py").write_text("def check(history): return 1 / 0")
+    config = splitbrain.Config(time_limit_s=1, faults=(), checkers=(f"{tmp_path}/broken.py:check",))
+    with pytest.raises(splitbrain.ConfigError, match="ZeroDivisionError"):
+        attempt(splitbrain.draw_plan(config, 1))
