@@ -41,7 +41,7 @@ class Server(socketserver.ThreadingTCPServer):
         self.values = dict(self.recovered([*map(json.loads, journal.read_text().splitlines())]))
         self.cache, self.awake_s = {}, time.monotonic()
         print(f"recovered {len(self.values)} keys from <journal>", flush=True)
-        self.is_leader, self.lock, self.started_s = is_leader, threading.Lock(), time.monotonic()
+        self.is_leader, self.lock, self.ready_s = is_leader, threading.Lock(), float("inf")
         if self.defect == "hangs":
             threading.Event().wait()
         if self.defect == "panics":
@@ -61,11 +61,12 @@ class Server(socketserver.ThreadingTCPServer):
             self.values = {}
         self.awake_s = time.monotonic()
         os.fsync(self.journal)
-        if self.defect == "exits" and time.monotonic() > self.started_s + 0.1:
+        if self.defect == "exits" and time.monotonic() > self.ready_s + 0.1:
             os._exit(3)
 
     def respond(self, command, key=None, value=None):
         if command == "term":
+            self.ready_s = min(self.ready_s, time.monotonic())
             return 7 if self.is_leader or self.defect == "second-leader" else False
         if command == "digest":
             return self.defect == "diverges"
