@@ -7,7 +7,7 @@ meet the rename. So the chance of a visit is in inverse proportion to how often 
 from __future__ import annotations
 
 import zlib
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import Sequence
 
 from splitbrain.nemesis.plan.trigger import Trigger
@@ -16,6 +16,7 @@ from splitbrain.nemesis.sites import Visit
 SITES_MAX = 5000
 CHANCE_MAX = 0.5  # or the first of several rare sites would hide the others
 RECOVERY_CHANCE = 0.15
+RECENT_MS = 1000
 LEAD_MS_MAX = 200
 
 
@@ -24,6 +25,8 @@ class Census:
 
     def __init__(self) -> None:
         self._visits: Counter[tuple[str, int]] = Counter()
+        #: The sites of the last `RECENT_MS`, oldest first, with their time and effect. Only they compete for faults.
+        self._recent: OrderedDict[tuple[str, int], tuple[float, str]] = OrderedDict()
         self._sites_by_effect: Counter[str] = Counter()
         #: By node and site: the last millisecond with a visit, the one before that, and the visits in the last.
         self._latest: dict[tuple[str, str], tuple[int, int, int]] = {}
@@ -33,7 +36,8 @@ class Census:
         key = visit.site, visit.callers
         if key not in self._visits and len(self._visits) >= SITES_MAX:
             return False
-        self._sites_by_effect[visit.effect] += not visit.is_recovering and not self._visits[key]
+        if not visit.is_recovering:
+            self._note_recent(key, visit.effect, now_ms)
         self._visits[key] += not visit.is_recovering
         last_ms, earlier_ms, count = self._latest.get((visit.node, visit.site), (-1, -1, 0))
         is_same = last_ms == int(now_ms)
@@ -41,6 +45,12 @@ class Census:
             (last_ms, earlier_ms, count + 1) if is_same else (int(now_ms), last_ms, 1)
         )
         return True
+
+    def _note_recent(self, key: tuple[str, int], effect: str, now_ms: float) -> None:
+        self._sites_by_effect[effect] += self._recent.pop(key, None) is None
+        self._recent[key] = now_ms, effect
+        while next(iter(self._recent.values()))[0] < now_ms - RECENT_MS:
+            self._sites_by_effect[self._recent.popitem(last=False)[1][1]] -= 1
 
     def chance(self, visit: Visit, when: Trigger, now_ms: float) -> float:
         """Return the probability that a visit triggers a fault which has a rate."""
