@@ -68,7 +68,7 @@ def draw_disk_windows(nodes: Sequence[str], random: Random, length_ms: float) ->
         (PowerLoss(aim="all", nodes=tuple(nodes)), outage),
         (PowerLoss(aim="all", nodes=tuple(nodes), torn_write=1.0), outage),
         (PowerLoss(aim="trigger", nodes=here), outage),
-        (Disk(aim="trigger", nodes=here, sync_error=1.0), error(effects=("sync",))),
+        (Disk(aim="trigger", nodes=here, sync_error=0.5), error(effects=("sync",))),
         (Disk(aim="trigger", nodes=here, write_error=1.0), error(effects=("file",))),
     ]
     return ([choice] for choice in deck(random, choices))

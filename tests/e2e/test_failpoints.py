@@ -99,9 +99,10 @@ def test_a_sweep_has_failpoints_by_default(cli, project, inline_workers, defect,
 
 
 @pytest.mark.long
-def test_random_failpoints_shrink_to_one_site(cli, project):
+def test_random_failpoints_shrink_to_one_kill(cli, project):
     options = ("--fault", "failpoint", "--time-limit", 9, "--rate", 30, "--system-option", "defect=in-place")
     assert cli("run", *LOAD, *options, "--seed", 1, cwd=project).returncode == 1
     shrunk = json.loads(cli("shrink", "latest", "--tries", 1, "--json", cwd=project).stdout)
     faults = json.loads((project / shrunk["run_dir"] / "plan.json").read_text())["faults"]
-    assert [fault["when"]["site"].partition(" after")[0] for fault in faults] == ["write(state)"]
+    kills = [fault["when"]["site"] for fault in faults if fault["fault"]["fault"] == "kill"]
+    assert (kills, len(faults) <= 2) == (["write(state) after truncate(state)"], True)

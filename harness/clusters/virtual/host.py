@@ -65,7 +65,7 @@ class Host:
         self._released: list[int] = []
         self._sites: HostSites | None = None
         self._signal = 0
-        self._unavailable: dict[str, int] = {}  # when the program first made each unavailable call
+        self._unavailable: dict[str, int] = {}  # when any incarnation first made each unavailable call
         self._due_us = NEVER_US
         self._posted: set[int] = set()  # the times for which the loop has an event
         self._waiting_since_s: float | None = None
@@ -82,7 +82,6 @@ class Host:
     ) -> subprocess.Popen[bytes]:
         """Start a program with these options for the tracer, and if requested with pipes for input and output."""
         self._incarnation += 1
-        self._unavailable.clear()
         rng = self._streams.stream(f"virtual/process/{self.name}/{self._incarnation}")
         tracee = TracedProcess(self._tracer, self.clock, rng, self._sockets)
         self._pid_index += PID_GAP + below(rng, PID_GAP if self._incarnation > 1 else len(PIDS))
