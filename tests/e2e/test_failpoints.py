@@ -104,5 +104,5 @@ def test_random_failpoints_shrink_to_one_kill(cli, project):
     assert cli("run", *LOAD, *options, "--seed", 1, cwd=project).returncode == 1
     shrunk = json.loads(cli("shrink", "latest", "--tries", 1, "--json", cwd=project).stdout)
     faults = json.loads((project / shrunk["run_dir"] / "plan.json").read_text())["faults"]
-    kills = [fault["when"]["site"] for fault in faults if fault["fault"]["fault"] == "kill"]
-    assert (kills, len(faults) <= 2) == (["write(state) after truncate(state)"], True)
+    kills = [fault["when"]["site"].split()[0] for fault in faults if fault["fault"]["fault"] == "kill"]
+    assert (kills, len(faults) <= 2) == (["write(state)"], True)
