@@ -33,7 +33,7 @@ class Listener(Protocol):
 
 
 class Outcomes:
-    """What became of the assertions of one run, in the simulator or on real nodes.
+    """The results of the assertions of one run, in the simulator or on real nodes.
 
     Attributes:
         broken: a message for each `always` that failed, by its name.

@@ -133,21 +133,20 @@ class FileView:
         )
 
     def reveal(self, texts: Iterable[str]) -> None:
-        """Make the existing files in the real /tmp that these texts name visible in the node's own."""
+        """Make the entries of the real /tmp that these texts name visible in the node's own."""
         for text, shared in itertools.product(texts, self._temporaries):
             named = re.findall(f"{_PATH_START}{shared}{_PATH_TAIL}", text)
-            for name in filter(os.path.exists, [*named, *text.split(os.pathsep)]):
-                for path in map(
-                    Path, (os.path.normpath(name), os.path.realpath(name)) if name[0] == "/" else ()
-                ):
-                    if shared in path.parents:
+            whole = [name for name in text.split(os.pathsep) if name.startswith("/") and os.path.exists(name)]  # noqa: PTH110 - a long word must not raise
+            for path in map(Path, (*map(os.path.normpath, [*named, *whole]), *map(os.path.realpath, whole))):
+                if shared in path.parents and os.path.isdir(path.parent):  # noqa: PTH112 - likewise
+                    with contextlib.suppress(OSError):  # the node could not read it either
                         self._reveal_entry(shared, path.parts[len(shared.parts)])
 
     def _reveal_entry(self, shared: Path, name: str) -> None:
         source, path = shared / name, self._temporaries[shared] / name
         if source.is_dir():
             self._mount_directory(source, path)
-        elif source.is_file() and os.access(source, os.R_OK) and not self._outside(path).exists():
+        elif source.is_file() and not self._outside(path).exists():
             shutil.copy(source, self._outside(path))
 
     def _mounts(self) -> list[tuple[Path, Path]]:

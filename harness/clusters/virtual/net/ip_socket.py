@@ -1,4 +1,4 @@
-"""What the TCP and UDP sockets of a traced program share: addresses, binding and options."""
+"""The addresses, binding and options of a traced program's TCP and UDP sockets."""
 
 from __future__ import annotations
 

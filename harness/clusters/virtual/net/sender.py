@@ -27,7 +27,7 @@ BUFFER_GROWTH = 4  # for each byte that is acknowledged while the buffer is full
 
 
 class End(Protocol):
-    """What a sender needs of the two ends of its connection."""
+    """One end of a connection, as its senders see it."""
 
     host: str
     options: Options

@@ -225,6 +225,11 @@ def test_each_host_is_a_machine_of_its_own(run, tmp_path):
     assert [a != b for a, b in zip(first, second, strict=True)] == [True] * 4
 
 
+def test_a_directory_that_a_command_names_is_the_real_one(run, tmp_path):
+    run(f"open('{tmp_path}/new', 'x')")
+    assert (tmp_path / "new").exists()
+
+
 def test_a_restart_keeps_file_times_and_changes_the_process_id(run):
     def restart_later(machines):
         machines.loop.call_at(5, machines.hosts["n1"].kill)
