@@ -165,6 +165,7 @@ class System:
         has_unique_terms: whether a term that `leads` returns may have only one leader. Set it to False if each shard
             counts its own terms, or if a new leader may report the previous term. Unless the adapter sets it,
             several leaders before any load or fault are taken for shards.
+        remove_if_empty: lock files that a crash may leave empty, and that an operator would remove before a restart.
         keep: patterns of files in a node's directory to store with the run, in addition to the node's output.
         log_patterns: regular expressions. The run is invalid if a line of a node's output matches one.
         clock_exit_message: text that a node logs when it exits on purpose because clocks disagree. After a clock
@@ -196,6 +197,7 @@ class System:
     restart_s: float | None = None
     ready_timeout_s: float = 60.0
     look_timeout_s: float = 1.0
+    remove_if_empty: Sequence[str] = ()
     keep: Sequence[str] = ()
     log_patterns: Sequence[str] = PANICS
     clock_exit_message: str = ""

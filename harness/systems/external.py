@@ -131,7 +131,7 @@ class ExternalService(Service):
             files, environment = dict(system.files(node)), dict(system.environment)
             return Order(
                 node.data, commands, prepare, files, environment, system.user, list(dict.fromkeys(path)),
-                list(system.search_path), system.calls_kernel,
+                list(system.search_path), system.calls_kernel, remove_if_empty=list(system.remove_if_empty),
             )  # fmt: skip
         except Exception as error:
             where = traceback.extract_tb(error.__traceback__)[-1]

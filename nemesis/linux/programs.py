@@ -61,6 +61,7 @@ class Order:
         last_path: those in which they are looked for after the PATH.
         calls_kernel: some program bypasses the C library, even if the commands do not show it.
         working_directory: of the commands, if it is not `directory`.
+        remove_if_empty: files that are removed before each start, if they are empty.
     """
 
     directory: str
@@ -73,6 +74,7 @@ class Order:
     last_path: list[str] = field(default_factory=list)
     calls_kernel: bool = False
     working_directory: str = "."
+    remove_if_empty: list[str] = field(default_factory=list)
 
     def search_path(self) -> str:
         """Return the PATH of the programs on this machine."""
@@ -101,6 +103,9 @@ def run(order: Order) -> int:
         _become(order.user)
     if not Path(PREPARED).exists():
         _prepare(order)
+    for file in map(Path, order.remove_if_empty):
+        if file.is_file() and not file.stat().st_size:
+            file.unlink()
     os.chdir(order.working_directory)
     os.environ[FELT_VARIABLE] = "1"
     if CLOCK_VARIABLE in os.environ:

@@ -66,6 +66,13 @@ def test_a_kill_at_a_named_site_is_exact_and_names_the_function(run, project):
     assert results["checks"]["exercised"]["sites"]["write(state) after truncate(state)"] == 1
 
 
+def test_an_adapter_may_remove_an_empty_file_before_a_restart(run, project):
+    adapter = project / "one_register.py"
+    adapter.write_text(adapter.read_text() + "\n    remove_if_empty = ('state',)\n")
+    run("kill", "in-place", site="write(state)")
+    assert results_of(project)["checks"]["harness"]["valid"] is True
+
+
 def test_a_held_thread_continues(run, project):
     assert run("hold", "none", site="rename(*, state)", times=2).returncode == 0
     holds = results_of(project)["fault_events"][1:]

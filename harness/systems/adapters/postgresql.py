@@ -13,6 +13,7 @@ class PostgreSQL(Sql, System):
 
     port = 5432
     log_patterns = (*PANICS, r"\bPANIC: ", r"^TRAP: ", r"was terminated by signal (?:6|11)\b")
+    remove_if_empty = ("db/postmaster.pid",)
     user = "nobody"
     packages = ("postgresql",)
     search_path = DEBIAN_PLACES
