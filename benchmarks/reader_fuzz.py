@@ -429,6 +429,18 @@ def as_csv(rng, rows):
     return text.getvalue().removesuffix(rng.choice(("", "", "\r\n")))
 
 
+def as_event_list(rng, records):
+    """Split records into calls and returns that share an ID, as Porcupine's events do."""
+    kinds, events = rng.choice(((False, True), ("call", "return"), ("invoke", "ok"))), []
+    for number, record in enumerate(records):
+        call, ret = {"Kind": kinds[0], "Id": number}, {"Kind": kinds[1], "Id": number}
+        for name in [name for name in record if name.lower() not in {"start", "end", "call", "return"}]:
+            event = ret if name.lower() in {"output", "result", "status", "error"} else call
+            event["Value" if name in {"Input", "Output"} else name] = record[name]
+        events += [(number, call), (number + 2 * rng.random(), ret)][: 1 + (rng.random() < 0.9)]
+    return [event for _, event in sorted(events, key=lambda pair: pair[0])]
+
+
 def rearrange(rng, rows):
     """Put the rows into another order, as sorting and joining do."""
     name = rng.choice(("process", "key", "type"))
@@ -459,6 +471,7 @@ def respell_times(rng, rows):
             lambda time: str((start + time * step).replace(tzinfo=None)),
             lambda time: (start + time * step).timestamp(),
             lambda time: time / 3,
+            lambda time: time / 70_000,
             lambda time: time // 2,
         )
     )
@@ -503,7 +516,9 @@ def random_file(rng):
         options += rename(rng, rows) if rng.random() < 0.4 else []
         if rng.random() < 0.25:
             terms = ModelTerms(frozenset(rng.sample(MODEL_WORDS, 3)), rng.random() < 0.2, rng.random() < 0.5)
-    if rng.random() < 0.3:
+    if is_whole and rng.random() < 0.2:
+        rows = as_event_list(rng, rows)
+    elif rng.random() < 0.3:
         rearrange(rng, rows)
     if rng.random() < 0.3:
         respell_times(rng, rows)

@@ -47,6 +47,7 @@ def check(
     budget: Budget | None = None,
     fields: Sequence[str] = (),
     allow_code: bool = False,
+    order: str = "auto",
 ) -> Verdict:
     """Check whether a correct system could have produced the history, and return the verdict.
 
@@ -61,6 +62,7 @@ def check(
         budget: the time and memory limits, beyond which the verdict is `unknown`.
         fields: the roles of the history's custom fields, each as ``ROLE=FIELD`` (docs/history-format.md).
         allow_code: whether to run Python code that the history's header names. The user's own runs do not need it.
+        order: for files and dicts, the source of the event order: ``index``, ``time``, ``lines`` or ``auto``.
 
     Raises:
         HistoryError: the history cannot be read, names code that is not allowed, or no model fits its operations.
@@ -72,7 +74,7 @@ def check(
         raise ValueError("check was given a model and checkers: give one of them")
     budget = (budget or Budget()).before_reading()
     model = loaded(model)
-    read = read_within(budget, lambda: _history_of(history, mapping_of(fields, terms_of(model))))
+    read = read_within(budget, lambda: _history_of(history, mapping_of(fields, terms_of(model)), order))
     if isinstance(read, Verdict):
         return read
     if initial is not None:
@@ -94,12 +96,12 @@ def read_within(budget: Budget, read: Callable[[], History]) -> History | Verdic
         return Verdict(valid="unknown", checker="reader", cause=str(error))
 
 
-def _history_of(given: str | Path | History | Lines, fields: Fields) -> History:
+def _history_of(given: str | Path | History | Lines, fields: Fields, order: str) -> History:
     if isinstance(given, History):
         return given
     if isinstance(given, str | Path):
-        return read_history(given, fields=fields)
-    return history_of(given, fields)
+        return read_history(given, order=order, fields=fields)
+    return history_of(given, fields, order)
 
 
 def call_of(text: Any) -> CheckerCall:

@@ -10,7 +10,15 @@ An *operand* says how to get a value from each record of one layout. It is the c
 from __future__ import annotations
 
 from splitbrain.checkers.compiled import use_compiled
-from splitbrain.checkers.compiled.arrays import Column, Ints, Numbering, Vector, column_of, full
+from splitbrain.checkers.compiled.arrays import (
+    Column,
+    Ints,
+    Numbering,
+    Vector,
+    column_of,
+    first_of_each,
+    full,
+)
 from splitbrain.checkers.compiled.events import (
     EMPTY_TEXT,
     FIRST_MAP,
@@ -109,6 +117,26 @@ class Layouts:
         """Return the codes of a layout's first record."""
         record = self.first_record.items[layout]
         return column_of(self.values.items)[self.starts.items[record] : self.starts.items[record + 1]]
+
+    def join(self, calls: Ints, returns: Ints, layout: Column) -> None:
+        """Replace the records with pairs of them, of which the second may be -1. No record can be added afterwards.
+
+        A pair has the places of both, counted from 1, and then their fields. `layout` numbers the pairs' layouts.
+        """
+        values: Vector = Vector()
+        starts: Vector = Vector()
+        for n in range(len(calls)):
+            starts.append(values.size)
+            values.append(4 * (calls[n] + 1) + INTEGER)
+            values.append(4 * (returns[n] + 1) + INTEGER)
+            for turn in range(1 if returns[n] < 0 else 2):
+                record = calls[n] if turn == 0 else returns[n]
+                for at in range(self.starts.items[record], self.starts.items[record + 1]):
+                    values.append(self.values.items[at])
+        starts.append(values.size)
+        self.values, self.starts = values, starts
+        self.layout.adopt(layout)
+        self.first_record.adopt(first_of_each(layout))
 
     def composite(self, is_map: bool, operands: Ints) -> int:
         """Return the operand for a list of operands, or for the map whose keys and values alternate in it."""

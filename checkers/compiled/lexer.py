@@ -27,7 +27,7 @@ from splitbrain.checkers.compiled.events import (
 _TAB, NEWLINE, CARRIAGE_RETURN, SPACE, QUOTE, _HASH, COMMA, MINUS = b'\t\n\r "#,-'
 DIGIT_ZERO, DIGIT_NINE, COLON, _SEMICOLON, BACKSLASH, _LETTER_A, _LETTER_Z = b"09:;\\az"
 _OPEN_LIST, _CLOSE_LIST, OPEN_VECTOR, CLOSE_VECTOR, OPEN_MAP, CLOSE_MAP = b"()[]{}"
-POINT, PLUS, _LETTER_E, _CAPITAL_E = b".+eE"
+POINT, PLUS, LETTER_E, _CAPITAL_E = b".+eE"
 
 _NULL, _NIL, _TRUE, _FALSE = map(int.from_bytes, b"null nil true false".split())
 
@@ -172,7 +172,7 @@ class Lexer:
             self.at += 1
             if not self._skim_digits(_DIGITS_MAX):
                 return False
-        if self.data[self.at] in (_LETTER_E, _CAPITAL_E):
+        if self.data[self.at] in (LETTER_E, _CAPITAL_E):
             self.at += 2 if self.data[self.at + 1] in (MINUS, PLUS) else 1
             if not self._skim_digits(_EXPONENT_DIGITS_MAX):
                 return False

@@ -11,6 +11,7 @@ from splitbrain.checkers.compiled.lexer import (
     COMMA,
     DIGIT_NINE,
     DIGIT_ZERO,
+    LETTER_E,
     MINUS,
     PLUS,
     POINT,
@@ -79,9 +80,14 @@ class TimeLexer:
 
     def _decimal(self) -> int:
         whole = 0 if self._passes(DIGIT_ZERO) else self._digits(1, 10)
-        if whole > INTEGER_MAX // BILLION or not self._passes(POINT):
+        if whole > INTEGER_MAX // BILLION:
             return 0
-        fraction = self._fraction()
+        fraction = self._fraction() if self._passes(POINT) else 0
+        if whole < 10 and self._passes(LETTER_E):  # as in 9.5e-05
+            whole, fraction, exponent = 0, 10 * BILLION * whole + fraction, self._part(MINUS, 99)
+            self._is_sound = self._is_sound and exponent > 0
+            for _ in range(exponent):
+                fraction //= 10
         self.value = whole * BILLION + (fraction + 5) // 10
         after = self._lexer.data[self._at]
         return DECIMAL_TIME if fraction > 0 and (after <= SPACE or after in (COMMA, CLOSE_MAP)) else 0

@@ -6,13 +6,15 @@ those of the events, or else their places in the file.
 
 from __future__ import annotations
 
+from array import array
 from collections.abc import Collection, Sequence
 from typing import Any
 
 from msgspec.structs import replace
 
 from splitbrain.checkers.formats.parsed import Parsed
-from splitbrain.checkers.history import READS, HistoryError
+from splitbrain.checkers.formats.positions import Where
+from splitbrain.checkers.history import READS, HistoryError, is_transaction
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.interpret.fields import FieldMapping, word
@@ -43,7 +45,7 @@ def name_completions(events: Sequence[_Row]) -> None:
         if field_of(event.get("type")) == "invoke":
             pending[process] = event.get("f")
         elif (f := pending.pop(process, None)) is not None and event.get("f") is None and process is not None:
-            event["f"] = f
+            event["f"] = None if is_transaction(event.get("value")) else f
 
 
 def has_id(names: Collection[str]) -> bool:
@@ -62,30 +64,94 @@ def as_operations(parsed: Parsed, source: str, mapping: FieldMapping) -> Parsed 
     Raises:
         HistoryError: the IDs do not pair.
     """
-    inner = tuple(one for one in mapping.sources if one.path.startswith(("input.", "output.")))
-    outer = replace(mapping, sources=tuple(one for one in mapping.sources if one not in inner))
-    head = map(_row, map(outer.renamed, parsed.records[:_SAMPLE]))
-    fields = _pairing_fields(list(head))
+    outer, inner = _split(mapping)
+    fields = _pairing_fields([_row(outer.renamed(record)) for record in parsed.records[:_SAMPLE]])
     if fields is None:
         return None
     rows = list(map(_row, outer.apply(parsed.records, source)))
-    operations: dict[int, _Row] = {}
-    pending: dict[Any, _Row] = {}
-    for place, (row, time) in enumerate(zip(rows, _take_times(rows, parsed, source), strict=True)):
-        identifier, kind = hashable(row.pop(fields[0], None)), word(row.pop(fields[1], None))
-        if (kind in _CALLS) == (identifier in pending):
-            fault = "repeats the ID of a pending call" if kind in _CALLS else "has the ID of no pending call"
+    identifiers = [hashable(row.get(fields[0])) for row in rows]
+    is_call = [word(row.get(fields[1])) in _CALLS for row in rows]
+    calls, returns = paired(identifiers, is_call, lambda place: f"{source}: {parsed.where(place)}")
+    times = _take_times(rows, parsed, source)
+    records = [
+        _operation(rows[call], None if ret < 0 else rows[ret], fields, (times[call], times[ret]))
+        for call, ret in zip(calls, returns, strict=True)
+    ]
+    return Parsed(inner.apply(records, source), parsed.format, lambda place: parsed.where(calls[place]))
+
+
+class Templates:
+    """The counterpart of `as_operations` for records that stand for layouts (`checkers.interpret.layouts`).
+
+    Attributes:
+        fields: the names of the ID and of the kind; None if the records are no event list.
+    """
+
+    def __init__(self, records: Sequence[Record], mapping: FieldMapping) -> None:
+        self._outer, self._inner = _split(mapping)
+        self._rows = list(map(_row, self._outer.apply(records, "")))
+        self.fields = _pairing_fields(self._rows)
+
+    def has_times(self) -> bool:
+        """Whether an event has a time or an index."""
+        return any(columns_in(row) or row.keys() & {"time_ns", "index"} for row in self._rows)
+
+    def identifiers_and_calls(self) -> tuple[list[Any], list[bool]]:
+        """Return the ID of each record, and whether it is a call."""
+        assert self.fields is not None, "it is an event list"
+        identifier, kind = self.fields
+        return [row[identifier] for row in self._rows], [word(row[kind]) in _CALLS for row in self._rows]
+
+    def operations(self, pairs: Sequence[Sequence[Record]], times: Sequence[Any]) -> Sequence[Record]:
+        """Return the record of each call and its return, if it has one."""
+        assert self.fields is not None, "it is an event list"
+        rows = iter(map(_row, self._outer.apply([record for pair in pairs for record in pair], "")))
+        records = [
+            _operation(next(rows), next(rows) if pair[1:] else None, self.fields, times) for pair in pairs
+        ]
+        return self._inner.apply(records, "")
+
+
+def _split(mapping: FieldMapping) -> tuple[FieldMapping, FieldMapping]:
+    """Return the mapping of the events' fields, and that of the operations' inputs and outputs."""
+    inner = tuple(one for one in mapping.sources if one.path.startswith(("input.", "output.")))
+    outer = tuple(one for one in mapping.sources if one not in inner)
+    return replace(mapping, sources=outer), replace(mapping, sources=inner)
+
+
+def paired(identifiers: Sequence[Any], is_call: Sequence[int], where: Where) -> tuple[array[int], array[int]]:
+    """Return the places of the calls, and those of their returns or -1.
+
+    Raises:
+        HistoryError: the IDs do not pair.
+    """
+    calls, returns = array("q"), array("q")
+    pending: dict[Any, int] = {}
+    for place, identifier in enumerate(identifiers):
+        if is_call[place] == (identifier in pending):
+            fault = "repeats the ID of a pending call" if is_call[place] else "has the ID of no pending call"
             raise HistoryError(
-                f"{source}: {parsed.where(place)} {fault}, {show(identifier, 40)}; give each call its own ID, and "
-                "list it before its return"
+                f"{where(place)} {fault}, {show(identifier, 40)}; give each call its own ID, and list it before its "
+                "return"
             )
-        if kind in _CALLS:
-            operations[place] = pending[identifier] = _call(row) | {"call": time, "return": None}
+        if is_call[place]:
+            pending[identifier] = len(calls)
+            calls.append(place)
+            returns.append(-1)
         else:
-            _add_return(pending.pop(identifier), row | ({} if kind in _RETURNS else {"type": kind}), time)
-    places = list(operations)
-    records = replace(mapping, sources=inner).apply(list(operations.values()), source)
-    return Parsed(records, parsed.format, lambda place: parsed.where(places[place]))
+            returns[pending.pop(identifier)] = place
+    return calls, returns
+
+
+def _operation(call: _Row, ret: _Row | None, fields: tuple[str, str], times: Sequence[Any]) -> _Row:
+    operation = _call({name: call[name] for name in call if name not in fields}) | {
+        "call": times[0],
+        "return": None,
+    }
+    if ret is not None:
+        kind, rest = word(ret.get(fields[1])), {name: ret[name] for name in ret if name not in fields}
+        _add_return(operation, rest | ({} if kind in _RETURNS else {"outcome": kind}), times[1])
+    return operation
 
 
 def _row(record: Record) -> _Row:

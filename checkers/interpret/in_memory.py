@@ -33,7 +33,7 @@ _GIVE = "give a sequence of splitbrain.Op objects or dicts, an open file, or a p
 _SHOWN = 60
 
 
-def history_of(given: Lines, fields: Fields = ()) -> History:
+def history_of(given: Lines, fields: Fields = (), order: str = "auto") -> History:
     """The history that these lines are.
 
     Raises:
@@ -44,20 +44,20 @@ def history_of(given: Lines, fields: Fields = ()) -> History:
     3
     """
     if hasattr(given, "read"):
-        return _of_file(given, fields)
+        return _of_file(given, fields, order)
     if isinstance(given, Mapping):
         given = [given]
     if not isinstance(given, Iterable):
         raise HistoryError(f"{_text(given)} is not a history: {_GIVE}")
     lines: tuple[Any, ...] = tuple(given)
     if lines and all(isinstance(line, str | Path) for line in lines) and os.path.exists(lines[0]):  # noqa: PTH110 - never raises
-        return read_joined(lines, fields=fields)
+        return read_joined(lines, order=order, fields=fields)
     kind: type = Mapping if lines and isinstance(lines[0], Mapping) else Op
     for place, line in enumerate(lines):
         if not isinstance(line, kind):
             raise HistoryError(f"line {place} of the history is {_text(line)}: {_GIVE}")
     if kind is Mapping:
-        return _of_dicts(lines, fields)
+        return _of_dicts(lines, fields, order)
     ignored = mapping_of(fields).ignored
     clients = number_clients(lines, ignored)
     history = History.of(clients.lines)
@@ -84,7 +84,7 @@ def interpreted(history: History) -> History:
     return other
 
 
-def _of_file(file: Any, fields: Fields) -> History:
+def _of_file(file: Any, fields: Fields, order: str) -> History:
     name = getattr(file, "name", None)
     source = name if isinstance(name, str) else "history"
     try:
@@ -92,16 +92,18 @@ def _of_file(file: Any, fields: Fields) -> History:
     except (OSError, ValueError, EOFError) as error:  # ValueError: it is closed, or no text
         raise HistoryError(f"{source}: cannot be read ({error}): give its path") from None
     if isinstance(data, str):
-        return parse_history(data.encode("utf-8", "surrogateescape"), source=source, fields=fields)
+        return parse_history(
+            data.encode("utf-8", "surrogateescape"), source=source, order=order, fields=fields
+        )
     text = unpack(io.BytesIO(data), source)
     if text.cut:
         raise HistoryError(
             f"{source}: the file is truncated; give its path instead to check the complete part"
         )
-    return parse_history(text.data, source=source, fields=fields)
+    return parse_history(text.data, source=source, order=order, fields=fields)
 
 
-def _of_dicts(lines: Iterable[Mapping[str, Any]], fields: Fields) -> History:
+def _of_dicts(lines: Iterable[Mapping[str, Any]], fields: Fields, order: str) -> History:
     """By way of JSON; see rule 1."""
     texts = []
     for place, line in enumerate(lines):
@@ -111,7 +113,7 @@ def _of_dicts(lines: Iterable[Mapping[str, Any]], fields: Fields) -> History:
             raise HistoryError(
                 f"line {place} of the history cannot be read ({error}): use numbers, strings, lists and dicts"
             ) from None
-    return parse_history(f"[{','.join(texts)}]".encode(), "json", fields=fields)
+    return parse_history(f"[{','.join(texts)}]".encode(), "json", order=order, fields=fields)
 
 
 def _plain(value: Any) -> Any:

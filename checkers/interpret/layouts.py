@@ -42,7 +42,7 @@ from splitbrain.checkers.history import Op
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.interpret import etcd, spans
 from splitbrain.checkers.interpret.clients import may_be_client, number_clients
-from splitbrain.checkers.interpret.event_lists import has_id
+from splitbrain.checkers.interpret.event_lists import Templates, has_id, paired
 from splitbrain.checkers.interpret.field_table import Columns
 from splitbrain.checkers.interpret.fields import EXTRA_ROLES, RESERVED, FieldMapping
 from splitbrain.checkers.interpret.maps import read_events
@@ -134,7 +134,12 @@ class ScannedRecords:
         if path.startswith(RESERVED) or path == "splitbrain" or "." in name or "\0" in name:
             raise UnusualError
         self._paths.append((parent, name, path))
-        return _traits(path, self._mapping)
+        if path.partition(".")[0] != "value" or all(known != "kind" for _, _, known in self._paths):
+            return _traits(path, self._mapping)
+        # The value of a call or return is an input or output.
+        named = {*self._mapping.ignored, *(source.path for source in self._mapping.sources)}
+        spellings = [path.replace("value", group, 1) for group in ("value", "output", "input")]
+        return _traits(next((one for one in spellings if one in named), spellings[-1]), self._mapping)
 
     def scan(self, data: bytes, start: int) -> int:
         """Read records from `start` on, and return the offset of the first one that was not read."""
@@ -143,8 +148,8 @@ class ScannedRecords:
             raise UnusualError
         return end
 
-    def _record_of(self, layout: int) -> Record:
-        """Return the record that stands for all records of a layout."""
+    def _record_of(self, layout: int, offset: int = 0) -> Record:
+        """Return the record that stands for all records of a layout, whose fields start at `offset`."""
         links, tokens = self._layouts.prefixes.first.column(), self._layouts.prefixes.second.column()
         fields, prefix = [], self._layouts.whole.second.column()[layout]
         while prefix >= 0:
@@ -158,7 +163,7 @@ class ScannedRecords:
             if name in groups[parent]:
                 raise UnusualError
             if (value := _placeholder(token)) is not None:
-                self._placeholders[id(value)] = position, value
+                self._placeholders[id(value)] = offset + position, value
                 if token <= timestamps.DECIMAL_TIME:
                     self._times[id(value)] = token
             elif token == layouts.GROUP:
@@ -173,9 +178,39 @@ class ScannedRecords:
         if len(self) < 2:  # one record may be an envelope around the operations
             raise UnusualError
         # Errors are not shown from here: the general reader finds them again.
-        records = self._mapping.apply(list(map(self._record_of, range(self._layouts.first_record.size))), "")
+        records: Sequence[Record] = list(map(self._record_of, range(self._layouts.first_record.size)))
+        event_list = Templates(records, self._mapping)
+        if event_list.fields is None:
+            records = self._mapping.apply(records, "")
+        else:
+            records, where = self._join_calls(event_list, where)
         read = self._read_spans if spans.is_span(records[0]) else self._read_events
         return replace(read(records, where), bare_mismatch=self._form == "edn")
+
+    def _join_calls(self, event_list: Templates, where: Where) -> tuple[Sequence[Record], Where]:
+        """Make one record of each call and its return; return those of the new layouts, and their positions."""
+        is_opaque = any(isinstance(value, dict) for _, value in self._placeholders.values())
+        if is_opaque or event_list.has_times():
+            raise UnusualError
+        layout, (identifiers, is_call) = self._layouts.layout.column(), event_list.identifiers_and_calls()
+        calls, returns = paired(self._codes(identifiers), take(array("q", is_call), layout), str)
+        kinds: dict[tuple[int, int], int] = {}
+        both = (
+            (layout[call], -1 if ret < 0 else layout[ret]) for call, ret in zip(calls, returns, strict=True)
+        )
+        joined = array("q", (kinds.setdefault(kind, len(kinds)) for kind in both))
+        times = [_placeholder(layouts.ANY_INTEGER) for _ in range(2)]
+        self._placeholders |= {id(time): (position, time) for position, time in enumerate(times)}
+        pairs = [
+            [
+                self._record_of(call, 2),
+                *([] if ret < 0 else [self._record_of(ret, 2 + len(self._layouts.example(call)))]),
+            ]
+            for call, ret in kinds
+        ]
+        self._layouts.join(calls, returns, joined)
+        del self._every_record
+        return event_list.operations(pairs, times), lambda place: where(calls[place])
 
     def _read_spans(self, records: Sequence[Record], where: Where) -> Reading:
         rows = [{field_of(name): value for name, value in record.items()} for record in records]

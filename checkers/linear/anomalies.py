@@ -101,7 +101,9 @@ def _classify(
     first: Mapping[Any, int], history: History, model: Model, load_end_ns: int | None
 ) -> list[Anomaly]:
     """Classify the operations that complete at these indexes, given by key."""
-    by_completion = {operation.complete_index: operation for operation in history.operations} if first else {}
+    by_completion = (
+        {one.complete_index: one for one in history.operations if one.ret is not None} if first else {}
+    )
     anomalies = []
     for key, index in first.items():
         failing = by_completion[index]

@@ -31,6 +31,7 @@ from splitbrain.checkers.linear.search import EASY_PER_OPERATION, Outcome, searc
 from splitbrain.checkers.linear.witness import WitnessError, replay, verify
 from splitbrain.checkers.models import Model, Register, by_key, reaches_of, uses_revisions
 from splitbrain.checkers.models.descriptions import described
+from splitbrain.checkers.models.objects import Machine
 from splitbrain.checkers.models.validation import (
     ImpureError,
     ModelTimeout,
@@ -95,6 +96,8 @@ class Check:
         self.misordered: dict[Hashable, revisions.Found] = {}
         #: For each key that the graph checker refuted, the operation whose completion it could not pass.
         self.blocked: dict[Hashable, Operation] = {}
+        #: For a key that a weaker model refuted, that model.
+        self._weaker: dict[Hashable, Model] = {}
         self.notes: list[str] = []
         #: The verified orders of keys that were searched operation by operation.
         self.proofs: dict[Hashable, Sequence[Operation]] = {}
@@ -181,7 +184,7 @@ class Check:
         for key in keys:
             if self.failing and self.algorithm == "auto":
                 spare -= self._search_briefly(key, spare)
-            elif not self._is_straight(key):
+            elif not self._is_straight(key) and not self._by_sizes(key):
                 self._search(key, *self._first_search(key))
         for key in list(self.undecided):
             if not self.failing or self.algorithm != "auto":
@@ -215,6 +218,31 @@ class Check:
             self._settle(key, Outcome(True, 0, meter.used, "wgl-dfs"))
             self._prove(key, order)
         return order is not None
+
+    def _by_sizes(self, key: Hashable) -> bool:
+        """Try to decide a long history of a queue or stack: see `checkers.linear.observed_containers`."""
+        if self.algorithm != "auto" or type(self.model) is not Machine or len(self.operations(key)) <= SHORT:
+            return False
+        from splitbrain.checkers.linear.observed_containers import applies, counting, guided  # noqa: PLC0415  (rule 2)
+
+        operations = self.operations(key)
+        if not applies(self.model, operations):
+            return False
+        for model, proves in ((counting(self.model), False), (guided(self.model, operations), True)):
+            meter = self._meter(key, self.budget.configurations // 4)
+            if meter is None:
+                return False
+            problem = compile_problem(operations, model)
+            outcome = self._plain(problem, meter)
+            self.spent += meter.used
+            if outcome.valid is proves:
+                self._settle(key, outcome)
+                if proves:
+                    self._prove(key, replay(problem, Levels(problem), outcome.trail))
+                else:
+                    self._weaker[key] = model
+                return True
+        return False
 
     def _by_zones(self) -> list[Hashable]:
         """The keys that it cannot decide: not registers with values written once."""
@@ -446,6 +474,8 @@ class Check:
         from splitbrain.checkers.linear.explain import Explanation, explain  # noqa: PLC0415  (rule 2)
 
         operations = self.operations(key)
+        if key in self._weaker:  # whose states the graph checker would not understand
+            return replace(explain(operations, self._weaker[key], key, outcome), core=None)
         deadline_s = now_s() + self.budget.seconds
         for configurations, by in (self._first_search(key), (2 * self.budget.configurations, self.compiled)):
             if not outcome.recent:

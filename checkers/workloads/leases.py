@@ -94,7 +94,7 @@ class _Holds:
         self._calls = [call for call in calls if call.f in ("hold", "drop") and call.status != "fail"]
         self._begun = [call.call for call in self._calls]
         self._certain: list[bool] = []
-        done, late_ns = -1, -1  # until when holds before it may still have put the key with their lease
+        done, late_ns = -1, -_NEVER_NS  # until when earlier holds may still have put the key with their lease
         for call in self._calls:
             alone = call.call > done and call.invoke.time_ns > late_ns
             self._certain.append(call.f == "hold" and call.ret is not None and alone)

@@ -59,8 +59,7 @@ def test_joined_logs_are_ordered_by_time():
     ],
 )
 def test_times_and_lines_must_agree(rows, by_time, by_lines):
-    data = as_json_lines(rows).encode()
-    assert [check(parse_history(data, order=order)).valid for order in ("time", "lines")] == [
+    assert [check(rows, order=order).valid for order in ("time", "lines")] == [
         by_time,
         by_lines,
     ]
@@ -186,6 +185,8 @@ def test_porcupines_events(kinds, fields):
     done, empty = event(1, 0, Value=""), event(1, 1, Value="")
     assert check([put, get, done, empty], fields=fields).valid == "valid"
     assert check([put, done, get, empty], fields=fields).valid == "invalid"
+    scanned = parse_history(as_json_lines([put, get, done, empty]).encode(), fields=fields)
+    assert isinstance(scanned.lines, Events) == fast.installed()
     with pytest.raises(HistoryError, match="has the ID of no pending call, 1"):
         check([put, done, empty], fields=fields)
 

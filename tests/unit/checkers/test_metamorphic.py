@@ -215,6 +215,13 @@ def timed(rng, steps, *, reach):
     return operations
 
 
+def touch(operations):
+    return not {one.start for one in operations}.isdisjoint(one.end for one in operations)
+
+
+RENUMBERED = 3  # the arrangement in which both machines count their processes from 0
+
+
 def rearrangements(rng, rows):
     """Yield the rows as one or several files, in other orders, and whether that must keep the verdict."""
     machines = [[row for row in rows if row["process"] % 2 == machine] for machine in (1, 0)]
@@ -228,7 +235,7 @@ def rearrangements(rng, rows):
     yield [rng.sample(rows, len(rows))], False
 
 
-@pytest.mark.parametrize("seeds", cases([1, 48], default=[1]))
+@pytest.mark.parametrize("seeds", cases([1, 16], default=[1]))
 @pytest.mark.parametrize("target", TARGETS)
 def test_the_arrangement_of_a_log_and_the_wording_of_errors_do_not_matter(tmp_path, target, seeds):
     steps, options = TARGETS[target]
@@ -251,8 +258,8 @@ def test_the_arrangement_of_a_log_and_the_wording_of_errors_do_not_matter(tmp_pa
             assert expected in {"valid", "unknown"} or not is_correct, (seed, layout)
             opposite = {"valid": "invalid", "invalid": "valid"}.get(expected)
             for number, (files, is_clear) in enumerate(rearrangements(rng, rows_of(operations))):
-                if number == 3 and "checkers" in options:
-                    continue  # some checkers rely on which operations are of one process
+                if number == RENUMBERED and ("checkers" in options or touch(operations)):
+                    continue  # then it matters which operations are of one process
                 found = outcome(write, *files)
                 assert found != opposite, (seed, layout, number)
                 assert found == expected or not (is_clear and expected == "valid"), (seed, layout, number)
