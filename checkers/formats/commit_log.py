@@ -14,7 +14,7 @@ _decode = msgspec.json.Decoder(LoggedRequest).decode
 
 
 def read_log(path: Path) -> tuple[LoggedRequest, ...]:
-    """What `encode_log` has written to a file.
+    """Read the file that `checkers.linear.commit_log.encode_log` has written.
 
     Raises:
         HistoryError: the file cannot be read, or a line of it is no request.

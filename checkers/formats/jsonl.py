@@ -181,7 +181,7 @@ def _blank(text: str, at: int) -> int:
 
 
 def _no_number(word: str) -> None:
-    """``NaN``, which stands where a table has no value; of an infinite one nobody can say what is meant."""
+    """``NaN``, which stands where a table has no value; an infinity has no clear meaning."""
     if word != "NaN":
         raise ValueError(f"{word} is not a value")
 

@@ -1,4 +1,4 @@
-"""What the error of a read or a cas says about the data.
+"""The meaning of the error of a read or a cas.
 
 Such an operation counts as failed or indeterminate, which constrains nothing. If its error means that the key was
 absent, or that the value differed, a violation could pass. That reading is the stricter one, so it is tried on a pass.

@@ -13,14 +13,14 @@ from functools import cached_property
 from pathlib import Path
 
 from splitbrain.checkers.formats import stores, unpack
-from splitbrain.checkers.formats.parsed import NO_HEADER, Parsed
+from splitbrain.checkers.formats.parsed import NO_HEADER, Header, Parsed
 from splitbrain.checkers.history import History, HistoryError, NoHistoryError, collector_paused
 from splitbrain.checkers.interpret import readers, scanning
 from splitbrain.checkers.interpret.detection import detect_format
 from splitbrain.checkers.interpret.event_lists import has_id
 from splitbrain.checkers.interpret.fields import FieldMapping, Fields, mapping_of
 from splitbrain.checkers.interpret.files import history_from, read_texts, unreadable
-from splitbrain.checkers.interpret.maps import read_parsed
+from splitbrain.checkers.interpret.maps import read_parsed, records_inside
 from splitbrain.checkers.interpret.records import Record, field_of
 from splitbrain.checkers.interpret.spans import CLIENTS
 from splitbrain.checkers.interpret.times import holds_times
@@ -105,6 +105,8 @@ class _Parts:
         parts = {}
         for name, text, form in self._texts():
             parsed = readers.parse(text.data, form, name, self._mapping)
+            if (inside := records_inside(parsed.records)) is not None:
+                parsed = _unwrapped(parsed, inside)
             parts[name] = parsed._replace(
                 truncation=parsed.truncation or f"{name}: the file is truncated" * text.cut
             )
@@ -153,6 +155,16 @@ class _Parts:
         if fields.isdisjoint(CLIENTS) and not has_id(fields):
             return [{**record, "process": name} for record in part.records]
         return part.records
+
+
+def _unwrapped(parsed: Parsed, inside: Sequence[Record]) -> Parsed:
+    """Take the records out of a file that is one map. Its other fields, such as the client, apply to each of them."""
+    common = {name: value for name, value in parsed.records[0].items() if value is not inside}
+    initial = common.pop("initial", None)
+    header = parsed.header if initial is None else Header("history", initial=initial)
+    return parsed._replace(
+        records=[{**common, **one} for one in inside], where=parsed.where_inside, header=header
+    )
 
 
 def _without_order(source: str) -> HistoryError:

@@ -28,7 +28,7 @@ def read_parsed(parsed: Parsed, source: str, mapping: FieldMapping) -> Reading:
     Raises:
         HistoryError: a record is no operation.
     """
-    inside = _inside(parsed.records)
+    inside = records_inside(parsed.records)
     if inside is None:
         reading = _read_records(parsed, source, mapping)
     else:
@@ -146,7 +146,7 @@ def _times(fields: Sequence[dict[str, Any]]) -> tuple[list[Any], int]:
     return [None] * len(fields), 0
 
 
-def _inside(records: Sequence[Record]) -> Sequence[Record] | None:
+def records_inside(records: Sequence[Record]) -> Sequence[Record] | None:
     """The operations of a file that is one map around them, as ``{"history": [...]}``; None of any other."""
     if len(records) != 1 or any(field_of(name) == "type" for name in records[0]):
         return None

@@ -32,7 +32,7 @@ _Locator = Callable[[int, str], str | None]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Metadata:
-    """What a file says of its history beside the operations; it `is_native` if it has splitbrain's header."""
+    """The settings in a file; it `is_native` if it has splitbrain's header."""
 
     model: str | None = None
     initial: Any = None

@@ -296,7 +296,7 @@ def own_model(place: str) -> Model:
     """The user's model at FILE.py:CLASS: an object, or a class that can be called without arguments.
 
     Raises:
-        ValueError: there is nothing like that; one sentence that names the place, the fault and the remedy.
+        ValueError: there is nothing like that; the message names the place, the fault and the remedy.
     """
     found = made("--model", place, "docs/own-model.md")
     try:

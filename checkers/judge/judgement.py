@@ -36,12 +36,12 @@ _OBSERVERS = READS | {
 
 @dataclass(frozen=True, slots=True)
 class Judgement:
-    """What was said of a history.
+    """The verdicts on a history.
 
     Attributes:
         verdicts: of the model first, where there is one, then of the checkers.
         model: the one that it was checked with.
-        why: a sentence on where that comes from, if the user did not name it.
+        why: the reason for that choice, if the user did not name it.
         history: as the model saw it, with the model's names for the operations.
         is_requested: whether the user named the model or the checkers.
         unused: the arguments and results that the checks left out.

@@ -201,7 +201,7 @@ class _Stream:
         check.add(op)
 
     def verdict(self) -> Verdict:
-        """What is known at the end."""
+        """Return the verdict on the lines so far."""
         if self.reader.count == 0 and not self.headed:
             raise HistoryError(
                 f"{self.source}: the input is empty; check that the run recorded any operations"

@@ -239,6 +239,12 @@ def test_files_are_joined_on_request(cli, tmp_path):
     assert "c.jsonl: the events cannot be joined" in cli("check", tmp_path, "--join").stderr
 
 
+def test_joined_files_may_wrap_their_operations(tmp_path):
+    for client, one in enumerate((op("write", 1, start=1, end=2), op("read", start=3, end=4))):
+        (tmp_path / f"{client}.json").write_text(json.dumps({"client": client, "operations": [one]}))
+    assert check([tmp_path]).valid == "invalid"
+
+
 def test_explain_shows_each_assumption_and_its_trial(cli, tmp_path):
     file = tmp_path / "h.jsonl"
     file.write_text(as_json_lines(in_turn(op("get", error="E17"), op("put", 1), op("get", 1))))
