@@ -25,7 +25,7 @@ from splitbrain.checkers.interpret.event_lists import may_be_event_list
 from splitbrain.checkers.interpret.field_table import TAKERS
 from splitbrain.checkers.interpret.fields import NO_MAPPING, FieldMapping
 from splitbrain.checkers.interpret.records import FIELDS, TYPES, Record, field_of
-from splitbrain.checkers.interpret.span_fields import name_field
+from splitbrain.checkers.interpret.span_fields import ARGUMENTS, REQUESTS, find, name_field
 from splitbrain.checkers.interpret.spans import is_known, is_span
 from splitbrain.checkers.interpret.suggestions import suggest_layout
 from splitbrain.checkers.verdict.words import counted
@@ -186,7 +186,8 @@ def _is_null_word(value: Any) -> bool:
 
 def _asks(record: Record) -> bool:
     is_invocation = field_of(str(record.get("type", "invoke"))) == "invoke"
-    return is_invocation and may_write(field_of(name_field(record)[1]))
+    is_argument = find(record, REQUESTS, ARGUMENTS)[0] == "value"
+    return is_invocation and is_argument and may_write(field_of(name_field(record)[1]))
 
 
 def may_write(f: str) -> bool:
