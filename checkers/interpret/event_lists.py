@@ -53,6 +53,13 @@ def has_id(names: Collection[str]) -> bool:
     return any(name in names for name in _IDS)
 
 
+def is_return(row: Record) -> bool:
+    """Whether the row of a table is the return of a call."""
+    return has_id(row) and any(
+        word(row.get(name)) in (_RETURNS | OUTCOMES.keys()) - _CALLS for name in _KINDS
+    )
+
+
 def may_be_event_list(names: Collection[str]) -> bool:
     """Whether these are the columns of such a list."""
     return all(any(name in names for name in group) for group in (_IDS, _KINDS, ANSWERS))

@@ -21,7 +21,7 @@ from splitbrain.checkers.formats.parsed import Parsed
 from splitbrain.checkers.formats.table import NULL_WORDS, is_too_deep, rows_of, value_of
 from splitbrain.checkers.formats.unpack import text_of
 from splitbrain.checkers.history import HistoryError
-from splitbrain.checkers.interpret.event_lists import may_be_event_list
+from splitbrain.checkers.interpret.event_lists import is_return, may_be_event_list
 from splitbrain.checkers.interpret.field_table import TAKERS
 from splitbrain.checkers.interpret.fields import NO_MAPPING, FieldMapping
 from splitbrain.checkers.interpret.records import FIELDS, TYPES, Record, field_of
@@ -185,7 +185,7 @@ def _is_null_word(value: Any) -> bool:
 
 
 def _asks(record: Record) -> bool:
-    is_invocation = field_of(str(record.get("type", "invoke"))) == "invoke"
+    is_invocation = field_of(str(record.get("type", "invoke"))) == "invoke" and not is_return(record)
     is_argument = find(record, REQUESTS, ARGUMENTS)[0] == "value"
     return is_invocation and is_argument and may_write(field_of(name_field(record)[1]))
 
