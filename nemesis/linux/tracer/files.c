@@ -41,6 +41,13 @@ struct location locate(struct thread *thread) {
   return locate_argument(thread, thread->call.type->directory, thread->call.type->path);
 }
 
+/* Returns the name of an open file with symbolic links resolved. */
+static struct location locate_open_file(pid_t tid, int descriptor) {
+  char name[PATH_MAX] = "";
+  struct location link = locate_name(tid, descriptor, "");
+  return readlink(link.path, name, sizeof name - 1) > 0 ? locate_name(tid, AT_FDCWD, name) : link;
+}
+
 /* Returns the status of the file that a call names; st_mode is 0 if there is none. */
 struct stat named_file(struct thread *thread) {
   const struct call_type *type = thread->call.type;
@@ -128,7 +135,7 @@ int64_t leave_open(struct thread *thread, int64_t result) {
   struct stat file;
   if (!stat_descriptor(thread, result, &file) || !S_ISREG(file.st_mode)) return result;
   bool is_new_name = flags & O_CREAT && thread->call.file.st_mode == 0;
-  if (is_new_name) stamp_parent(locate(thread));
+  if (is_new_name) stamp_parent(locate_open_file(thread->tid, result));
   if (is_new_name || (flags & O_TMPFILE) == O_TMPFILE) stamp_file(&file, FILE_CREATION);
   else if (flags & O_TRUNC) stamp_file(&file, FILE_CONTENT);
   return result;

@@ -32,6 +32,7 @@ class Datagram(msgspec.Struct, gc=False):
     Attributes:
         split_bytes: before it is sent, the size of the datagrams into which UDP_SEGMENT splits it, or 0.
         is_refusal: it returns to its sender, as the ICMP message that no socket has its port.
+        has_route: its receiver wanted IP_PKTINFO when it arrived. Otherwise Linux forgets the interface.
     """
 
     source: Address
@@ -42,6 +43,7 @@ class Datagram(msgspec.Struct, gc=False):
     traffic_class: int
     split_bytes: int = 0
     is_refusal: bool = False
+    has_route: bool = False
 
     @property
     def is_ipv6(self) -> bool:
@@ -91,7 +93,8 @@ def _parse(control: bytes) -> Iterator[Message]:
 def describe(datagram: Datagram, wanted: options.Options, arrived_ns: int) -> Iterator[Message]:
     """Yield the control messages that a socket has requested for each datagram."""
     host = datagram.destination[0]
-    index = INTEGER.pack(LOOPBACK_INDEX if ports.is_loopback(host) else ETHERNET_INDEX)
+    interface = LOOPBACK_INDEX if ports.is_loopback(host) else ETHERNET_INDEX
+    index = INTEGER.pack(interface if datagram.has_route or datagram.is_ipv6 else 0)
     if wanted.reports_time_ns:
         yield SOL_SOCKET, options.SO_TIMESTAMPNS, TIME.pack(*divmod(arrived_ns, 10**9))
     elif wanted.reports_time_us:
@@ -105,7 +108,8 @@ def describe(datagram: Datagram, wanted: options.Options, arrived_ns: int) -> It
             yield IPPROTO_IPV6, socket.IPV6_TCLASS, INTEGER.pack(datagram.traffic_class)
         return
     if wanted.reports_destination:
-        yield IPPROTO_IP, options.IP_PKTINFO, index + 2 * pack_host(host, is_ipv6=False)
+        local = pack_host(host if datagram.has_route else ports.ANY, is_ipv6=False)
+        yield IPPROTO_IP, options.IP_PKTINFO, index + local + pack_host(host, is_ipv6=False)
     if wanted.reports_hops:
         yield IPPROTO_IP, socket.IP_TTL, INTEGER.pack(datagram.hops)
     if wanted.reports_class:

@@ -49,6 +49,8 @@ class Binding:
             return False
         if self.options.reuse_address and new.options.reuse_address and not self.is_listening:
             return False
+        if new.host == ports.ANY and not self.options.only_ipv6:
+            return True  # even if a connection has given this socket an IPv6 address
         return self.matches(new.host) or new.matches(self.host)
 
 

@@ -197,6 +197,7 @@ class UdpSocket(IpSocket):
         if self._used_bytes >= self.options.receive_buffer:
             return False
         self._used_bytes += OVERHEAD_BYTES + len(datagram.data)
+        datagram.has_route = bool(self.options.reports_destination or self.options.reports_destination6)
         self._queue.append((datagram, self.interface.clock.unix_ns()))
         self.notify(abi.READABLE)
         return True
