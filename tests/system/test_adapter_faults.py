@@ -64,7 +64,7 @@ def test_a_panic_in_the_log_is_a_finding_with_its_lines(tmp_path):
         tmp_path, f"{STORE}:Maintained", *QUICK, "--fault", "checkpoint", "--system-option", "panics=true"
     )
     assert (code, results["signature"]) == (1, "logs: panic: checkpoint # is corrupt (Maintained)")
-    assert "in write_page" in results["checks"]["logs"]["lines"]
+    assert "| in write_page" in results["checks"]["logs"]["lines"]
 
 
 def test_a_compaction_that_drops_keys_is_found(tmp_path):
