@@ -17,7 +17,7 @@ from splitbrain.harness.clusters.base import LOAD_BALANCER
 from splitbrain.harness.clusters.real import balancer, kept, scratch, shims
 from splitbrain.harness.clusters.real.cgroups import Groups
 from splitbrain.harness.clusters.real.http import Connection
-from splitbrain.harness.clusters.real.machines import Launch, Machines, read_local_assertions
+from splitbrain.harness.clusters.real.machines import Launch, Machines, empty_directory, read_local_assertions
 from splitbrain.harness.clusters.real.process import describe_exit, state_of
 from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.errors import SetupError
@@ -48,15 +48,6 @@ def build_shims(kinds: Sequence[str], directory: Path) -> dict[str, PurePosixPat
         return {kind: PurePosixPath(shim.build(kind, directory)) for kind in kinds}
     except shim.ShimError as error:
         raise SetupError(f"cluster 'local': {error}") from None
-
-
-def _empty(directory: Path) -> None:
-    """Remove all that is in a directory. It stays itself, since a FUSE disk may be mounted on it."""
-    for entry in directory.glob("*"):
-        if entry.is_dir() and not entry.is_symlink():
-            shutil.rmtree(entry)
-        else:
-            entry.unlink()
 
 
 class LocalMachines(Machines):
@@ -220,7 +211,7 @@ class LocalMachines(Machines):
         return await asyncio.to_thread(inflict, self._data_of(node), damage)
 
     async def wipe(self, node: str) -> None:
-        await asyncio.to_thread(_empty, self._data_of(node))
+        await asyncio.to_thread(empty_directory, self._data_of(node))
 
     def _data_of(self, node: str) -> Path:
         return (self.directory / "nodes" / node).resolve()

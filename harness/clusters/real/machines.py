@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 import signal
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -239,3 +240,12 @@ def read_local_assertions(file: str | Path) -> bytes:
         return b""
     with Path(file).open("rb") as output:
         return output.read(ASSERTION_BYTES_MAX)
+
+
+def empty_directory(directory: Path) -> None:
+    """Implement `Machines.wipe` on this machine. The directory stays: mounts and file times refer to its inode."""
+    for entry in directory.glob("*"):
+        if entry.is_dir() and not entry.is_symlink():
+            shutil.rmtree(entry)
+        else:
+            entry.unlink()

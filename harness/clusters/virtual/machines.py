@@ -23,6 +23,7 @@ from splitbrain.harness.clusters.real.machines import (
     Launch,
     Machines,
     PipedProcess,
+    empty_directory,
     read_local_assertions,
 )
 from splitbrain.harness.clusters.real.process import describe_exit
@@ -203,12 +204,7 @@ class VirtualMachines(Machines):
         return inflict(self._data_of(node), damage)
 
     async def wipe(self, node: str) -> None:
-        """Keep the directory itself: the table of file times knows it by its inode."""
-        for entry in self._data_of(node).iterdir():
-            if entry.is_dir() and not entry.is_symlink():
-                shutil.rmtree(entry)
-            else:
-                entry.unlink()
+        empty_directory(self._data_of(node))
 
     def _data_of(self, node: str) -> Path:
         return (self.directory / "nodes" / node).resolve()
