@@ -27,7 +27,7 @@ from splitbrain.nemesis.discards import summarize
 from splitbrain.nemesis.linux.fuse.journal import RENAME_EXCHANGE, Journal
 from splitbrain.nemesis.linux.power import Loss
 from splitbrain.nemesis.linux.tracer.control import DiskCall
-from splitbrain.nemesis.target import HEALTHY_DISK, DiskRule
+from splitbrain.nemesis.target import HEALTHY_DISK
 
 KEEP_SIZE = 1  # a mode of fallocate
 STALL_POLL_US = 10_000
@@ -58,7 +58,6 @@ class VirtualDisk:
         self._mapped: dict[str, None] = {}
         self._countdown: tuple[int, str] | None = None  # the syncs until one is blocked, and their files
         self._is_blocked = asyncio.Event()
-        self._has_lost_power = False
 
     def _now_ns(self) -> int:
         return 1000 * self._loop.now_us
@@ -262,10 +261,8 @@ class VirtualDisk:
         if self._mapped:
             self._journal.sync_all()
             return Loss(0, unseen=tuple(f"mmap on {name}" for name in self._mapped))
-        # One power loss must suffice to expose a node that never syncs.
-        reorders, self._has_lost_power = self._has_lost_power or self._is_blocked.is_set(), True
-        lost = self._journal.lose_power(
-            DiskRule(lose_unsynced=True, torn_write=torn_write), self._rng, reorders=reorders
+        lost = self._journal.inject_power_loss(
+            torn_write, self._rng, is_sync_blocked=self._is_blocked.is_set()
         )
         return Loss(
             lost.byte_count,

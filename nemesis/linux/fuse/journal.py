@@ -133,6 +133,7 @@ class Journal:
         self._failed_bytes = 0
         self.last_change_ns = 0
         self.write_backs = 0
+        self._has_lost_power = False
         self._files: dict[int, _DirtyFile] = {}  # by inode, the oldest first
         self._names: list[NameChange] = []
         self._held_bytes = 0
@@ -361,6 +362,11 @@ class Journal:
         for inode in list(self._files):
             self._drop(inode)
         self.sync_names()
+
+    def inject_power_loss(self, torn_write: float, rng: RandomSource, *, is_sync_blocked: bool) -> Discarded:
+        """Apply the fault. The first one reorders only at a sync, so that it exposes a node that never syncs."""
+        reorders, self._has_lost_power = self._has_lost_power or is_sync_blocked, True
+        return self.lose_power(DiskRule(lose_unsynced=True, torn_write=torn_write), rng, reorders=reorders)
 
     def lose_power(self, rule: DiskRule, rng: RandomSource, *, reorders: bool = True) -> Discarded:
         """Undo the changes that do not survive by `nemesis.crash_model`, while no process uses the files."""

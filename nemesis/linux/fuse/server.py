@@ -30,7 +30,6 @@ from splitbrain.nemesis.linux.fuse.gate import POLL_S, Gate
 from splitbrain.nemesis.linux.fuse.journal import Journal
 from splitbrain.nemesis.linux.fuse.sentinel import Sentinel
 from splitbrain.nemesis.linux.power import Loss
-from splitbrain.nemesis.target import DiskRule
 
 CACHE_S = 0.1  # for this long the kernel may reuse names and attributes
 TICK_S = 0.02  # the kernel rounds that time up
@@ -49,7 +48,6 @@ class Commands:
         self._journal = journal
         self._gate = gate
         self._rng = rng
-        self._has_lost_power = False
         self.hold, self.let_pass, self.abort, self.reset = gate.hold, gate.let_pass, gate.abort, gate.reset
 
     def start(self) -> None:
@@ -65,11 +63,9 @@ class Commands:
         """Discard what the dead node has not synced; return the counts, and the files that are still being written."""
         still_open = self._wait_for_writers()
         self._sentinel.settle()
-        # One power loss must suffice to expose a node that never syncs.
-        reorders, self._has_lost_power = self._has_lost_power or self._gate.is_holding, True
         with self._files.mutex:
-            lost = self._journal.lose_power(
-                DiskRule(lose_unsynced=True, torn_write=torn_write), self._rng, reorders=reorders
+            lost = self._journal.inject_power_loss(
+                torn_write, self._rng, is_sync_blocked=self._gate.is_holding
             )
         self._expire_caches()
         return Loss(
