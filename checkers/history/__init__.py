@@ -89,7 +89,7 @@ class Op(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 class ModelTerms(msgspec.Struct, frozen=True):
-    """What a reader knows of a user-defined model; see `checkers.interpret.recorded`.
+    """The properties of a user-defined model that affect reading; see `checkers.interpret.recorded`.
 
     Attributes:
         words: the strings in its code.

@@ -338,7 +338,7 @@ def _expect_values(history: History, source: str) -> None:
     """A history whose values stand under another name would agree with any model.
 
     Raises:
-        HistoryError: somebody writes, and no line has a value.
+        HistoryError: a client writes, and no line has a value.
     """
     writes = False
     for op in history.samples:

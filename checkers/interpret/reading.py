@@ -1,4 +1,4 @@
-"""What a reader of one format hands on, and what is done with it whatever the format was."""
+"""The result of a format's reader, and the steps that turn it into a history for every format."""
 
 from __future__ import annotations
 
