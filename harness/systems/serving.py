@@ -47,7 +47,7 @@ import sys
 import threading
 import time
 import traceback
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -76,6 +76,7 @@ if TYPE_CHECKING:
     from splitbrain.nemesis.target import CustomStep
 
 RETURN_S = 1.0
+READ_BYTES = 65_536
 HANGING_MAX = 300
 ERROR_CHARS = 120
 TOLD_MAX = 200  # different errors that are logged with their trace
@@ -100,14 +101,44 @@ class Errors:
         return text[:ERROR_CHARS]
 
 
+class _ThreadState(threading.local):
+    """`loop` is the main thread's event loop while this thread is in `run_blocking`."""
+
+    loop: asyncio.AbstractEventLoop | None = None
+
+
+_thread = _ThreadState()
+
+
 async def call(threads: ThreadPoolExecutor, function: Callable[..., Any], *arguments: Any) -> Any:
-    """What a plain function or a coroutine function returns."""
+    """Call a plain function on one of these threads, or a coroutine function on the event loop."""
+    if _thread.loop is not None:
+        returned = function(*arguments)
+        if inspect.isawaitable(returned):
+            return asyncio.run_coroutine_threadsafe(asyncio.wait_for(returned, None), _thread.loop).result()
+        return returned
     if inspect.iscoroutinefunction(function):
         return await function(*arguments)
     returned = await asyncio.get_running_loop().run_in_executor(
         threads, contextvars.copy_context().run, function, *arguments
     )
     return await returned if inspect.isawaitable(returned) else returned
+
+
+def run_blocking(work: Coroutine[Any, Any, None], loop: asyncio.AbstractEventLoop) -> None:
+    """Run a coroutine that waits only in `call` on this thread.
+
+    That saves an operation two passes through the event loop, which would be half of its system calls.
+    """
+    _thread.loop = loop
+    try:
+        work.send(None)
+    except StopIteration:
+        pass
+    except BaseException as error:  # noqa: BLE001 - such as SystemExit, which the thread pool would hide
+        _exit_with(f"an operation raised {error!r}")
+    finally:
+        _thread.loop = None
 
 
 class Client:
@@ -135,7 +166,8 @@ class Client:
         self._left_home_s = 0.0
         self._held: set[str] = set()  # the keys for which the connection holds something
         self.threads = ThreadPoolExecutor(1)
-        self.turn = asyncio.Lock()
+        self.is_async = inspect.iscoroutinefunction(system.connect)
+        self.turn = asyncio.Lock()  # orders the work of an async client, as the thread does for any other
         self.is_left = False  # nobody waits for what it does
         self._system = system
         self._nodes = list(nodes)
@@ -265,7 +297,8 @@ class Server:
         self._program = self._unchecked_program = program
         self._leads = program.leads if program and type(system).leads is System.leads else system.leads
         self._system = system
-        self._answers = answers
+        self._loop, self._receiving = asyncio.get_running_loop(), threading.Lock()
+        self._answers, self._writing = answers, threading.Lock()
         self._errors = Errors()
         self._clients: dict[str, Client] = {}
         self._looks = ThreadPoolExecutor(32)
@@ -278,8 +311,16 @@ class Server:
         self._wiretap = Wiretap()
         self._looked: dict[str, dict[str, Any]] = {}  # what each node said last
 
-    def receive(self, line: str) -> None:
-        """Begin to do what is asked."""
+    def receive(self, *lines: str | bytes) -> None:
+        """Start to handle requests that were read together. Any one thread may call it."""
+        with self._receiving:
+            for line in lines:
+                try:
+                    self._dispatch(line)
+                except Exception:  # noqa: BLE001 - the request times out, and later ones are still read
+                    sys.stderr.write(mask(traceback.format_exc()))
+
+    def _dispatch(self, line: str | bytes) -> None:
         number, what, *rest = json.loads(line)
         if what == "open":
             name, nodes, timeout_s, workload, settings, *returns = rest
@@ -304,9 +345,17 @@ class Server:
             self._begin(self._answer(number, getattr(self, f"_{what}")(Node(*rest[0]))))
         else:
             name, *asked = rest
-            self._begin(self._answer(number, self._do(self._clients[name], *asked)))
+            client = self._clients[name]
+            work = self._answer(number, self._do(client, *asked))
+            if client.is_async:
+                self._begin(work)
+            else:
+                client.threads.submit(contextvars.Context().run, run_blocking, work, self._loop)
 
     def _begin(self, work: Any) -> None:
+        self._loop.call_soon_threadsafe(self._create_task, work)
+
+    def _create_task(self, work: Any) -> None:
         task = asyncio.ensure_future(work)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -317,13 +366,15 @@ class Server:
             line = json.dumps([number, said])
         except Exception as error:  # noqa: BLE001 - what an operation returned is no JSON, or worse
             line = json.dumps([number, {"type": "info", "error": self._errors.short(error)}])
-        self._answers.write(line + "\n")
-        self._answers.flush()
+        with self._writing:
+            self._answers.write(line + "\n")
+            self._answers.flush()
 
     async def _do(self, client: Client, f: str, key: Any, value: Any) -> Any:
         async with client.turn:
-            if client.is_left:  # on a busy machine, a request and its end are read together
-                return {"type": "info", "error": "not begun in time"}
+            with self._receiving:  # on a busy machine, a request and its end are read together
+                if client.is_left:
+                    return {"type": "info", "error": "not begun in time"}
             return await client.do(f, key, value, self._errors)
 
     async def _close(self, client: Client) -> None:
@@ -333,8 +384,11 @@ class Server:
                 f"{HANGING_MAX} operations are still blocked long after their timeout; give your driver the "
                 "`timeout_s` of `connect`"
             )
-        async with client.turn:
-            await client.close()
+        if client.is_async:
+            async with client.turn:
+                await client.close()
+        else:
+            await call(client.threads, run_blocking, client.close(), self._loop)
         client.threads.shutdown(wait=False)
         self._closing -= 1
 
@@ -418,7 +472,7 @@ class Server:
             "passed": self._wiretap.passed,
             "cut": self._wiretap.cut,
             "hanging": self._closing,
-            "connections": {name: client.identity for name, client in self._clients.items()},
+            "connections": {name: client.identity for name, client in self._clients.copy().items()},
             "sockets": 0 if self._program else sockets_to(self._system.port),
         }
 
@@ -532,8 +586,10 @@ async def serve(
     ended = asyncio.Event()
 
     def read() -> None:
-        for line in sys.stdin:
-            loop.call_soon_threadsafe(server.receive, line)
+        unfinished = b""
+        while data := os.read(sys.stdin.fileno(), READ_BYTES):
+            *lines, unfinished = (unfinished + data).split(b"\n")
+            server.receive(*lines)
         loop.call_soon_threadsafe(ended.set)
 
     threading.Thread(target=read, daemon=True).start()

@@ -126,6 +126,8 @@ class EventStream:
 
 def _read_from(file: Path, offset: int) -> bytes:
     try:
+        if file.stat().st_size <= offset:
+            return b""
         with file.open("rb") as log:
             log.seek(offset)
             return log.read(READ_BYTES_MAX)

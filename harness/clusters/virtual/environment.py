@@ -57,7 +57,8 @@ def node_launch(argv: Sequence[str], view: FileView) -> tuple[list[str], dict[st
     if programs.__name__ in argv:
         order = programs.order_of(argv[-1])
         values["PATH"] = order.search_path()
-        argv = [*argv[:-1], _as_seen(order, view).encode()]
+        # Without `site` and our packages, Python starts in half the time.
+        argv = [argv[0], "-SP", programs.__file__, _as_seen(order, view).encode()]
     variables = dict(_padded(name, view.translate(value)) for name, value in values.items())
     return list(argv), variables | _VARIABLES | {"HOME": str(DATA)}
 

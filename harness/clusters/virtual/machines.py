@@ -38,7 +38,7 @@ from splitbrain.harness.clusters.virtual.net.traffic import Traffic
 from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.config.dates import start_of
 from splitbrain.harness.config.paths import project_of
-from splitbrain.harness.config.seeds import Streams
+from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.kernel.clock import EPOCH_S, SimClock
 from splitbrain.harness.sim.kernel.loop import SimLoop
@@ -50,6 +50,9 @@ from splitbrain.nemesis.linux.damage import inflict
 from splitbrain.nemesis.linux.tracer import preload_of
 from splitbrain.nemesis.sites import SiteListener
 from splitbrain.nemesis.target import Damage, DiskRule, LinkProbe, ProcessState
+
+#: Each node draws one. Go makes a quarter fewer calls on one processor, but two give more interleavings.
+GO_PROCESSORS = ("1", "1", "1", "2")
 
 
 class VirtualMachines(Machines):
@@ -163,7 +166,8 @@ class VirtualMachines(Machines):
     async def start(self, node: str) -> None:
         argv, variables = environment.node_launch(self._argv(sys.executable, node, DATA), self._views[node])
         variables |= self.fuse.environment(DATA) | {
-            SDK_OUTPUT_VARIABLE: self._assertions_file(node, DATA, PRIVATE)
+            SDK_OUTPUT_VARIABLE: self._assertions_file(node, DATA, PRIVATE),
+            "GOMAXPROCS": pick(Streams(self.plan.seed).stream(f"virtual/go/{node}"), GO_PROCESSORS),
         }
         self.hosts[node].start(
             argv, variables, [*self._options_of(node), "--directory", str(DATA)], on_site=self.site_listener

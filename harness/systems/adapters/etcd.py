@@ -16,6 +16,7 @@ from splitbrain.harness.systems.adapters.etcd_gateway import (
 )
 from splitbrain.harness.systems.adapters.guarded import Guarded
 from splitbrain.harness.systems.adapters.http import BadStatus, NotConnected
+from splitbrain.harness.systems.adapters.polling import PollConnections
 from splitbrain.harness.systems.contract import PANICS, Node, System
 from splitbrain.harness.systems.custom_faults import fault
 
@@ -23,6 +24,8 @@ ALIKE = 50  # revisions from one that all members tell of to the next
 ADMIN_TIMEOUT_S = 3.0
 #: A new member exits if it cannot reach the others; until it has a log, it is started again.
 _JOINING = 'while :; do "$@"; code=$?; test -d etcd/member/wal && exit $code; sleep 0.5; done'
+
+_POLLS = PollConnections(lambda address, timeout_s: Gateway(address, 2379, timeout_s))
 
 
 class Etcd(Coordination, Guarded, System):
@@ -58,7 +61,7 @@ class Etcd(Coordination, Guarded, System):
         return ["sh", "-c", _JOINING, "join", *self.start(node), "--initial-cluster-state=existing"]
 
     def leads(self, node: Node) -> int | bool:
-        said = Gateway(node.address, 2379, self.look_timeout_s).call("maintenance/status")
+        said = _POLLS.poll(node.address, self.look_timeout_s, lambda etcd: etcd.call("maintenance/status"))
         return int(said["raftTerm"]) if said["leader"] == said["header"]["member_id"] else False
 
     def server_version(self, node: Node) -> str:

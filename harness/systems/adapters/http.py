@@ -30,11 +30,25 @@ class BadStatus(Exception):
         self.body = body
 
 
+class _Connection(http.client.HTTPConnection):
+    """Sends the head and the body of a request in one segment, so that the server wakes once."""
+
+    _unsent = b""
+
+    def send(self, data: Any) -> None:
+        self._unsent += data
+
+    def getresponse(self) -> http.client.HTTPResponse:
+        request, self._unsent = self._unsent, b""
+        super().send(request)
+        return super().getresponse()
+
+
 class Http:
     """A client of one server; used for one request at a time."""
 
     def __init__(self, address: str, port: int, timeout_s: float) -> None:
-        self._connection = http.client.HTTPConnection(address, port, timeout=timeout_s)
+        self._connection = _Connection(address, port, timeout=timeout_s)
 
     def ask(self, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None) -> Any:
         """The answer, as JSON where it is that.

@@ -7,11 +7,12 @@ from typing import Any
 
 import redis
 
+from splitbrain.harness.systems.adapters.polling import PollConnections
 from splitbrain.harness.systems.contract import PANICS, Node, Refused, System
 
 SENTINEL_PORT = 26379
 CAS = "return redis.call('get', KEYS[1]) == ARGV[1] and redis.call('set', KEYS[1], ARGV[2]) and 1 or 0"
-#: Each poll of a node opens a connection, and the driver's default handshake would cost more than the poll itself.
+#: Clients reconnect often, and the driver's default handshake costs more than an operation.
 NO_HANDSHAKE: dict[str, Any] = {
     "protocol": 2,
     "socket_keepalive": False,
@@ -58,8 +59,7 @@ class Redis(System):
                 raise Refused(f"the sentinel at {address} has not discovered all nodes yet")
 
     def leads(self, node: Node) -> bool:
-        with connection_to(node.address, self.look_timeout_s) as db:
-            return bool(db.role()[0] == b"master")
+        return _POLLS.poll(node.address, self.look_timeout_s, lambda db: bool(db.role()[0] == b"master"))
 
     def server_version(self, node: Node) -> str:
         info: Any = connection_to(node.address, self.look_timeout_s).info("server")
@@ -102,3 +102,6 @@ def connection_to(address: str, timeout_s: float, port: int = 6379) -> redis.Red
     return redis.Redis(
         address, port, socket_timeout=timeout_s, retry=once, single_connection_client=True, **NO_HANDSHAKE
     )
+
+
+_POLLS = PollConnections(connection_to)

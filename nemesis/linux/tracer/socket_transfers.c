@@ -9,7 +9,7 @@ static struct socket_result failure(int error) { return (struct socket_result){.
 static struct socket_result transfer_part(struct thread *thread, struct socket_call call) {
   struct socket *socket = thread->call.socket;
   bool is_plain = !(call.first & ~(MSG_DONTWAIT | MSG_NOSIGNAL)) && call.done_bytes == 0;
-  bool is_known = socket->state & SOCKET_IS_STEADY && is_plain && (call.operation == SEND || socket->unread_size > 0);
+  bool is_known = is_plain && (call.operation == SEND ? socket->state & SOCKET_IS_STEADY : socket->unread_size > 0);
   if (!is_known || !defer_call(socket->inode, call)) return forward(thread, call);
   if (call.operation == SEND) return (struct socket_result){.value = call.payload.iov_len};
   struct iovec data = {socket->unread,

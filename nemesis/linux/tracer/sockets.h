@@ -7,8 +7,8 @@
  * Every message from the simulator lists the sockets whose state has changed. That lets the tracer answer poll, select
  * and epoll by itself.
  *
- * A switch to the simulator costs more than all the rest of a call. So on a steady socket, whose short transfers have a
- * known result, the tracer completes them itself, and reports them in order with its next message.
+ * A switch to the simulator costs more than all the rest of a call. So the tracer itself completes a short send on a
+ * steady socket, and a receive of input that it has a copy of. It reports them in order with its next message.
  */
 #pragma once
 #include "calls.h"
@@ -49,7 +49,7 @@ struct socket {
   uint16_t state;
   struct interest *interests;
   struct socket *next; /* in its bucket */
-  char *unread;        /* if the socket is steady, this may point to a copy of all its input */
+  char *unread;        /* may point to a copy of all its input */
   size_t unread_size;
   char preview[PREVIEW_BYTES_MAX];
 };

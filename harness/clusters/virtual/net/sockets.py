@@ -7,13 +7,13 @@ import functools
 import socket
 from collections.abc import Callable
 
-from splitbrain.harness.clusters.virtual.net.abi import Address
+from splitbrain.harness.clusters.virtual.net.abi import READABLE, Address
 from splitbrain.harness.clusters.virtual.net.internet import Interface
 from splitbrain.harness.clusters.virtual.net.ip_socket import DONE, IpSocket, would_block
 from splitbrain.harness.clusters.virtual.net.tcp import TcpSocket
 from splitbrain.harness.clusters.virtual.net.udp import UdpSocket
 from splitbrain.harness.sim.kernel.failures import os_error
-from splitbrain.nemesis.linux.tracer.control import CHANGE, IS_STEADY, Operation, SocketCall, SocketResult
+from splitbrain.nemesis.linux.tracer.control import CHANGE, Operation, SocketCall, SocketResult
 
 #: An operation that does not change the table is the method of a socket with its name.
 _METHODS = {operation.value: operation.name.lower() for operation in Operation}
@@ -63,7 +63,7 @@ class SocketTable:
         for inode, events in self._events.items():
             sock = self._sockets.get(inode)
             state = sock.state() if sock is not None else 0
-            preview = sock.preview() if state & IS_STEADY and isinstance(sock, TcpSocket) else b""
+            preview = sock.preview() if state & READABLE and isinstance(sock, TcpSocket) else b""
             changes.append(CHANGE.pack(inode, state, events, len(preview)) + preview)
         self._events.clear()
         return changes

@@ -134,24 +134,29 @@ class TcpSocket(IpSocket):
             state |= WRITABLE
         return state | LINGERS if self.options.lingers and self.options.linger_s else state
 
-    def _is_steady(self) -> bool:
-        """Return whether short transfers and a close cannot wait, fail, or affect this host's other sockets."""
-        connection, sender, chosen = self._connection, self._connection.sender, self.options
-        if sender is None or sender.is_local or connection.state != ESTABLISHED or connection.is_read_shut:
-            return False
-        if (
-            chosen.receive_timeout_us
+    def _is_plain(self) -> bool:
+        """Return whether it is connected, and has no option that changes when a call waits."""
+        connection, chosen = self._connection, self.options
+        return connection.state == ESTABLISHED and not (
+            connection.is_read_shut
+            or chosen.receive_timeout_us
             or chosen.linger_s
             or chosen.unsent_low_water
             or chosen.receive_low_water > 1
-        ):
+        )
+
+    def _is_steady(self) -> bool:
+        """Return whether a short send and a close cannot wait, fail, or affect this host's other sockets."""
+        sender = self._connection.sender
+        if sender is None or sender.is_local or not self._is_plain():
             return False
         return 2 * (sender.queued() + DEFERRED_BYTES_MAX) <= sender.capacity()
 
     def preview(self) -> bytes:
-        """Return all its input, if that is short."""
+        """Return all its input, if that is short and reading it cannot unblock the peer."""
         unread = self._connection.unread
-        return bytes(unread) if len(unread) <= PREVIEW_BYTES_MAX else b""
+        is_known = 0 < len(unread) <= PREVIEW_BYTES_MAX < self._connection.window() and self._is_plain()
+        return bytes(unread) if is_known else b""
 
     def peer(self) -> Address | None:
         return None if self._connection.state in (CLOSED, SYN_SENT) else self._connection.remote

@@ -135,12 +135,12 @@ def test_a_request_that_is_read_with_its_end_is_not_begun(capfd):
 
     async def main():
         server = Server(system, answers)
-        for line in (
+        requests = (
             [0, "open", "c1", NODES, 5.0, "register", {}],
             [1, "do", "c1", "write", "x", 1],
             [2, "close", "c1"],
-        ):
-            server.receive(json.dumps(line))
+        )
+        server.receive(*map(json.dumps, requests))
         async with asyncio.timeout(10):
             while not answers.getvalue():  # noqa: ASYNC110 - it is a file
                 await asyncio.sleep(0.001)
