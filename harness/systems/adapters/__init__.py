@@ -15,7 +15,7 @@ from splitbrain.harness.errors import ConfigError, SetupError, unknown_name
 from splitbrain.harness.systems.contract import System
 
 SHARED = frozenset(
-    "bao_node etcd_gateway guarded http leases pysyncobj_node sql transactions words znodes".split()  # noqa: SIM905
+    "bao_node etcd_gateway guarded http leases polling pysyncobj_node sql transactions words znodes".split()  # noqa: SIM905
 )  # modules that several adapters use
 
 
