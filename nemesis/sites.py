@@ -18,7 +18,7 @@ class Visit:
         call: such as `rename(state.tmp, state)`.
         site: the call without numbers in file names, and with the thread's previous call if there are no `callers`.
         callers: a digest of the call stack, or 0. Unlike `site`, it differs between builds.
-        is_recovering: the node has restarted, and has not yet sent anything to a client.
+        is_recovering: the node has restarted, and no poll has found it ready yet.
         functions: once the thread is held, the innermost callers that have symbols.
     """
 

@@ -7,7 +7,7 @@ meet the rename. So the chance of a visit is in inverse proportion to how often 
 from __future__ import annotations
 
 import zlib
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Sequence
 
 from splitbrain.nemesis.plan.trigger import Trigger
@@ -15,7 +15,9 @@ from splitbrain.nemesis.sites import Visit
 
 SITES_MAX = 5000
 CHANCE_MAX = 0.5  # or the first of several rare sites would hide the others
-RECOVERY_CHANCE = 0.15
+NEW_RECOVERY_SITE_CHANCE = 0.15
+#: A node serves for a while before a poll finds it ready. A site with so many ordinary visits is no part of recovery.
+ORDINARY_VISITS = 10
 RECENT_MS = 1000
 LEAD_MS_MAX = 200
 
@@ -28,6 +30,7 @@ class Census:
         #: The sites of the last `RECENT_MS`, oldest first, with their time and effect. Only they compete for faults.
         self._recent: OrderedDict[tuple[str, int], tuple[float, str]] = OrderedDict()
         self._sites_by_effect: Counter[str] = Counter()
+        self._recovery_visits: dict[str, Counter[tuple[str, int]]] = defaultdict(Counter)  # by effect
         #: By node and site: the last millisecond with a visit, the one before that, and the visits in the last.
         self._latest: dict[tuple[str, str], tuple[int, int, int]] = {}
 
@@ -36,7 +39,10 @@ class Census:
         key = visit.site, visit.callers
         if key not in self._visits and len(self._visits) >= SITES_MAX:
             return False
-        if not visit.is_recovering:
+        visit.is_recovering &= self._visits[key] < ORDINARY_VISITS
+        if visit.is_recovering:
+            self._recovery_visits[visit.effect][key] += 1
+        else:
             self._note_recent(key, visit.effect, now_ms)
         self._visits[key] += not visit.is_recovering
         last_ms, earlier_ms, count = self._latest.get((visit.node, visit.site), (-1, -1, 0))
@@ -55,7 +61,7 @@ class Census:
     def chance(self, visit: Visit, when: Trigger, now_ms: float) -> float:
         """Return the probability that a visit triggers a fault which has a rate."""
         if visit.is_recovering:
-            return RECOVERY_CHANCE
+            return self._recovery_chance(visit, when)
         if (
             zlib.crc32(f"{visit.site}{visit.callers}".encode()) * (2 * when.seed + 1) % 997
             >= 997 * when.share
@@ -64,6 +70,13 @@ class Census:
         sites = sum(self._sites_by_effect[effect] for effect in when.effects or self._sites_by_effect)
         interval_s = (1 + now_ms / 1000) / self._visits[visit.site, visit.callers]
         return min(CHANCE_MAX, when.rate_hz * interval_s / (sites * when.share))
+
+    def _recovery_chance(self, visit: Visit, when: Trigger) -> float:
+        """Choose one of the sites of earlier recoveries. With a fixed chance, the late ones would rarely be hit."""
+        key, visits = (visit.site, visit.callers), self._recovery_visits[visit.effect]
+        if visits[key] == 1:
+            return NEW_RECOVERY_SITE_CHANCE
+        return float(key == list(visits)[when.seed % len(visits)])
 
     def address_of(self, visit: Visit) -> tuple[int, int]:
         """Return a time, and how many visits of this site by this node lie between it and the latest one.

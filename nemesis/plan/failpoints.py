@@ -13,7 +13,7 @@ from splitbrain.nemesis.draws import chance, deck, integer, log_uniform, pick
 from splitbrain.nemesis.plan.faults import Disk, Fault, Hold, Kill, Pause, PowerLoss
 from splitbrain.nemesis.plan.trigger import Trigger
 
-Window = list[tuple[Fault, Trigger]]
+Window = list[tuple[Fault, Trigger | None]]
 
 HOLDS_MS = (2.0, 150.0)
 HOLDS_HZ = 3.0
@@ -21,11 +21,13 @@ DOWN_MS = (5.0, 100.0)
 ERROR_MS = 200.0
 KILLS_PER_WINDOW = 3.0  # a rate; the first visit that is chosen ends the search
 PAUSE_SHARE = 0.6  # of a window
-RECOVERY_CRASH_CHANCE = 0.3  # more would keep a server in its start-up
+RECOVERY_CRASH_CHANCE = 0.5  # more would keep a server in its start-up
 #: Frequent kills prevent rare work such as snapshots, so some runs use only a part of the sites.
 SHARES = (1.0, 1.0, 0.3)
 ACTIONS = ("kill", "kill", "hold and kill", "hold and kill", "hold and kill")
-CLUSTER_ACTIONS = (*ACTIONS, "kill all", "pause")
+CLUSTER_ACTIONS = (*ACTIONS, "kill all", "pause", "failover")
+#: An election makes few file changes, so one of the first few is chosen. The hold lets two polls see the new leader.
+FAILOVER_SITES, FAILOVER_HOLDS_MS = 5, (250.0, 400.0)
 
 
 def draw_holds(nodes: Sequence[str], _random: Random) -> Iterator[Fault]:
@@ -46,6 +48,9 @@ def draw_windows(nodes: Sequence[str], random: Random, length_ms: float) -> Iter
         return round(log_uniform(random, *limits))
 
     for action in deck(random, CLUSTER_ACTIONS if len(nodes) > 1 else ACTIONS):
+        if action == "failover":
+            yield _draw_failover(nodes, random, length_ms)
+            continue
         times = 1 + round(HOLDS_HZ * length_ms / 1000)
         window: Window = [(next(holds), at_site(hold_ms=draw_ms(HOLDS_MS), rate_hz=HOLDS_HZ, times=times))]
         if action == "pause":
@@ -55,8 +60,30 @@ def draw_windows(nodes: Sequence[str], random: Random, length_ms: float) -> Iter
             delay_ms = 0.0 if action == "kill" else draw_ms(HOLDS_MS)
             window.append((fault, ending(hold_ms=draw_ms(DOWN_MS), delay_ms=delay_ms, effects=("file",))))
         if chance(random, RECOVERY_CRASH_CHANCE):
-            window.append((kill, ending(hold_ms=draw_ms(DOWN_MS), effects=("file",), recovering=True)))
+            in_recovery = partial(
+                ending, seed=integer(random, 0, 1 << 30), effects=("file",), recovering=True
+            )
+            window.append((kill, in_recovery(hold_ms=draw_ms(DOWN_MS))))
         yield window
+
+
+def _draw_failover(nodes: Sequence[str], random: Random, length_ms: float) -> Window:
+    """Kill the leader, and then all nodes at a site of the election. They restart together when the window ends.
+
+    The old leader has then missed the election, and may ask for a vote that a node has given but not saved.
+    """
+    site = Trigger(
+        on="site",
+        effects=("file",),
+        recovering=False,
+        skip=integer(random, 0, FAILOVER_SITES - 1),
+        delay_ms=round(log_uniform(random, *FAILOVER_HOLDS_MS)),
+        hold_ms=length_ms,
+    )
+    return [
+        (Kill(aim="leader", nodes=(nodes[0],)), None),
+        (Kill(aim="all", nodes=tuple(nodes)), site),
+    ]
 
 
 def draw_disk_windows(nodes: Sequence[str], random: Random, length_ms: float) -> Iterator[Window]:

@@ -113,3 +113,28 @@ def test_random_failpoints_shrink_to_one_kill(cli, project):
     faults = json.loads((project / shrunk["run_dir"] / "plan.json").read_text())["faults"]
     kills = [fault["when"]["site"].split()[0] for fault in faults if fault["fault"]["fault"] == "kill"]
     assert (kills, len(faults) <= 2) == (["write(state)"], True)
+
+
+@pytest.mark.long
+def test_a_default_sweep_finds_a_vote_that_is_sent_before_it_is_saved(cli, tmp_path, inline_workers):
+    shutil.copy(SUPPORT / "small_raft.py", tmp_path)
+    system = ("--system", "small_raft.py:SmallRaft", "--system-option", "defect=early-vote")
+    sweeps = (
+        cli("sweep", "--cluster", "virtual", *system, "--seeds", f"{first}:{first + 10}", cwd=tmp_path)
+        for first in range(0, 200, 10)
+    )
+    assert any(done.returncode == 1 and "Election Safety" in done.stdout + done.stderr for done in sweeps)
+
+
+def test_recovery_ends_for_a_node_that_has_no_connection_to_a_client(cli, tmp_path):
+    shutil.copy(SUPPORT / "small_raft.py", tmp_path)
+    kill = {"fault": "kill", "aim": "named", "nodes": ["n1"]}
+    site = {"on": "site", "site": "send(*)", "hold_ms": 50, "recovering": False}
+    faults = [
+        {"id": "a", "start_ms": 0, "stop_ms": 100, "fault": kill},
+        {"id": "b", "start_ms": 1500, "stop_ms": 2500, "fault": kill, "when": site},
+    ]
+    (tmp_path / "faults.json").write_text(json.dumps(faults))
+    load = ("--rate", 5, "--time-limit", 3, "--recovery", 0, "--seed", 1, "--fault-plan", "faults.json")
+    cli("run", "--cluster", "virtual", "--system", "small_raft.py:SmallRaft", *load, cwd=tmp_path)
+    assert [event["id"] for event in results_of(tmp_path)["fault_events"]] == ["a", "b", "b.1"]

@@ -63,6 +63,11 @@ class ClaimRecorder:
         self._claim: tuple[int, int] | None = None  # the incarnation and its term
         self._polls = 0  # that gave this claim
 
+    @property
+    def is_confirmed(self) -> bool:
+        """Whether the last two responses claimed the same leadership."""
+        return self._claim is not None and self._polls > 1
+
     def take(self, term: int | None) -> None:
         """Record a response: the term that the node leads, True if it has no number, or None from a follower."""
         name = self._node.name

@@ -61,6 +61,7 @@ class Monitor:
         self.first_leaders: dict[str, int | None] = {}
         self._polled: dict[str, Any] = {}  # the latest status from each node's own polls
         self._polled_claims = leaders.Claims(self._service.leader_term)
+        self._confirmed: set[str] = set()  # the nodes that led in their last two polls
         self._leader: str | None = None  # as it was last published
         self._is_sharded = False  # the healthy cluster had several leaders, and followers
         self._log: LogFollower | None = None
@@ -163,7 +164,13 @@ class Monitor:
                 term = self._service.leader_term(status)
                 recorder.take(None if term is True and self.claims.is_leaderless else term)
                 self._publish_leader()
-            await asyncio.sleep(max(interval_s, self._machines.poll_s_min))
+            if recorder.is_confirmed and self._polled[name] is not None:
+                self._confirmed.add(name)
+            else:
+                self._confirmed.discard(name)
+            # Costly polls are frequent only during an election, where a brief leadership would be missed.
+            is_stable = self._confirmed or self.claims.is_leaderless
+            await asyncio.sleep(max(interval_s, self._machines.poll_s_min if is_stable else 0))
 
     def _publish_leader(self) -> None:
         known = self._polled_claims.nodes()

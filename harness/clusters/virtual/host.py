@@ -102,7 +102,7 @@ class Host:
         self.root, tracee.control.on_disk_call = Path(f"/proc/{process.pid}/root"), self.on_disk_call
         if on_site is not None:
             self._sites = tracee.control.sites = HostSites(
-                self.name, on_site, self._sockets, self.root, self.release, is_restart=self._incarnation > 1
+                self.name, on_site, self._sockets, self.root, self.release
             )
         self._running, self.exit_code, self._due_us = (tracee, process), None, NEVER_US
         self.wake(below(rng, START_DELAY_US_MAX))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import functools
 import os
@@ -48,7 +49,7 @@ from splitbrain.harness.systems.base import Service
 from splitbrain.nemesis.linux import backend
 from splitbrain.nemesis.linux.damage import inflict
 from splitbrain.nemesis.linux.tracer import preload_of
-from splitbrain.nemesis.sites import SiteListener
+from splitbrain.nemesis.sites import SiteListener, Visit
 from splitbrain.nemesis.target import Damage, DiskRule, LinkProbe, ProcessState
 
 #: Each node draws one. Go makes a quarter fewer calls on one processor, but two give more interleavings.
@@ -58,7 +59,7 @@ GO_PROCESSORS = ("1", "1", "1", "2")
 class VirtualMachines(Machines):
     """Traced processes of this machine, on simulated links."""
 
-    poll_s_min = 0.3  # more frequent polls would cost more CPU time than a moderate load
+    poll_s_min = 0.5  # more frequent polls would cost more CPU time than a moderate load
 
     def __init__(self, plan: Plan, service: Service, directory: Path, tracer: Path) -> None:
         super().__init__(plan, service, directory, backend.choose(backend.parse("")))
@@ -170,8 +171,15 @@ class VirtualMachines(Machines):
             "GOMAXPROCS": pick(Streams(self.plan.seed).stream(f"virtual/go/{node}"), GO_PROCESSORS),
         }
         self.hosts[node].start(
-            argv, variables, [*self._options_of(node), "--directory", str(DATA)], on_site=self.site_listener
+            argv,
+            variables,
+            [*self._options_of(node), "--directory", str(DATA)],
+            on_site=self._on_site if self.site_listener else None,
         )
+
+    def _on_site(self, visit: Visit) -> asyncio.Future[None] | None:
+        visit.is_recovering = not self.nodes[visit.node].incarnations[-1].was_ready
+        return self.site_listener(visit) if self.site_listener else None
 
     async def read_assertions(self, node: str) -> bytes:
         return read_local_assertions(

@@ -36,13 +36,10 @@ class HostSites:
         sockets: SocketTable,
         root: Path,
         release: Callable[[int], None],
-        *,
-        is_restart: bool,
     ) -> None:
         self.holds: set[int] = set()
         self._node, self._listener, self._sockets, self._root = node, listener, sockets, root
         self._release_thread = release
-        self._is_recovering = is_restart
         self._previous: dict[int, str] = {}  # the last site of each thread
         self._held: Visit | None = None
 
@@ -52,9 +49,7 @@ class HostSites:
         previous, self._previous[call.tid] = self._previous.get(call.tid), general
         site = f"{general} after {previous}" if previous and not call.callers else general
         # A server logs in hundreds of places, which would take most of the faults.
-        visit = Visit(
-            self._node, effect, text, site, 0 if effect == "log" else call.callers, self._is_recovering
-        )
+        visit = Visit(self._node, effect, text, site, 0 if effect == "log" else call.callers)
         if (hold := self._listener(visit)) is None:
             return False
         self._held = visit
@@ -75,7 +70,6 @@ class HostSites:
     def _describe_send(self, inode: int) -> tuple[Effect, str, str]:
         local, remote = self._sockets.ends_of(inode)
         if remote is not None and remote[0] == CLIENTS_ADDRESS:
-            self._is_recovering = False
             text = "send(client)"
         else:
             port = remote[1] if remote is not None and local[1] in EPHEMERAL_PORTS else local[1]
