@@ -32,6 +32,7 @@ from splitbrain.checkers.linear.witness import WitnessError, replay, verify
 from splitbrain.checkers.models import Model, Register, by_key, reaches_of, uses_revisions
 from splitbrain.checkers.models.descriptions import described
 from splitbrain.checkers.models.objects import Machine
+from splitbrain.checkers.models.registers import ReportingKv
 from splitbrain.checkers.models.validation import (
     ImpureError,
     ModelTimeout,
@@ -199,8 +200,12 @@ class Check:
         return self.spent - before
 
     def _is_straight(self, key: Hashable) -> bool:
-        """For a user's model, whose steps are slow, try to find an order with few of them."""
-        if self.algorithm != "auto" or not isinstance(self.model, UserModel) or reaches_of(self.model):
+        """For a model whose steps run in Python, try to find an order with few of them."""
+        if (
+            self.algorithm != "auto"
+            or not isinstance(self.model, UserModel | ReportingKv)
+            or reaches_of(self.model)
+        ):
             return False
         from splitbrain.checkers.linear.compiled_search import straight_order  # noqa: PLC0415  (rule 2)
 
@@ -211,10 +216,14 @@ class Check:
             return False
         problem = compile_problem(operations, self.model)
         order = straight_order(problem, meter)
-        self.spent += meter.used
         if order is None:
             self._tried[key] = problem
-        else:
+        return self._accept_order(key, order, meter)
+
+    def _accept_order(self, key: Hashable, order: Sequence[Operation] | None, meter: Meter) -> bool:
+        """Verify the order that a heuristic has found, and return whether it found one."""
+        self.spent += meter.used
+        if order is not None:
             self._settle(key, Outcome(True, 0, meter.used, "wgl-dfs"))
             self._prove(key, order)
         return order is not None
@@ -223,26 +232,25 @@ class Check:
         """Try to decide a long history of a queue or stack: see `checkers.linear.observed_containers`."""
         if self.algorithm != "auto" or type(self.model) is not Machine or len(self.operations(key)) <= SHORT:
             return False
-        from splitbrain.checkers.linear.observed_containers import applies, counting, guided  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear import observed_containers as observed  # noqa: PLC0415  (rule 2)
 
         operations = self.operations(key)
-        if not applies(self.model, operations):
+        if not observed.applies(self.model, operations):
             return False
-        for model, proves in ((counting(self.model), False), (guided(self.model, operations), True)):
-            meter = self._meter(key, self.budget.configurations // 4)
-            if meter is None:
-                return False
-            problem = compile_problem(operations, model)
-            outcome = self._plain(problem, meter)
-            self.spent += meter.used
-            if outcome.valid is proves:
-                self._settle(key, outcome)
-                if proves:
-                    self._prove(key, replay(problem, Levels(problem), outcome.trail))
-                else:
-                    self._weaker[key] = model
-                return True
-        return False
+        meter = self._meter(key, self.budget.configurations // 4)
+        if meter is None:
+            return False
+        counting = observed.counting(self.model)
+        outcome = self.compiled(compile_problem(operations, counting), meter, wants_table=False)
+        self.spent += meter.used
+        if outcome.valid is False:
+            self._settle(key, outcome)
+            self._weaker[key] = counting
+            return True
+        meter = self._meter(key, self.budget.configurations // 4)
+        return meter is not None and self._accept_order(
+            key, observed.guided_order(self.model, operations, meter), meter
+        )
 
     def _by_zones(self) -> list[Hashable]:
         """The keys that it cannot decide: not registers with values written once."""
@@ -378,7 +386,9 @@ class Check:
     def _first_search(self, key: Hashable) -> tuple[int, Callable[[Problem, Meter], Outcome]]:
         """Return the configurations and the search of a key's first attempt."""
         count = len(self.operations(key))
-        if isinstance(self.model, UserModel) or reaches_of(self.model):  # a table would be slow, or infinite
+        if isinstance(self.model, UserModel | ReportingKv) or reaches_of(
+            self.model
+        ):  # a table would be too large
             return _PLAIN_SHARE + 4 * EASY_PER_OPERATION * count, partial(self.compiled, wants_table=False)
         return (_PLAIN_SHARE, self._plain) if count < _PLAIN_SHARE else (2 * count, self.compiled)
 

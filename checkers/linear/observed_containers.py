@@ -1,22 +1,22 @@
-"""Models that shorten the search of a queue or stack whose history has ``size`` or ``peek``.
+"""Shortcuts for the search of a queue or stack whose history has ``size`` or ``peek``.
 
 `checkers.linear.containers` cannot prove such a history, and a plain search tries every order of concurrent puts long
-before a take shows the right one. `guided` allows fewer orders, so what it finds is a linearization. `counting` allows
-more, so what it refutes is a violation.
+before a take shows the right one. `guided_order` puts elements in the order of their takes, and may find a
+linearization. The model `counting` allows more orders, so what it refutes is a violation.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import replace
-from typing import Any
+from collections import defaultdict
+from collections.abc import Hashable, Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, NamedTuple
 
 from splitbrain.checkers.history import Operation
-from splitbrain.checkers.linear.problem import NEVER
+from splitbrain.checkers.linear.problem import NEVER, Exhausted, Meter
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State
 from splitbrain.checkers.models.objects import Machine
-
-_OUT_OF_ORDER = Inconsistent("is taken in another order")
 
 
 def applies(model: Machine, operations: Sequence[Operation]) -> bool:
@@ -32,22 +32,102 @@ def _names(model: Machine) -> tuple[str, str]:
     return ("push", "pop") if "push" in model.steps else ("enqueue", "dequeue")
 
 
-def guided(model: Machine, operations: Sequence[Operation]) -> Machine:
-    """Return the model that rejects a put if the times of the takes contradict its position."""
-    put, take = _names(model)
-    takes = {one.result: (one.call, one.ret) for one in operations if one.f == take and one.ret is not None}
-    untaken = min((one.call for one in operations if one.f == take and one.ret is None), default=NEVER), NEVER
+class _Configuration(NamedTuple):
+    """The elements, the number of operations that were called, and the places of those not yet in the order."""
 
-    def leaves_before(one: Any, other: Any) -> bool:
-        return takes.get(one, untaken)[1] < takes.get(other, untaken)[0]
+    state: Any
+    called: int
+    pending: tuple[int, ...]
 
-    def step(state: Any, new: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
-        if model.name == "priority-queue":
+
+def guided_order(model: Machine, operations: Sequence[Operation], meter: Meter) -> list[Operation] | None:
+    """Search depth first for a linearization. A failure proves nothing."""
+    guide = _Guide(model, operations)
+    stack, seen = [guide.moves(guide.with_calls((), 0, []))], set[int]()
+    order: list[Operation] = []
+    with suppress(Exhausted):
+        while stack:
+            del order[len(stack) - 1 :]
+            move = next((move for move in stack[-1] if hash(move[1]) not in seen), None)
+            if move is None:
+                stack.pop()
+                continue
+            operation, after = move
+            order.append(operation)
+            if guide.is_complete(after):
+                return order
+            meter.spend(len(seen))
+            seen.add(hash(after))
+            stack.append(guide.moves(after))
+    return None
+
+
+class _Guide:
+    """Orders and prunes the moves of the search by the time at which each element leaves."""
+
+    def __init__(self, model: Machine, operations: Sequence[Operation]) -> None:
+        self._model = model
+        self._put, take = _names(model)
+        self._operations = [one for one in operations if one.ret is not None or one.f in {self._put, take}]
+        self._rets = [NEVER if one.ret is None else one.ret for one in self._operations]
+        takes = [one for one in operations if one.f == take]
+        untaken = min((one.call for one in takes if one.ret is None), default=NEVER)
+        self._earliest = defaultdict(
+            lambda: untaken, {one.result: one.call for one in takes if one.ret is not None}
+        )
+        self._latest = defaultdict(
+            lambda: NEVER, {one.result: one.ret for one in takes if one.ret is not None}
+        )
+
+    def with_calls(self, state: Any, called: int, pending: list[int]) -> _Configuration:
+        """Add the operations that are called before the first pending one returns."""
+        deadline = min((self._rets[place] for place in pending), default=NEVER)
+        while called < len(self._operations) and self._operations[called].call < deadline:
+            pending.append(called)
+            deadline, called = min(deadline, self._rets[called]), called + 1
+        return _Configuration(state, called, tuple(pending))
+
+    def is_complete(self, configuration: _Configuration) -> bool:
+        """Whether only indeterminate operations are left."""
+        return all(self._rets[place] == NEVER for place in configuration.pending)
+
+    def moves(self, configuration: _Configuration) -> Iterator[tuple[Operation, _Configuration]]:
+        """Yield each operation that may come next, with the configuration after it."""
+        state, called, pending = configuration
+        puts = (self._rets[place] for place in pending if self._operations[place].f == self._put)
+        for place in sorted(pending, key=partial(self._rank, put_deadline=min(puts, default=NEVER))):
+            operation = self._operations[place]
+            after = self._step(state, operation)
+            if after is None or (after is state and operation.ret is None):
+                continue
+            yield operation, self.with_calls(after, called, [other for other in pending if other != place])
+            if after is state:  # an observation that is possible now never has to wait
+                return
+
+    def _rank(self, place: int, put_deadline: int) -> tuple[int, int]:
+        """Observations come first, and then the earliest deadline. Puts share theirs, and follow their takes."""
+        operation, ret = self._operations[place], self._rets[place]
+        if operation.f != self._put:
+            is_observation = operation.f in {"size", "peek"} or (ret < NEVER and operation.result is None)
+            return -1 if is_observation else ret, 0
+        earliest, latest = self._earliest[operation.argument], self._latest[operation.argument]
+        if ret == latest == NEVER or self._model.name == "priority-queue":
+            return ret, 0
+        return put_deadline, -earliest - latest if self._put == "push" else earliest + latest
+
+    def _step(self, state: Any, operation: Operation) -> Any:
+        """Return the next state; None if the model rejects the operation, or the takes contradict a put's position."""
+        if operation.f != self._put:
+            after = self._model.step(state, operation)
+            return None if isinstance(after, Inconsistent) else after
+        new: Any = operation.argument
+        if self._model.name == "priority-queue":
             return tuple(sorted((*state, new)))
-        is_wrong = any(leaves_before(old, new) if put == "push" else leaves_before(new, old) for old in state)
-        return _OUT_OF_ORDER if is_wrong else (*state, new)
-
-    return replace(model, steps={**model.steps, put: (Effect.GENERAL, step)})
+        if self._put == "push":
+            is_wrong = min(map(self._latest.__getitem__, state), default=NEVER) < self._earliest[new]
+        else:
+            is_wrong = self._latest[new] < max(map(self._earliest.__getitem__, state), default=-1)
+        return None if is_wrong else (*state, new)
 
 
 def counting(model: Machine) -> Machine:
@@ -59,7 +139,15 @@ def counting(model: Machine) -> Machine:
         "peek": (Effect.PURE, lambda count, *_: count),
         "size": (Effect.PURE, _size),
     }
-    return Machine(model.name, 0, steps)
+    return Machine(model.name, 0, steps, operation_symmetry=_without_element)
+
+
+def _without_element(operation: Operation) -> Hashable:
+    return (
+        operation.f,
+        operation.status,
+        operation.result if operation.f == "size" else operation.result is None,
+    )
 
 
 def _take(count: int, _argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001

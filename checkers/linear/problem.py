@@ -157,7 +157,8 @@ def _without_pure_infos(operations: Sequence[Operation], model: Model) -> tuple[
 
 
 def _compile_any(kept: Sequence[Operation], effects: Sequence[int], model: Model) -> Problem:
-    keys = list(map(attrgetter("f", "argument", "result", "status", *details_of(model)), kept))
+    kind_of = getattr(model, "operation_symmetry", None)  # see `checkers.models.objects.Machine`
+    keys = list(map(kind_of or attrgetter("f", "argument", "result", "status", *details_of(model)), kept))
     return Problem(kept, keys, effects, model.initial(), lambda state, at: model.step(state, kept[at]))
 
 

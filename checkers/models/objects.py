@@ -36,6 +36,7 @@ class Machine:
         steps: by ``f``, the effect and ``(state, argument, result, known) -> state | Inconsistent``.
         numeric: whether arguments must be numbers, but where `optional` says that there may be none.
         optional: the operations that may be asked without an argument.
+        operation_symmetry: if given, operations for which it returns the same are interchangeable.
     """
 
     name: str
@@ -44,6 +45,7 @@ class Machine:
     numeric: bool = False
     by_key: bool = True
     optional: frozenset[str] = frozenset()
+    operation_symmetry: Callable[[Operation], Hashable] | None = None
 
     @property
     def uses(self) -> Mapping[str, Use]:

@@ -13,13 +13,13 @@ from splitbrain.checkers.linear.oracle import is_linearizable
 NEXT = {"fifo-queue": lambda held: held[0], "stack": lambda held: held[-1], "priority-queue": min}
 
 
-def records(rng, model, count):
+def records(rng, model, count, reach=20):
     """Overlapping operations of a correct container."""
     put, take = ("push", "pop") if model == "stack" else ("enqueue", "dequeue")
     held, rows = [], []
-    for turn, value in enumerate(rng.sample(range(count), count), 3):
+    for turn, value in enumerate(rng.sample(range(count), count), reach):
         f, first = rng.choice((put, put, take, take, "size", "peek")), NEXT[model](held) if held else None
-        row = {"f": f, "start": 10 * turn - rng.randrange(20), "end": 10 * turn + rng.randrange(20)}
+        row = {"f": f, "start": 10 * turn - rng.randrange(reach), "end": 10 * turn + rng.randrange(reach)}
         rows.append(row | ({"value": value} if f == put else {"result": len(held) if f == "size" else first}))
         held = [*held, value] if f == put else [one for one in held if (f, one) != (take, first)]
     return rows
@@ -32,6 +32,14 @@ def test_a_long_history_is_decided_in_few_steps(model):
     next(row for row in rows[500:] if row["f"] == "size")["result"] += 9
     verdict = check_linearizable(history_of(rows), model, budget=budget)
     assert (verdict.valid, "while the size was" in str(verdict.evidence)) == ("invalid", True)
+
+
+@pytest.mark.parametrize("model", NEXT)
+@pytest.mark.parametrize("seed", range(3))
+def test_many_concurrent_operations_need_few_steps(model, seed):
+    rows = records(random.Random(seed), model, 2000, reach=60)
+    rows = [row for row in rows if row["f"] != "peek"]
+    assert check(rows, model, budget=Budget(configurations=200_000)).valid == "valid"
 
 
 @pytest.mark.parametrize("model", NEXT)
