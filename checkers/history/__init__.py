@@ -217,11 +217,13 @@ class History:
         reinterpret: a function of further ``--field`` values and an ``--order``; None if nothing is ambiguous.
         is_parsed: whether a reader made the history, so that `model` and `checkers` come from data, not from a program.
         reread: a function that reads the file for a user-defined model; None if that would give the same events.
+        read_recorded: a function that returns the uninterpreted events, if the file is laid out as that of a run.
         is_line_order: whether the order of the events counts even where their times are equal.
         ordered_clients: for some times, the one client whose events at that time get order numbers in its own order.
     """
 
     reread: Callable[[ModelTerms], History] | None = None
+    read_recorded: Callable[[], Sequence[Op] | None] | None = None
     is_line_order: bool = False
     ordered_clients: Mapping[int, int] | None = None
     is_parsed: bool = False
@@ -285,7 +287,7 @@ class History:
     def with_lines(self, lines: Sequence[Op]) -> History:
         """Return a copy of this history with different events."""
         other = History(())
-        vars(other).update(vars(self), lines=lines, reread=None)
+        vars(other).update(vars(self), lines=lines, reread=None, read_recorded=None)
         vars(other).pop("operations", None)
         return other
 
@@ -324,7 +326,7 @@ class History:
 
     def __getstate__(self) -> dict[str, Any]:
         """Leave out the functions, which cannot be pickled and may hold the text of the file."""
-        return vars(self) | {"locate": None, "reinterpret": None, "reread": None}
+        return vars(self) | {"locate": None, "reinterpret": None, "reread": None, "read_recorded": None}
 
     def __copy__(self) -> History:
         other = History(())

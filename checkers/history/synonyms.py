@@ -10,27 +10,55 @@ from splitbrain.checkers.history import READS, WRITES, History
 from splitbrain.checkers.history.calls import calls_of, completed_steps
 
 #: Operations whose answer only says whether they took effect.
-ACKNOWLEDGED = WRITES | {"cas", "enqueue", "offer", "push", "release", "unlock"}
+ACKNOWLEDGED = WRITES | {"cas", "enqueue", "enq", "offer", "push", "release", "unlock"}
 #: Operations for which the answer ``false`` means that they did not take effect.
 REFUSABLE = ACKNOWLEDGED | {"append", "acquire", "lock", "txn"}
+#: Operations that take an element out of a queue or stack, and those that remove a key or a given element.
+TAKES = frozenset({"dequeue", "deq", "poll", "take", "pop"})
+REMOVALS = frozenset({"delete", "del", "remove"})
 #: Names that mean the same to every model.
 SPELLINGS: Mapping[str, str] = {
     "lock": "acquire",
     "unlock": "release",
-    "offer": "enqueue",
+    **dict.fromkeys(("offer", "enq"), "enqueue"),
+    "deq": "dequeue",
+    **dict.fromkeys(("len", "length"), "size"),
     "del": "delete",
     "read-init": "read",
     **dict.fromkeys(("increment", "incr", "inc", "incrby"), "add"),
     **dict.fromkeys(("decrement", "decr", "dec", "decrby"), "subtract"),
     "contains?": "contains",
 }
-_SYNONYMS = {**SPELLINGS, "get": "read", "put": "write", "read": "get", "set": "write", "poll": "dequeue"}
+#: For a name that a model lacks, the names that it may have for that operation.
+_SYNONYMS = {
+    **{name: (usual,) for name, usual in SPELLINGS.items()},
+    **dict.fromkeys(("poll", "take"), ("dequeue",)),
+    "get": ("read",),
+    "read": ("get",),
+    "put": ("write", "enqueue"),
+    "set": ("write",),
+    "add": ("enqueue",),
+    "insert": ("add",),
+    "delete": ("remove",),
+    "remove": ("delete",),
+}
 FINAL_READ = "final-read"
+
+
+def synonym_in(known: Collection[str], f: str) -> str | None:
+    """Return the known name of an operation, if it has one.
+
+    >>> synonym_in({"get", "put", "delete"}, "remove"), synonym_in({"enqueue", "dequeue"}, "put")
+    ('delete', 'enqueue')
+    """
+    if f == "insert" and f not in known and "remove" not in known:  # a counter's add is no insertion
+        return None
+    return next((name for name in (f, *_SYNONYMS.get(f, ())) if name in known), None)
 
 
 def in_terms_of(history: History, known: Collection[str], fs: Collection[str]) -> History:
     """Rename the operations `fs` of a history to the names in `known`, and mark final reads if those are known."""
-    names = {f: _SYNONYMS[f] for f in fs if f not in known and _SYNONYMS.get(f) in known}
+    names = {f: name for f in fs if f not in known and (name := synonym_in(known, f))}
     if FINAL_READ in known and any(op.final for op in history.samples):
         return _with_final_reads(in_terms_of(history, set(known) - {FINAL_READ}, fs))
     if not names:

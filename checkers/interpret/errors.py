@@ -1,7 +1,8 @@
-"""The meaning of the error of a read or a cas.
+"""The meaning of the error of a read, removal or cas, and of a result that may stand for no value.
 
-Such an operation counts as failed or indeterminate, which constrains nothing. If its error means that the key was
-absent, or that the value differed, a violation could pass. That reading is the stricter one, so it is tried on a pass.
+An operation with an error counts as failed or indeterminate, which constrains nothing. If the error means that the key
+was absent, or that the value differed, a violation could pass. That reading is the stricter one, so it is tried on a
+pass. A sentinel such as -1 counts as a value, so its other reading is tried on a violation.
 """
 
 from __future__ import annotations
@@ -12,20 +13,25 @@ from fnmatch import fnmatchcase
 from msgspec.structs import replace
 
 from splitbrain.checkers.history import READS, WRITES, History, Op, is_mismatch
-from splitbrain.checkers.history.assumptions import VALID, Alternative, Assumption
+from splitbrain.checkers.history.assumptions import INVALID, UNUSED, VALID, Alternative, Assumption
 from splitbrain.checkers.history.events import Events
+from splitbrain.checkers.history.synonyms import REMOVALS, TAKES
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.interpret.fields import FieldMapping
 from splitbrain.checkers.interpret.vocabulary import hints_at, is_unrelated_error, outcome_of
 
-#: The name of these assumptions in ``--field ignore=``.
-REASONS = "reasons"
+#: The names of these assumptions in ``--field ignore=``.
+REASONS, SENTINELS = "reasons", "sentinels"
+_LOOKUPS = READS | TAKES | {"peek"}
 #: For each meaning that an error can have, the operations that it applies to, and its description.
 _MEANINGS = {
-    "absent": (READS | {"dequeue", "pop", "poll", "peek"}, "there was no value"),
+    "absent": (_LOOKUPS | REMOVALS, "there was no value"),
     "mismatch": (frozenset({"cas"}), "the value was not the expected one"),
 }
 _ALL, _LISTED_MAX = "*", 3
+_NULL_WORDS = frozenset({"nil", "(nil)", "<nil>", "null", "none", "empty", "absent", "missing", "undefined"})
+#: Objects start empty, so a sentinel shows among the first events.
+_SENTINEL_EVENTS = 1000
 
 
 def _has_error(op: Op) -> bool:
@@ -34,14 +40,17 @@ def _has_error(op: Op) -> bool:
 
 def with_stated_meanings(lines: Sequence[Op], mapping: FieldMapping) -> Sequence[Op]:
     """Apply ``--field absent=TEXT`` and ``--field mismatch=TEXT``."""
+    sentinels = {text for meaning, text in mapping.errors if meaning == "absent"}
 
     def restated(op: Op) -> Op:
+        if _is_lookup(op) and _spelling(op) in sentinels:
+            return replace(op, value=None)
         for meaning, pattern in mapping.errors if _has_error(op) else ():
             if op.f not in _MEANINGS[meaning][0] or not _matches(str(op.error), pattern):
                 continue
             if meaning == "mismatch" and mapping.terms is None:
                 return replace(op, type="fail", error=meaning)
-            return replace(op, type="ok", value=None if meaning == "absent" else False, error=None)
+            return replace(op, type="ok", value=None if op.f in _LOOKUPS else False, error=None)
         return op
 
     return list(map(restated, lines)) if mapping.errors else lines
@@ -54,14 +63,11 @@ def _matches(error: str, pattern: str) -> bool:
 
 
 def may_be_answer(op: Op, *, needs_hint: bool = True) -> bool:
-    """Whether the error of a completion may have one of the meanings. A stated failure needs unmistakable words."""
+    """Whether the error of a completion may have one of the meanings."""
     meaning = next((meaning for meaning, (fs, _) in _MEANINGS.items() if op.f in fs), None)
-    if meaning is None or not _has_error(op):
+    if meaning is None or not _has_error(op) or (op.type == "fail" and is_mismatch(op, bare=False)):
         return False
-    error = str(op.error)
-    if op.type == "fail":
-        return outcome_of(error) == meaning and not is_mismatch(op, bare=False)
-    return not is_unrelated_error(error) and (hints_at(meaning, error) or not needs_hint)
+    return not is_unrelated_error(str(op.error)) and (hints_at(meaning, str(op.error)) or not needs_hint)
 
 
 def assumptions_on_errors(
@@ -69,8 +75,8 @@ def assumptions_on_errors(
 ) -> Iterator[Assumption]:
     """Yield an assumption for each meaning that some errors could have; `flags` are field names that serve as errors.
 
-    An unfamiliar text counts, unless the file states outcomes, has that error on writes too, or reports that meaning
-    in another way.
+    An error that writes have too must name the meaning. So must that of a stated failure, if the file also reports the
+    meaning in another way. An error without any hint is tried only if the file has neither statuses nor another way.
     """
     if REASONS in history.ignored or not any(map(_has_error, history.samples)):
         return
@@ -79,26 +85,71 @@ def assumptions_on_errors(
     failures = {(op.type, op.f, op.error): op for op in events if _has_error(op) and op.error not in flags}
     general = {op.error for op in failures.values() if op.f in WRITES}
     for meaning, (fs, description) in _MEANINGS.items():
-        is_explicit = has_statuses or any(op.f in fs and _is_plainly_negative(op) for op in history.samples)
-        texts = sorted(
-            {
-                str(op.error)
-                for op in failures.values()
-                if op.f in fs and may_be_answer(op, needs_hint=is_explicit or op.error in general)
-            }
-        )
-        if texts:
-            fields = tuple(f"{meaning}={text}" for text in (texts if len(texts) <= _LISTED_MAX else [_ALL]))
+        has_other_way = any(op.f in fs and _is_plainly_negative(op) for op in history.samples)
+        tried, untried = set[str](), set[str]()
+        for op in (op for op in failures.values() if op.f in fs and may_be_answer(op, needs_hint=False)):
+            if op.error in general or (op.type == "fail" and has_other_way):
+                is_plausible = outcome_of(op.error) == meaning
+            else:
+                is_plausible = may_be_answer(op, needs_hint=has_statuses or has_other_way or op.f in REMOVALS)
+            (tried if is_plausible else untried).add(str(op.error))
+        for texts, overturns in ((sorted(tried), VALID), (sorted(untried - tried), ())):
+            if texts:
+                fields = tuple(
+                    f"{meaning}={text}" for text in (texts if len(texts) <= _LISTED_MAX else [_ALL])
+                )
+                yield Assumption(
+                    f"the error {show(texts[0], 60)}",
+                    overturns,
+                    (Alternative(fields, meaning=f"if it means that {description}"),),
+                    f"--field ignore={REASONS}",
+                    "was taken to say nothing about the data" if overturns else UNUSED,
+                )
+
+
+def _is_lookup(op: Op) -> bool:
+    return op.type == "ok" and op.f in _LOOKUPS
+
+
+def _spelling(op: Op) -> str | None:
+    """Spell a result as ``--field absent=`` takes it."""
+    if isinstance(op.value, str):
+        return op.value or '""'
+    return str(op.value).lower() if isinstance(op.value, int) else None
+
+
+def returns_null_word(op: Op) -> bool:
+    """Whether the result of a completion is a text such as ``"nil"`` or ``"NOT_FOUND"``."""
+    is_text = _is_lookup(op) and isinstance(op.value, str)
+    return is_text and (op.value.lower() in _NULL_WORDS or outcome_of(op.value) == "absent")
+
+
+def assumptions_on_sentinels(history: History) -> Iterator[Assumption]:
+    """Yield an assumption for a result that is never written, and that the file may have in place of null.
+
+    Without removals, a number is rather the initial value, which `checkers.judge.hints` suggests.
+    """
+    if SENTINELS in history.ignored or any(_is_lookup(op) and op.value is None for op in history.samples):
+        return
+    events = history.lines[:_SENTINEL_EVENTS]
+    written = {None} | {
+        _spelling(op) for op in events if op.type == "invoke" and op.f not in _LOOKUPS | REMOVALS
+    }
+    has_removals = not history.client_fs().isdisjoint(TAKES | REMOVALS)
+    for op in filter(_is_lookup, events):
+        is_zero = op.value in (0, -1) or (op.value == "" and op.f not in READS)
+        if (returns_null_word(op) or (has_removals and is_zero)) and _spelling(op) not in written:
             yield Assumption(
-                f"the error {show(texts[0], 60)}",
-                VALID,
-                (Alternative(fields, meaning=f"if it means that {description}"),),
-                f"--field ignore={REASONS}",
-                "was taken to say nothing about the data",
+                f"the result {show(op.value, 60)} of {op.f}",
+                INVALID,
+                (Alternative((f"absent={_spelling(op)}",), meaning="if it means that there was no value"),),
+                f"--field ignore={SENTINELS}",
+                "was taken for a value",
             )
+            return
 
 
 def _is_plainly_negative(op: Op) -> bool:
     if op.f == "cas":
         return op.type == "fail" and is_mismatch(op, bare=False)
-    return op.type == "ok" and op.value in (None, "")
+    return _is_lookup(op) and op.value in (None, "")

@@ -26,8 +26,8 @@ from splitbrain.checkers.interpret.times import Column, NoTimeError, columns_in,
 _IDS = ("id", "op_id", "opid", "request_id", "req_id", "call_id")
 _KINDS = ("type", "kind", "event")
 #: Porcupine's kind of an event is a boolean.
-_CALLS = frozenset({"call", "callevent", "invoke", "false", "0"})
-_RETURNS = frozenset({"return", "returnevent", "ret", "true", "1"})
+_CALLS = frozenset({"call", "callevent", "invoke", "start", "begin", "request", "false", "0"})
+_RETURNS = frozenset({"return", "returnevent", "ret", "end", "response", "true", "1"})
 #: Go writes zeros into these fields of a return.
 _OF_CALLS = frozenset({*CLIENTS, *NAMES, *REQUESTS, "key", "value"})
 _SAMPLE = 2000

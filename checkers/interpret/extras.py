@@ -30,7 +30,7 @@ from splitbrain.checkers.history.assumptions import (
     field_options,
 )
 from splitbrain.checkers.history.calls import hashable
-from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, REFUSABLE
+from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, REFUSABLE, REMOVALS
 from splitbrain.checkers.history.values import FALSE, freeze, same, show
 from splitbrain.checkers.interpret import vocabulary
 from splitbrain.checkers.interpret.field_table import (
@@ -177,6 +177,10 @@ class _Fields(FieldTable):
         values = (self.lines[place].value for place in self.clients if self.lines[place].type == "invoke")
         return {hashable(value[-1] if isinstance(value, list) and value else value) for value in values}
 
+    @cached_property
+    def _has_removals(self) -> bool:
+        return any(op.f in REMOVALS for op in self.lines)
+
     def apply_mapping(self, mapping: FieldMapping) -> None:
         """Rule 1."""
         sources = [one for one in mapping.sources if one.role in EXTRA_ROLES]
@@ -242,6 +246,8 @@ class _Fields(FieldTable):
                 continue
             if outcome == "absent" and op.f in READS:
                 lines[place] = _with_result(op, None)
+            elif outcome == "absent" and op.f in TAKERS | REMOVALS and not self.terms:
+                lines[place] = replace(op, value=False if op.f in {*REMOVALS, "contains"} else None)
             elif op.f == "cas" and (outcome == "mismatch" or (outcome == "refused" and not is_general)):
                 lines[place] = (
                     replace(op, value=False) if self.terms else replace(op, type="fail", error="mismatch")
@@ -319,10 +325,7 @@ class _Fields(FieldTable):
         self.absences.append(found)
 
     def _set_found(self, column: Sequence[Any]) -> None:
-        reporting = {self.lines[place].f for place in self.answered() if column[place] is True} & {
-            "delete",
-            "remove",
-        }
+        reporting = {self.lines[place].f for place in self.answered() if column[place] is True} & REMOVALS
         for place in self.answered():
             op = self.lines[place]
             if (op.f == "contains" or (op.f in reporting and not self.terms)) and isinstance(
@@ -366,9 +369,7 @@ class _Fields(FieldTable):
         for column in self.absences:
             self._set_found(column)
         stores_false = FALSE in self._written
-        refusable = (
-            CONDITIONAL if stores_false else CONDITIONAL | {"enqueue", "offer", "push", "release", "unlock"}
-        )
+        refusable = CONDITIONAL if stores_false else CONDITIONAL | (ACKNOWLEDGED - WRITES)
         refused = {
             p: "refused"
             for p in self.answered()
@@ -466,7 +467,7 @@ class _Fields(FieldTable):
             value = self.columns[name][place]
             if self.lines[place].f not in returning or isinstance(value, bool):
                 continue
-            if hashable(value) in self._written:
+            if hashable(value) in self._written or (self.lines[place].f == "cas" and value in (0, 1)):
                 rest[place] = None
             if rest[place] is None or outcome_of_code(name, value) is None or type(value) is int:
                 self.lines[place] = replace(self.lines[place], value=value)
@@ -489,10 +490,17 @@ class _Fields(FieldTable):
         """Make the value the answer of a line, or return it if it may be something else."""
         op = self.lines[place]
         if op.f in OPERATIONS and outcome_of(value) is not None and value not in self._written:
+            if op.f in REMOVALS and outcome_of(value) == "absent":
+                self.lines[place] = replace(op, value=False)
+                return None
             if op.value == value:  # the reader took the word for the answer
                 self.lines[place] = replace(op, value=None)
             return value
         if isinstance(value, bool) and op.f in REFUSABLE:
+            if (
+                value and op.f in WRITES and self._has_removals
+            ):  # the true of a removal may mean no more than this one
+                self.lines[place] = replace(op, value=True)
             return value
         if value is None or same(value, op.value) or is_keyed_result(op, value):
             return None
@@ -527,7 +535,7 @@ class _Fields(FieldTable):
 
     def _certain_outcomes(self, name: str, answered: Sequence[int]) -> dict[int, str] | None:
         column, outcomes = self.columns[name], {}
-        is_flag = vocabulary.flag_outcome(name) is not None or leaf(name) in RESULT_NAMES
+        is_flag = vocabulary.flag_outcome(name) is not None or may_hold_answers(name)
         is_conditional = (
             is_flag
             and vocabulary.flag_outcome(name) == "ok"

@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 
 from splitbrain.checkers.formats.positions import Where
 from splitbrain.checkers.history import READS, Op
+from splitbrain.checkers.history.synonyms import TAKES
 from splitbrain.checkers.history.values import freeze, same, show
 from splitbrain.checkers.interpret import vocabulary
 from splitbrain.checkers.interpret.records import is_client
@@ -24,7 +25,7 @@ EMPTY = (None, "", 0)
 #: Operations that a correct system may refuse.
 CONDITIONAL = frozenset({"cas", "acquire", "lock"})
 #: Operations that return a value.
-TAKERS = READS | {"dequeue", "pop", "poll", "peek", "size", "generate", "contains", "drain"}
+TAKERS = READS | TAKES | {"peek", "size", "generate", "contains", "drain"}
 
 _UNSET: Any = object()
 

@@ -14,7 +14,7 @@ import io
 import re
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import cache, partial
+from functools import cache
 from pathlib import Path
 from typing import IO, Any
 
@@ -30,7 +30,6 @@ from splitbrain.checkers.history import (
     CheckerCall,
     History,
     HistoryError,
-    ModelTerms,
     NoHistoryError,
     Op,
     collector_paused,
@@ -39,7 +38,7 @@ from splitbrain.checkers.history.assumptions import VALID, Assumption, field_opt
 from splitbrain.checkers.interpret import etcd, readers, scanning
 from splitbrain.checkers.interpret.detection import FORMATS, HEAD_BYTES, detect_format, format_of_head
 from splitbrain.checkers.interpret.fields import FieldMapping, Fields, mapping_of
-from splitbrain.checkers.interpret.native import decode_line
+from splitbrain.checkers.interpret.native import decode_line, events_of_run
 from splitbrain.checkers.interpret.order import ORDERS
 from splitbrain.checkers.interpret.reading import Reading
 from splitbrain.checkers.interpret.records import TAKE_VALUES, field_of
@@ -201,23 +200,36 @@ def _scan(
             history = history_from(reading, source, order, mapping)
         except HistoryError:  # the general reader has the values of all fields for its suggestions
             return None
-    if mapping.terms is None and not (reading.regular and reading.is_as_recorded(uses_keys=True)):
-        history.reread = partial(_reread, lambda: unpack.Text(text(), False), form, source, order, mapping)
+    if not (reading.regular and reading.is_as_recorded(uses_keys=True)):
+        _allow_rereading(history, reading, lambda: unpack.Text(text(), False), order, mapping)
     return history
 
 
-def _reread(
-    text: Callable[[], unpack.Text],
-    form: str,
-    source: str,
-    order: str,
-    mapping: FieldMapping,
-    terms: ModelTerms,
-) -> History:
-    try:
-        return _parse(text(), form, source, order, mapping_of(mapping, terms))
-    except OSError as error:
-        raise unreadable(source, error) from None
+def _allow_rereading(
+    history: History, reading: Reading, text: Callable[[], unpack.Text], order: str, mapping: FieldMapping
+) -> None:
+    """Give the history the functions that read its file again: for user code, and with the times of another field."""
+    source = history.source
+
+    def read_text() -> unpack.Text:
+        try:
+            return text()
+        except OSError as error:
+            raise unreadable(source, error) from None
+
+    form = reading.format
+    if any(option.startswith("time=") for one in history.assumptions for option in one.mappings):
+        history.reinterpret = lambda more, other="": _parse(
+            read_text(), form, source, other or order, mapping.extended(more)
+        )
+    if mapping.terms is None:
+        history.reread = lambda terms: _parse(read_text(), form, source, order, mapping_of(mapping, terms))
+    if (
+        reading.told.is_native
+        and (form, order) == ("jsonl", "auto")
+        and mapping == mapping_of((), mapping.terms)
+    ):
+        history.read_recorded = lambda: events_of_run(read_text().data, source)
 
 
 def _short_name(file: unpack.Place) -> str:
@@ -299,9 +311,9 @@ def _parse(
         with collector_paused():
             history = _scan(io.BytesIO(data), form, source, order, mapping, lambda: data) if scans else None
             if history is None:
-                history = history_from(readers.read(data, form, source, mapping), source, order, mapping)
-                if mapping.terms is None:
-                    history.reread = partial(_reread, lambda: text, form, source, order, mapping)
+                reading = readers.read(data, form, source, mapping)
+                history = history_from(reading, source, order, mapping)
+                _allow_rereading(history, reading, lambda: text, order, mapping)
     except ValueError as error:
         # Processes, indexes and times become integers in many places, and Python rejects the longest ones.
         digits = None if isinstance(error, HistoryError) else _TOO_MANY_DIGITS.search(data)

@@ -137,7 +137,7 @@ class _Parts:
         truncation = next((part.truncation for part in parts if part.truncation), "")
         joined = Parsed(records, parts[0].format, self._where, header=headers[0], truncation=truncation)
         reading = read_parsed(joined, self._source, self._mapping)
-        if order == "auto":
+        if order == "auto" and not reading.regular:  # the reader of etcd's reports has ordered them
             has_times = reading.timed or any(time is not None for time in reading.times or ())
             if not has_times and (
                 not reading.numbered or len({op.index for op in reading.lines}) < len(reading.lines)

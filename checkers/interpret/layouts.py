@@ -59,6 +59,7 @@ from splitbrain.checkers.interpret.span_fields import REQUESTS, RESPONSES
 from splitbrain.checkers.interpret.span_times import (
     SECOND,
     RecordedTimes,
+    assumptions_on_unit,
     decode_times,
     duration_units,
     take_times,
@@ -216,8 +217,13 @@ class ScannedRecords:
         rows = [{field_of(name): value for name, value in record.items()} for record in records]
         if etcd.is_request(rows[0].get("input")):
             raise UnusualError
-        calls, returns = self._span_times(take_times(rows))
+        written = take_times(rows)
+        calls, returns = self._span_times(written)
         indexes, clients = self._clients(rows)
+        has_numbers = self._kind_of_times(written.returns) in (int, float)
+        if written.duration_field and not has_numbers:  # texts may have units
+            written = written._replace(returns=self._decode(self._codes(written.returns)))
+        assumptions = assumptions_on_unit(written, map(clients.__getitem__, indexes), calls, returns)
         found, rests, notes = spans.take_spans(
             rows, self._form, "", str, self._mapping.terms, values_of=self._values_of
         )
@@ -247,6 +253,7 @@ class ScannedRecords:
             notes=notes,
             extras=extras,
             is_whole=True,
+            assumptions=assumptions,
             names_processes=clients != [None],
             has_statuses=spans.has_statuses(rows),
             is_complete=True,

@@ -51,6 +51,14 @@ def read_native(data: bytes, source: str) -> Reading | None:
     return with_header(reading, header).cut_off(truncation)
 
 
+def events_of_run(data: bytes, source: str) -> Sequence[Op] | None:
+    """Return the events of a file in the form that a run writes: all fields, numbered clients, and indexes from 0."""
+    reading = read_native(data, source)
+    events = () if reading is None else reading.lines
+    invoking = {type(op.process) for op in events if op.type == "invoke" and op.process != "nemesis"}
+    return events if invoking == {int} and all(op.index == place for place, op in enumerate(events)) else None
+
+
 def _own_lines(body: bytes) -> list[Op] | None:
     """Decode all lines at once; None unless they are as splitbrain writes them."""
     try:

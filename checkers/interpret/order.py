@@ -1,7 +1,7 @@
 """The order of events, which the lines of a file need not have: people sort what they export, and join logs.
 
 Rules of this module
-    1. A unique ``index`` on each line states the order.
+    1. A unique ``index`` on each line states the order, unless the times show logs that were numbered after joining.
     2. Otherwise the candidates are the order of the lines and that of the times, in which equal times are concurrent.
        An order in which a process completes what it has not invoked is no candidate.
     3. Neither is that of lines that are clearly arranged by something else: newest first, or in runs of rising times
@@ -13,11 +13,12 @@ Rules of this module
 
 from __future__ import annotations
 
+import re
 from array import array
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from functools import cached_property
-from itertools import chain
-from typing import NamedTuple
+from itertools import chain, pairwise
+from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
@@ -36,8 +37,14 @@ from splitbrain.checkers.history.assumptions import EITHER, INVALID, Alternative
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.values import freeze
 from splitbrain.checkers.interpret.records import is_client
+from splitbrain.checkers.interpret.vocabulary import may_hold_times
 
 ORDERS = ("auto", "index", "time", "lines")
+_UNUSED_FIELD = re.compile(r'the field "([^"]+)"')
+#: A time since 1970 is at least this, in any unit.
+_EPOCH_SECONDS_MIN = 1_200_000_000
+_SAMPLE = 256
+_UNIT_RATIOS = (10**3, 10**6, 10**9)
 _BY_TIME = Alternative(order="time", meaning="if all times are from one clock")
 _BY_LINES = Alternative(order="lines", meaning="if each line was written when its event happened")
 
@@ -87,14 +94,17 @@ class FileOrder:
                 timed=self._timed and is_rising(_comparable(self._field("time_ns")), 0)
             )
         if order != "time" and self._numbered and not self._repeats_indexes:
-            return self._by_index()
+            ordered = self._by_index()
+            is_open = order == "auto" and not ordered.notes and not self._timed
+            return ordered._replace(assumptions=self._on_index(read_times)) if is_open else ordered
         if order == "index" and self._numbered and is_rising(self._indexes, 0):
             return self._unmoved()
         times = () if order == "index" else self._field("time_ns") if self._timed else read_times()
         times = _with_notes(self._lines, times)
         known = times if isinstance(times, array) else [time for time in times if time is not None]
         if len(known) == len(self._lines):
-            return self._by_time(known, is_chosen=order == "time")
+            ordered = self._by_time(known, is_chosen=order == "time")
+            return ordered._replace(assumptions=(*ordered.assumptions, *_on_units(known)))
         if order != "auto":
             raise HistoryError(f"{self._source}: not every line has a unique {order}: choose another --order")
         return self._partly_timed(times) if known else self._unmoved()
@@ -184,6 +194,22 @@ class FileOrder:
         moved = self._moved(sort_order(self._indexes), self._field("time_ns"))
         return moved._replace(notes=(self._note("index", self._field("index"), fall),))
 
+    def _on_index(self, read_times: Callable[[], Sequence[int | None]]) -> tuple[Assumption, ...]:
+        try:
+            times: Any = _with_notes(self._lines, read_times())
+        except HistoryError:  # the index does not need them
+            return ()
+        if not times or (not isinstance(times, array) and None in times):
+            return ()
+        keys = _comparable(times)
+        if (fall := first_fall(keys)) < 0 or not self._is_grouped(keys):
+            return ()
+        return (
+            Assumption(
+                _subject(times, fall), EITHER, (_BY_TIME,), "--order index", "was taken from the index"
+            ),
+        )
+
     def _note(self, name: str, keys: Sequence[int], fall: int) -> str:
         return (
             f"{self._source}: events were sorted by {name}, because the file has them out of order (it lists {name} "
@@ -201,7 +227,7 @@ class FileOrder:
         order = self._places()[::-1] if is_reversed else sort_order(keys)
         times_pair, split = self._pairing(order, keys)
         lines_pair = alternates(self._places(), self._processes, self._labels)
-        subject = f"the order of events (time {times[fall]} stands below time {times[fall - 1]})"
+        subject = _subject(times, fall)
         if lines_pair and not times_pair and not is_chosen:
             chosen = "was taken from the lines, because by its times a process would complete what it has not invoked"
             return self._unmoved(Assumption(subject, chosen=chosen))
@@ -286,6 +312,28 @@ class FileOrder:
             f"{len(times)} lines (first on {without})"
         )
         return self._unmoved()._replace(notes=(note,))
+
+
+def _subject(times: Sequence[int], fall: int) -> str:
+    return f"the order of events (time {times[fall]} stands below time {times[fall - 1]})"
+
+
+def assumptions_on_times(unused: Iterable[Assumption]) -> Iterator[Assumption]:
+    """For a file without times or indexes, yield the assumption that none of its unused fields holds times."""
+    names = (match[1] for one in unused if (match := _UNUSED_FIELD.match(one.subject)))
+    others = tuple(replace(_BY_TIME, fields=(f"time={name}",)) for name in names if may_hold_times(name))
+    if others:
+        yield Assumption("the order of events", EITHER, others, _BY_LINES.option, "was taken from the lines")
+
+
+def _on_units(times: Sequence[int]) -> Iterator[Assumption]:
+    """Yield a doubt if a sample of the times has the same date in two units, as the logs of two programs may."""
+    for low, high in pairwise(sorted(times[:: 1 + len(times) // _SAMPLE])):
+        if low >= _EPOCH_SECONDS_MIN and any(
+            abs(high // ratio - low) < low // 10_000 for ratio in _UNIT_RATIOS
+        ):
+            subject = f"the jump from time {low} to {high}, which looks like a change of unit,"
+            yield Assumption(subject, EITHER, (), "write all times in one unit", "was taken for a pause")
 
 
 def _comparable(values: Sequence[int]) -> Column:

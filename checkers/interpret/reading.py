@@ -15,12 +15,16 @@ from splitbrain.checkers.history import CheckerCall, History, HistoryError, Op
 from splitbrain.checkers.history.assumptions import Assumption
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.interpret.clients import number_clients
-from splitbrain.checkers.interpret.errors import assumptions_on_errors, with_stated_meanings
+from splitbrain.checkers.interpret.errors import (
+    assumptions_on_errors,
+    assumptions_on_sentinels,
+    with_stated_meanings,
+)
 from splitbrain.checkers.interpret.extras import Interpretation, interpret
 from splitbrain.checkers.interpret.field_table import Columns
 from splitbrain.checkers.interpret.fields import NO_MAPPING, RESERVED, FieldMapping
 from splitbrain.checkers.interpret.keyed_values import KEYED, PAIRS, apart, by_key
-from splitbrain.checkers.interpret.order import FileOrder
+from splitbrain.checkers.interpret.order import FileOrder, assumptions_on_times
 from splitbrain.checkers.interpret.recorded import may_have_keys, with_keys
 from splitbrain.checkers.interpret.records import complete, is_client, named_txn
 from splitbrain.checkers.interpret.times import NoTimeError, moments
@@ -126,6 +130,10 @@ class Reading:
             )
             flags = {name.removeprefix(RESERVED) for name in self.extras}
             history.assumptions += tuple(assumptions_on_errors(history, flags, has_statuses=has_statuses))
+            history.assumptions += () if mapping.terms else tuple(assumptions_on_sentinels(history))
+        has_order = self.numbered or self.timed or any(time is not None for time in self.times or ())
+        if order == "auto" and not has_order:
+            history.assumptions += tuple(assumptions_on_times(history.assumptions))
         if any(one.alternatives for one in history.assumptions) or (mapping.terms and KEYED in history.notes):
             history.reinterpret = lambda more, other="": self.history(
                 source, other or order, mapping.extended(more)

@@ -320,7 +320,7 @@ class _MapReader(_Reader):
         """Whether `checkers.interpret.order` would leave the events as they are, without an assumption."""
         times = self.table.time.column()
         by_time = not self.scanner.timed or is_rising(times, 0 if reading.timed else 1)
-        is_stated = order == "auto" and reading.numbered
+        is_stated = order == "auto" and reading.numbered and (reading.timed or is_rising(times, 0))
         return (
             order in {"auto", "lines"} and is_rising(self.table.index.column(), 1) and (is_stated or by_time)
         )

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Hashable, Iterable, Sequence
+from itertools import islice, pairwise
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.compiled.span_order import (
@@ -10,6 +11,7 @@ from splitbrain.checkers.compiled.span_order import (
 )
 from splitbrain.checkers.formats.positions import Where
 from splitbrain.checkers.history import HistoryError
+from splitbrain.checkers.history.assumptions import INVALID, VALID, Assumption
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.interpret.records import (
     says_nothing,
@@ -26,6 +28,7 @@ from splitbrain.checkers.interpret.times import (
 )
 
 SECOND = 10**9
+_SAMPLE = 1000
 #: The seconds since 1970 of the years 2001 to 2096. A time of this magnitude shows its unit.
 _EPOCH_SECONDS = range(10**9, 4 * 10**9)
 
@@ -99,6 +102,43 @@ def duration_units(
             f"give it as in --field {role}_ms={name}, with s, ms, us or ns"
         )
     return call, duration
+
+
+def assumptions_on_unit(
+    written: RecordedTimes, clients: Iterable[Hashable], calls: Iterable[int], returns: Iterable[int | None]
+) -> tuple[Assumption, ...]:
+    """Declare that durations without a unit were given that of the starts.
+
+    Durations that are too long make a client's operations overlap, and hide violations. Those that are too short would
+    fit between its operations a thousand times, and invent violations.
+    """
+    name = written.duration_field
+    if not name or written.return_unit or _kind(written.returns) is str:
+        return ()
+    by_client: dict[Hashable, list[tuple[int, int]]] = {}
+    for client, call, ret in islice(zip(clients, calls, returns, strict=True), _SAMPLE):
+        if client is not None and ret is not None and call < ret < NO_RETURN:
+            by_client.setdefault(client, []).append((call, ret))
+    room = [
+        (later - call) / (ret - call)
+        for spans in by_client.values()
+        for (call, ret), (later, _) in pairwise(sorted(spans))
+    ]
+    overturns = (
+        ()
+        if len(room) < 2
+        else VALID
+        if sorted(room)[len(room) // 2] < 1
+        else INVALID
+        if min(room) > 500
+        else ()
+    )
+    remedy = f"give it as in --field duration_ms={name}, with s, ms, us or ns"
+    return (
+        Assumption(
+            f'the unit of the field "{name}"', overturns, (), remedy, "was taken to be that of the starts"
+        ),
+    )
 
 
 def _with_durations(written: RecordedTimes, source: str) -> list[int | None]:

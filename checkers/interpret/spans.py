@@ -26,9 +26,9 @@ from splitbrain.checkers.compiled.span_order import (
     Schedule,
 )
 from splitbrain.checkers.formats.positions import Position, Where
-from splitbrain.checkers.history import READS, HistoryError, ModelTerms, Op, OpType
+from splitbrain.checkers.history import READS, WRITES, HistoryError, ModelTerms, Op, OpType
 from splitbrain.checkers.history.assumptions import field_options
-from splitbrain.checkers.history.synonyms import ACKNOWLEDGED
+from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, REMOVALS
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.interpret import etcd, recorded
 from splitbrain.checkers.interpret.extras import column_for
@@ -53,7 +53,7 @@ from splitbrain.checkers.interpret.span_fields import (
     only_value,
     usual_name,
 )
-from splitbrain.checkers.interpret.span_times import decode_times, take_times
+from splitbrain.checkers.interpret.span_times import assumptions_on_unit, decode_times, take_times
 from splitbrain.checkers.interpret.times import column_of, duration_of, end_of
 from splitbrain.checkers.interpret.vocabulary import leaf, outcome_of
 
@@ -62,6 +62,8 @@ _STATES = ("status", "outcome", "success", "type")
 _KNOWN = FIELDS.union(("input", "result"), CLIENTS, NAMES, ARGUMENTS, ANSWERS, ERRORS, _STATES, OLD, NEW)
 #: Recorders also write these after a timeout, so together with an error they leave the outcome unknown.
 _VAGUE_FAILURES = frozenset({"failed", "failure", "false"})
+_ABSENT = 'a read with an error such as "key not found" counts as a read of null'
+_MISMATCH = 'a cas with an error such as "value mismatch" counts as proof that the value differed'
 _GROUPS = (*REQUESTS, *RESPONSES)
 
 
@@ -136,7 +138,8 @@ def read_spans(
     if terms is None and etcd.is_request(rows[0].get("input")):
         located = (etcd.Located(record, where(place)) for place, record in enumerate(records))
         return etcd.read_report(located, (), source)
-    calls, returns = decode_times(take_times(rows), source, where)
+    written = take_times(rows)
+    calls, returns = decode_times(written, source, where)
     clients = [client_of(recorded_client(row)) for row in rows]
     spans, rests, notes = take_spans(rows, form, source, where, terms)
     lines = _lines(clients, spans, calls, returns)
@@ -148,6 +151,7 @@ def read_spans(
         notes=notes,
         extras=extra_columns(rests, lines),
         is_whole=True,
+        assumptions=assumptions_on_unit(written, clients, calls, returns),
         has_statuses=has_statuses(rows),
         names_processes=any(client is not None for client in clients),
     )
@@ -215,14 +219,21 @@ def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Co
     filled = {
         (op.f, name) for op in lines if op.type == "ok" for name, value in rests[op.index].items() if value
     }
+    # A field that is 0 in every write shows that the 0 of a removal may be padding too.
+    padded = {
+        name
+        for op in lines
+        if op.type == "ok" and op.f in WRITES
+        for name, value in rests[op.index].items()
+        if value == 0 and (op.f, name) not in filled
+    }
     for place, op in enumerate(lines if any(rests) else ()):
         others = RESPONSES if op.type == "invoke" else REQUESTS
         for name, value in rests[op.index].items():
             group, _, inner = name.partition(".")
+            may_be_padding = op.f in ACKNOWLEDGED or (op.f in REMOVALS and name in padded)
             is_answer = (
-                group in RESPONSES
-                and op.f not in READS
-                and (op.f not in ACKNOWLEDGED or (op.f, name) in filled)
+                group in RESPONSES and op.f not in READS and (not may_be_padding or (op.f, name) in filled)
             )
             is_zero = value == "" or (type(value) is int and value == 0 and not is_answer)
             is_filler = is_zero and (inner or group) in _KNOWN  # Go writes every field of a struct
@@ -259,6 +270,7 @@ def _take_span(fields: dict[str, Any], written: set[str], where: Position, notes
         ]
         result = _take(fields, answers)
         if outcome_of(error) == "absent" and not is_stated:
+            notes.setdefault(_ABSENT)
             return Span(f, key, revision=revision)
         return Span(f, key, None, result, kind, error, revision)
     argument = _take(fields, _WRITTEN_PATHS)
@@ -269,6 +281,7 @@ def _take_span(fields: dict[str, Any], written: set[str], where: Position, notes
     if f == "cas" and error is None and is_refused:
         return Span(f, key, argument, None, "fail", "mismatch")
     if f == "cas" and kind == "info" and not is_stated and outcome_of(error) == "mismatch":
+        notes.setdefault(_MISMATCH)
         return Span(f, key, argument, None, "fail", "mismatch")
     return Span(f, key, argument, argument, kind, error, revision)
 

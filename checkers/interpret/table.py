@@ -1,8 +1,8 @@
 """Histories as tables: CSV with a header, as spreadsheets, databases and pandas write it.
 
 Rules of this module
-    1. The separator is the one that makes the header's names ours; lines above the header and empty rows are passed
-       over.
+    1. The separator is the one that makes the header's names ours; lines above the header are skipped, and so are
+       empty rows and the further headers of concatenated tables.
     2. Words such as ``nil`` and ``NULL`` are null, unless an operation writes just that word.
     3. A last row without a newline may have lost its end. It counts only where it has as many cells as another one, and
        its value is closed by a bracket or is known from before, and no longer one begins with it.
@@ -96,7 +96,8 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
     filled = list(rows_of(io.StringIO(text, newline=""), separator, place, source))
     if not filled:
         raise HistoryError(f"{source}: the CSV file has a quote that is never closed; export it again")
-    names = [field_of(name) for name in filled.pop(0)[1]]
+    header = filled[0][1]
+    names, filled = list(map(field_of, header)), [(line, row) for line, row in filled if row != header]
     truncation = ""
     if (
         not text.endswith("\n")

@@ -7,14 +7,15 @@ from functools import lru_cache
 from typing import Any
 
 from splitbrain.checkers.history import READS
-from splitbrain.checkers.history.synonyms import REFUSABLE
+from splitbrain.checkers.history.synonyms import REFUSABLE, REMOVALS, TAKES
 from splitbrain.checkers.interpret.records import OUTCOMES, field_of
 
 OPERATIONS = (
     READS
     | REFUSABLE
-    | {"set", "delete", "add", "subtract", "increment", "remove", "contains", "dequeue", "pop", "final-read"}
-    | {"poll", "peek", "size"}
+    | REMOVALS
+    | TAKES
+    | {"set", "add", "subtract", "increment", "contains", "final-read", "peek", "size"}
 )
 
 #: These match the whole of a text or of one of its clauses, reduced to its letters.
@@ -22,28 +23,47 @@ _AROUND = "(?:err|error|status|http)?(?:the)?(?:{})(?:error|exception)?"
 _NOT_THERE = "(?:is|was|does)?(?:not|nt)(?:found|exists?)"
 _ITEM = "(?:key|value|item|entry|record|row|object|document)"
 _NO_KEY = re.compile(_AROUND.format(f"no(?:such)?key(?:found)?|{_ITEM}{_NOT_THERE}"))
-_NOT_FOUND = re.compile(_AROUND.format(f"{_NOT_THERE}|enoent"))
+#: The fixed errors with which common client libraries report an absent key.
+_OF_LIBRARIES = (
+    "redisnil|sqlnorowsinresultset|mongonodocumentsinresult|memcachecachemiss|zknodedoesnotexist|"
+    "(?:leveldb|pebble|rocksdb)notfound"
+)
+_NOT_FOUND = re.compile(_AROUND.format(f"{_NOT_THERE}|enoent|{_OF_LIBRARIES}"))
 _MISMATCH = re.compile(
     _AROUND.format(
         "(?:cas|compare|value|version|revision|etag)*mismatch(?:ed)?|(?:failed)?precondition(?:failed)?|errversion"
     )
 )
-_TELLING = re.compile("key|found|exist|enoent|mismatch|precondition|version")
+_TELLING = re.compile("key|found|exist|enoent|mismatch|precondition|version|nil|result|miss")
 #: The name of a key inside a message: a quoted text, a word with a digit, or one between "key" and "not".
 _DATA = re.compile(r"""(?<![a-z])'[^']*'|"[^"]*"|[a-z]*\d[a-z\d]*|(?<=key_)[^_]+(?=_(?:not|does))""")
+_COMPONENT = (
+    r"(?:leader|primary|master|quorum|majority|replica|shard|region|cluster|partition|peer|member|host|server|route|"
+    r"session|checksum|protocol|(?<![a-z])(?:term|epoch)(?![a-z]))"
+)
 #: Errors of the network, the cluster or the client, which say nothing about the data.
-_UNRELATED = re.compile(
+_TRANSIENT = (
     r"time_?d?_?out|deadline|connect|conn(?:_|re)|socket|pipe|eof|network|unreach|unavail|transport|dial|reset|closed|"
-    r"leader|primary|master|quorum|majority|elect|replica|shard|region|cluster|partition|peer|member|host|server|route|"
-    r"(?<![a-z])(?:term|epoch|node|io|dns|tls)(?![a-z])|session|checksum|protocol|cancel|interrupt|abort|crash|kill|"
-    r"shut|stopped|down|busy|overload|throttl|limit|too_many|retry|again|internal|maybe|indeterm|refused|denied|auth|"
-    r"no_(?:response|reply|answer)|(?<!\d)5\d\d(?!\d)|^(?:true|1|error|unknown(?:_error)?)$"
+    r"(?<!s)elect|(?<![a-z])(?:io|dns|tls)(?![a-z])|interrupt|crash|kill|shut|stopped|down|busy|overload|throttl|"
+    r"limit|too_many|maybe|indeterm|refused|denied|auth|locked|pointer|not_ready|(?:no|empty)_(?:response|reply|answer)"
+)
+_UNRELATED = re.compile(
+    rf"{_TRANSIENT}|{_COMPONENT}|(?<![a-z])node(?![a-z])|cancel|abort|retry|again|internal|(?<!\d)5\d\d(?!\d)|"
+    r"^(?:true|1|error|unknown(?:_error)?)$"
+)
+#: Errors that stay unrelated despite a hint, because it is about a component: "leader not found", "no such host".
+_NOT_ABOUT_DATA = re.compile(
+    rf"{_TRANSIENT}|(?:such|find|missing|expected)_?(?:the_|a_)?{_COMPONENT}|no_{_COMPONENT}|"
+    rf"{_COMPONENT}(?:_?(?:id|version|is|was|does)|_[a-z]*\d+)*_?(?:not|n't|mis|nil|null|differ)"
 )
 _HINTS = {
     "absent": re.compile(
-        r"found|find|exist|missing|absent|such|empty|nil|null|no_?(?:value|row|node|data)|key|404"
+        r"found|find|(?:not|n'?t|non)_?exist|(?<![a-z])miss|missing|absent|such|empty|(?<![a-z])(?:nil|null)|"
+        r"no_?(?:value|row|node(?!s|_av)|data|doc|entry|item|record|result)|key_?error|unknown_?key|(?<!\d)404(?!\d)"
     ),
-    "mismatch": re.compile(r"match|condition|compar|expect|differ|cas|version|412"),
+    "mismatch": re.compile(
+        r"match|condition|compar|(?<!un)expect|differ|(?<![a-z])cas(?![te])|version|(?<!\d)412(?!\d)"
+    ),
 }
 _FAILURE = re.compile(
     r"^[45]\d\d$|^_\d+$|fail|err|abort|roll_?(?:ed_?)?back|reject|refus|den(?:y|ied)|conflict|cancel|discard|drop|"
@@ -58,6 +78,10 @@ _ANNOTATION = re.compile(
     r"(?:^|_)(?:latency|duration|elapsed|took|rtt|time|timestamp|ts|at|ns|us|ms|index|seq|sequence|position|link|"
     r"trace|span|uuid|node|host|server|endpoint|addr|address|replica|leader|term|attempts?|retry|retries|retried|weight|"
     r"debug|comment|note|level|logger|pid|run|seed|test)(?:$|_)|^(?:op|req|request|msg)_?id$"
+)
+_TIME_NAME = re.compile(
+    r"^(?:t|when|now|date|(?:t_?)?(?:ns|us|ms|nanos|micros|millis))$|^(?:unix|epoch_|wall|mono)|clock|stamp|time(?!_?d?_?out)|"
+    r"(?:^|_)(?:ts|at)(?:$|_)"
 )
 _KEY_NAME = re.compile(
     r"key|^(?:k|obj|object|reg|register|item|path|row|cell|var|variable|resource|name|lock|queue|slot|target)(?:_?id)?$"
@@ -104,11 +128,12 @@ def _outcome_of_word(text: str) -> str | None:
 def is_unrelated_error(text: str) -> bool:
     """Whether an error is known to say nothing about the data.
 
-    >>> [is_unrelated_error(text) for text in ("leader not found", "i/o timeout", "server: no such key", "E17")]
+    >>> [is_unrelated_error(text) for text in ("leader not found", "i/o timeout", "server returned 404", "E17")]
     [True, True, False, False]
     """
     outcome = outcome_of(text)
-    return outcome == "info" or (outcome not in _HINTS and _UNRELATED.search(field_of(text)) is not None)
+    pattern = _NOT_ABOUT_DATA if any(hints_at(meaning, text) for meaning in _HINTS) else _UNRELATED
+    return outcome == "info" or (outcome not in _HINTS and pattern.search(field_of(text)) is not None)
 
 
 def hints_at(meaning: str, text: str) -> bool:
@@ -148,6 +173,11 @@ def flag_outcome(path: str) -> str | None:
 def is_found_flag(path: str) -> bool:
     """Whether the name says that a read found its key."""
     return _FLAG_PREFIX.sub("", leaf(path)) in _FOUND_NAMES
+
+
+def may_hold_times(path: str) -> bool:
+    """Whether the name suggests the time of an event."""
+    return _TIME_NAME.search(leaf(path)) is not None
 
 
 def is_key_name(path: str) -> bool:

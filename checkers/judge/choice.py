@@ -37,7 +37,7 @@ from splitbrain.checkers.history.assumptions import (
 )
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.events import Events
-from splitbrain.checkers.history.synonyms import FINAL_READ, SPELLINGS, in_terms_of
+from splitbrain.checkers.history.synonyms import FINAL_READ, SPELLINGS, in_terms_of, synonym_in
 from splitbrain.checkers.judge.usage import REPORTING_SET, UnusedPart, unused_parts
 from splitbrain.checkers.models import model_by_name, uses_of
 from splitbrain.checkers.models.registers import REPORTING_KV
@@ -212,13 +212,21 @@ def _fits(target: Target, fs: Sequence[str], more: str = "") -> str:
     )
 
 
+def _usual_names(names: set[str]) -> set[str]:
+    """Replace synonyms where only that makes the operations those of a model, as for ``add`` beside ``poll``."""
+    is_workload = names <= {"poll", "insert", "read"}
+    if not is_workload and not any(known >= names for known, _ in _MODEL_BY_FS):
+        for known, _ in _MODEL_BY_FS:
+            if (usual := {synonym_in(known, f) or f for f in names}) <= known:
+                return usual
+    return names
+
+
 class _Shape:
     def __init__(self, history: History) -> None:
         self.history = history
         self.fs = sorted(history.client_fs())
-        self.names = {SPELLINGS.get(f, f) for f in self.fs}
-        if {"enqueue", "poll"} <= self.names:  # else it is the poll of a log
-            self.names = self.names - {"poll"} | {"dequeue"}
+        self.names = _usual_names({SPELLINGS.get(f, f) for f in self.fs})
 
     def choice(self) -> Choice:
         if not self.fs and why_empty(self.history) is not None:
@@ -232,7 +240,7 @@ class _Shape:
         if model is None or (model == "multi-register" and self._sends()):
             return self._workload()
         if names <= {*READS, *WRITES, "set", "cas", "delete"} and self._has_evident_results("kv"):
-            return self._plain(REPORTING_KV, "; in this model, put and delete return what the key held")
+            return self._plain(REPORTING_KV, "; in this model, updates return what the key held")
         refine = {
             "register": self._register,
             "cas-register": self._register,

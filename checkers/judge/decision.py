@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import replace
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from splitbrain.checkers.budget import Budget, OverBudget, overtime
 from splitbrain.checkers.etcd import schema as etcd
@@ -26,27 +26,30 @@ from splitbrain.checkers.interpret.keyed_values import KEYED, WHOLE_VALUES
 from splitbrain.checkers.judge.advice import advice_on
 from splitbrain.checkers.judge.choice import (
     Choice,
+    Target,
     choose,
     choose_sequential,
     transaction_checker,
 )
 from splitbrain.checkers.judge.judgement import Judgement, as_known
 from splitbrain.checkers.judge.stored_verdict import compared_with_test
-from splitbrain.checkers.judge.targets import SEQUENTIAL, Detail, Request, by_target
-from splitbrain.checkers.judge.trials import settle
+from splitbrain.checkers.judge.targets import SEQUENTIAL, Detail, Request, by_target, is_user_code
+from splitbrain.checkers.judge.trials import Trial, settle
 from splitbrain.checkers.models import MODELS, Model, Register
-from splitbrain.checkers.models.validation import UserModel, as_recorded, terms_of, validate_model
+from splitbrain.checkers.models.validation import UserModel, as_recorded, validate_model
 from splitbrain.checkers.plugins.code_gate import named_by
 from splitbrain.checkers.plugins.own_code import is_place, made
-from splitbrain.checkers.plugins.user_checker import CheckerObject, is_own
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict, merge
+
+if TYPE_CHECKING:
+    from splitbrain.checkers.linear.commit_log import LoggedRequest
 
 #: Checkers that a run names in its header beside those of its workload: told where they alone find something.
 BESIDE = frozenset({"revisions"})
 _CLASSIFIED_KEYS = 4
 
 
-def judge(
+def judge(  # noqa: PLR0913 - all but two by name
     history: History,
     model: str | Model | None = None,
     *,
@@ -56,8 +59,11 @@ def judge(
     allow_code: bool = False,
     detail: Detail = "all",
     confirm: ConfirmationScope = "counterexample",
+    log: Sequence[LoggedRequest] | None = None,
 ) -> Judgement:
     """Check the history with what the caller names, else with what its header names, else with what fits it.
+
+    With a `log` of committed requests, the model is checked on the history as that log narrows it.
 
     Raises:
         AmbiguousHistoryError: the verdict depends on an assumption.
@@ -65,7 +71,9 @@ def judge(
         ValueError: an unknown model or checker.
     """
     model = loaded(model)
-    request = Request(model, tuple(checkers), (budget or Budget()).started(), algorithm, detail, confirm)
+    request = Request(
+        model, tuple(checkers), (budget or Budget()).started(), algorithm, detail, confirm, log=log
+    )
     if detail == "verdict":
         request = request.brief()
     if isinstance(model, str) and model not in MODELS:
@@ -79,12 +87,27 @@ def judge(
             model = loaded(history.model)
             request = replace(request, header_model=model)
         calls = request.checkers if is_requested else history.checkers
-        if terms_of(model) or any(isinstance(call, CheckerObject) or is_own(call.name) for call in calls):
+        is_users = [is_user_code(target) for target in (model, *calls) if target is not None]
+        recorded = _as_in_run(history) if any(is_users) or not history.is_parsed else None
+        if recorded is None:
             history = as_recorded(history, model)
-        elif not history.is_parsed:
-            history = interpreted(history)
+        else:
+            request = replace(request, recorded=recorded)
+            history = recorded if is_users and all(is_users) else interpreted(recorded)
         judged = replace(_under_every_reading(history, request), is_requested=is_requested)
     return _classified(judged, request.budget) if detail == "all" else judged
+
+
+def _as_in_run(history: History) -> History | None:
+    """Return the uninterpreted events of a run, also from its file; None for the file of another program."""
+    if not history.is_parsed:
+        return history
+    events = history.read_recorded() if history.read_recorded else None
+    if events is None:
+        return None
+    recorded = history.with_lines(events)
+    recorded.assumptions, recorded.notes = (), tuple(note for note in history.notes if note != KEYED)
+    return recorded
 
 
 def _under_every_reading(history: History, request: Request) -> Judgement:
@@ -172,14 +195,17 @@ def _settled(
 
     trials = settle(history, (*chosen, *judged.unused), _validity(judged, history), recheck)
     unchecked = (trial.assumption for trial in trials if not trial.outcomes)
-    return replace(judged, trials=trials).noting(notes_on(unchecked))
+    return replace(judged, trials=(*judged.trials, *trials)).noting(notes_on(unchecked))
 
 
 def _by_choice(history: History, choice: Choice, request: Request) -> Judgement:
     """Check with what the evidence suggests."""
-    if choice.target == "kv":
-        history = empty_as_absent(history)
+    as_read, history = history, empty_as_absent(history) if choice.target == "kv" else history
     judged = _with_initial_of_test(history, choice, _decided(history, choice, request), request)
+    if history is not as_read:
+        judged = _by_convention(
+            judged, "a read of the empty string", "was taken for an absent key", choice.target
+        )
     judged = _settled(history, judged, request, choice.assumptions)
     if request.detail == "all":
         judged = judged.noting(
@@ -190,6 +216,17 @@ def _by_choice(history: History, choice: Choice, request: Request) -> Judgement:
     return replace(judged, verdicts=[compared_with_test(as_known(judged.verdicts[0], history), choice.test)])
 
 
+def _by_convention(
+    judged: Judgement, subject: str, chosen: str, other: Target, outcome: str = ""
+) -> Judgement:
+    """Declare a convention that the history itself shows, with the target that does without it, and its outcome."""
+    alternative = Alternative(target=other)
+    assumption = Assumption(subject, alternatives=(alternative,), chosen=chosen)
+    return replace(
+        judged, trials=(*judged.trials, Trial(assumption, {alternative.option: outcome} if outcome else {}))
+    )
+
+
 def _decided(history: History, choice: Choice, request: Request) -> Judgement:
     """Check with the chosen target, or with its other convention or its fallback where those apply."""
     judged = replace(by_target(history, choice.target, request), why=choice.why)
@@ -197,7 +234,9 @@ def _decided(history: History, choice: Choice, request: Request) -> Judgement:
     if choice.convention is not None and verdict.valid != "valid":
         other = by_target(history, choice.convention, request)
         if other.verdicts[0].valid != "invalid":
-            return replace(other, why=choice.why.replace(str(choice.target), choice.convention, 1))
+            other = replace(other, why=choice.why.replace(str(choice.target), choice.convention, 1))
+            chosen = f"was read as in {choice.convention}"
+            return _by_convention(other, "the result of each update", chosen, choice.target, verdict.valid)
     if choice.fallback is not None and verdict.valid == "unknown" and history.has_answer():
         other = by_target(history, choice.fallback, request)
         if other.verdicts[0].valid != "unknown":
@@ -230,7 +269,11 @@ def _with_initial_of_test(history: History, choice: Choice, judged: Judgement, r
         f"assumed --initial {show(started.initial, 40)}, because Knossos passed this run and no "
         "operation writes that value"
     )
-    return _decided(started, choice, request).noting([note])
+    judged, chosen = (
+        _decided(started, choice, request).noting([note]),
+        f"was taken to be {show(started.initial, 40)}",
+    )
+    return _by_convention(judged, "the initial value", chosen, choice.target, "invalid")
 
 
 def _classified(judged: Judgement, budget: Budget) -> Judgement:

@@ -1,4 +1,7 @@
-"""Judges a history line by line, in bounded memory. What `checkers.judge.decision` would have to try is rejected."""
+"""Judges a history line by line, in bounded memory.
+
+A stream cannot be read twice. A verdict that an assumption could overturn is left to `checkers.judge.decision`.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ from splitbrain.checkers.history import (
 )
 from splitbrain.checkers.history.assumptions import Assumption, notes_on
 from splitbrain.checkers.history.values import freeze, same, show
-from splitbrain.checkers.interpret.errors import REASONS, may_be_answer
+from splitbrain.checkers.interpret.errors import REASONS, SENTINELS, may_be_answer, returns_null_word
 from splitbrain.checkers.interpret.fields import NO_MAPPING
 from splitbrain.checkers.interpret.files import is_cut, split_header
 from splitbrain.checkers.interpret.stream import LineReader
@@ -84,6 +87,7 @@ class _Stream:
 
     Attributes:
         check: where they go, once it is known whether they have times; until then they are ``held``.
+        doubts: for a verdict, the message about the first line that could overturn it.
     """
 
     source: str
@@ -96,6 +100,7 @@ class _Stream:
     headed: bool = False
     running: dict[int | str, Op] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
+    doubts: dict[str, str] = field(default_factory=dict)
     read_types: set[str] = field(default_factory=set)
 
     def take(self, number: int, line: bytes) -> None:
@@ -115,7 +120,7 @@ class _Stream:
             )
         op, has_time = self.reader.read(number, line)
         if type(op.process) is int:
-            self._expect_no_assumption(op, number)
+            self._note_doubt(op, number)
             self._pair(op, number)
             if self.model is None and self.initial is None and op.value == "" and op.f in {"get", "put"}:
                 op = msgspec.structs.replace(op, value=None)  # as the model string-kv has it
@@ -143,21 +148,24 @@ class _Stream:
                 "the whole history"
             )
 
-    def _expect_no_assumption(self, op: Op, number: int) -> None:
-        """Reject a completion that the judge of a whole history would have to check in a second way."""
+    def _note_doubt(self, op: Op, number: int) -> None:
+        """Note a completion that the judge of a whole history would have to check in a second way."""
         invocation, part = self.running.get(op.process), ""
         if op.type == "ok" and op.f in WRITES and invocation is not None:
             is_plain = op.value is None or same(op.value, invocation.value) or is_acknowledgment(op.value)
             part = "" if is_plain else "results"
         elif op.error is not None and not self.headed and may_be_answer(op):
             part = REASONS
+        elif not self.headed and returns_null_word(op):
+            part = SENTINELS
         if part and part not in self.reader.mapping.ignored:
             what = (
                 f"error {show(op.error, 60)}" if part == REASONS else f"result {show(freeze(op.value), 30)}"
             )
-            raise AmbiguousHistoryError(
+            self.doubts.setdefault(
+                "invalid" if part == SENTINELS else "valid",
                 f"{self.source}: line {number} has a {op.f} with the {what}, which could change the verdict: check the "
-                f"history without --online, or give --field ignore={part}"
+                f"history without --online, or give --field ignore={part}",
             )
 
     def _pair(self, op: Op, number: int) -> None:
@@ -208,6 +216,8 @@ class _Stream:
             )
         check = self.check or self._begin(timed=False)
         verdict = check.verdict()
+        if verdict.valid in self.doubts:
+            raise AmbiguousHistoryError(self.doubts[verdict.valid])
         if verdict.valid == "invalid":
             self.reader.check_violation()
         unused = [Assumption(f'the field "{name}"') for name in self.reader.unused]

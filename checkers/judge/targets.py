@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from splitbrain.checkers.budget import OUT_OF_MEMORY, Budget
 from splitbrain.checkers.history import (
@@ -20,8 +21,12 @@ from splitbrain.checkers.judge.judgement import Judgement
 from splitbrain.checkers.judge.usage import assumptions_of, with_plain_results
 from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import Model, model_by_name, uses_of
-from splitbrain.checkers.models.validation import UserModel
+from splitbrain.checkers.models.validation import UserModel, terms_of
+from splitbrain.checkers.plugins.user_checker import CheckerObject, is_own
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
+
+if TYPE_CHECKING:
+    from splitbrain.checkers.linear.commit_log import LoggedRequest
 
 #: The one checker that can be combined with a model.
 SEQUENTIAL = "sequential"
@@ -31,7 +36,13 @@ Detail = Literal["verdict", "counterexample", "all"]
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """The options of one check; with `is_sequential`, models are checked for sequential consistency."""
+    """The options of one check.
+
+    Attributes:
+        is_sequential: whether models are checked for sequential consistency.
+        log: the committed requests, which settle indeterminate operations.
+        recorded: the events of a run before they were interpreted, for user code.
+    """
 
     model: str | Model | None
     checkers: tuple[CheckerCall, ...]
@@ -41,10 +52,19 @@ class Request:
     confirm: ConfirmationScope
     header_model: str | Model | None = None
     is_sequential: bool = False
+    log: Sequence[LoggedRequest] | None = None
+    recorded: History | None = None
 
     def brief(self) -> Request:
         """Return the request for a trial, of which only the verdict counts."""
         return replace(self, detail="verdict", confirm="none")
+
+
+def is_user_code(target: str | Model | CheckerCall) -> bool:
+    """Whether a loaded model or a checker is user-defined."""
+    if isinstance(target, CheckerCall):
+        return isinstance(target, CheckerObject) or is_own(target.name)
+    return terms_of(target) is not None
 
 
 def by_target(history: History, target: str | Model | CheckerCall, request: Request) -> Judgement:
@@ -53,6 +73,8 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
     Raises:
         ValueError: there is no such target, or the history does not fit it.
     """
+    if request.recorded is not None and is_user_code(target):
+        history = request.recorded
     if isinstance(target, CheckerCall):
         return _by_checker(history, target, request)
     model = model_by_name(target, history.initial) if isinstance(target, str) else target
@@ -73,6 +95,10 @@ def _by_model(history: History, model: Model, request: Request) -> Verdict:
         from splitbrain.checkers.workloads.sequential import check_sequential  # noqa: PLC0415 - few ask
 
         return check_sequential(history, model=model, budget=request.budget, explain=explain)
+    if request.log is not None:
+        from splitbrain.checkers.linear.commit_log import check_with_log  # noqa: PLC0415 - most have no log
+
+        return check_with_log(history, model, request.log, budget=request.budget, confirm=request.confirm)
     return check_linearizable(
         history,
         model,

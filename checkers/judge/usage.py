@@ -5,25 +5,26 @@ of the operations of one name are of one of three kinds:
 
     acknowledgments   null, the argument, or a constant such as "OK". They say nothing.
     receipts          unrelated to the written values, such as revisions, or the value of a concurrent write in
-                      place of a write's own. No model checks them; a note names them.
+                      place of a write's own. No model checks them; a note names them. Lengths must be possible.
     observations      all others. A pass stands only if a model that checks them confirms it.
 """
 
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
-from splitbrain.checkers.history import WRITES, History, Op
-from splitbrain.checkers.history.assumptions import VALID, Alternative, Assumption
-from splitbrain.checkers.history.calls import calls_of, hashable
+from splitbrain.checkers.history import WRITES, History, Op, collector_paused
+from splitbrain.checkers.history.assumptions import EITHER, VALID, Alternative, Assumption
+from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.history.events import Events, pairs_of
-from splitbrain.checkers.history.synonyms import ACKNOWLEDGED
-from splitbrain.checkers.history.values import freeze, same, show
-from splitbrain.checkers.interpret.vocabulary import is_acknowledgment
+from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, REMOVALS, TAKES
+from splitbrain.checkers.history.values import FALSE, TRUE, freeze, same, show
+from splitbrain.checkers.interpret.vocabulary import is_acknowledgment, outcome_of
 from splitbrain.checkers.models import model_by_name, uses_of
 from splitbrain.checkers.models.effects import Use
 from splitbrain.checkers.models.registers import NO_RESULT, REPORTING_KV
@@ -54,6 +55,12 @@ class _Answer(NamedTuple):
     def is_silent(self) -> bool:
         return self.completion.value is None or same(self.completion.value, self.invocation.value)
 
+    def returns_operand(self, position: int) -> bool:
+        """Whether it is a cas that returns its expected value (0), or its new one (1)."""
+        pair = self.invocation.value
+        is_cas = self.invocation.f == "cas" and isinstance(pair, list | tuple) and len(pair) == 2
+        return is_cas and same(self.completion.value, pair[position])
+
 
 class UnusedPart(NamedTuple):
     """The arguments or results of the operations of one name, which carry information that a check leaves out.
@@ -81,9 +88,12 @@ def assumptions_of(history: History, name: str, uses: Mapping[str, Use]) -> Iter
         models: Sequence[str] = _MODELS_WITH_OWNERS if (name, noun) == ("mutex", "argument") else ()
         if part.is_observation:
             models = [one for one in _FULLER_MODELS.get(name, ()) if _checks_result(one, f)]
+        is_conditional = (
+            f == "cas" and part.is_observation and bool(models)
+        )  # its result may say that it failed
         yield Assumption(
             subject,
-            VALID if models or part.is_observation else (),
+            EITHER if is_conditional else VALID if models or part.is_observation else (),
             tuple(Alternative(target=model) for model in models),
             f"leave the {part.part} out, with --field ignore={part.part} or by not recording them",
             needs_one=True,
@@ -94,6 +104,7 @@ def _checks_result(model: str, f: str) -> bool:
     return Use.RESULT in (uses_of(model_by_name(model)) or {}).get(f, Use.NOTHING)
 
 
+@collector_paused()
 def unused_parts(history: History, uses: Mapping[str, Use]) -> list[UnusedPart]:
     """Find the arguments and results that carry information and that `uses` does not declare."""
     parts = [] if "arguments" in history.ignored else _unused_arguments(history, uses)
@@ -151,59 +162,128 @@ def _unused_results(history: History, answers: Sequence[_Answer], *, may_report:
         for one in answers
         if not one.is_silent and not _says_nothing(one.completion.value, may_report=may_report)
     ]
-    if not others:
+    if not others or all(one.returns_operand(1) for one in answers):
         return []
-    results = [hashable(one.completion.value) for one in answers]
-    distinct, first = set(results), others[0].completion
+    distinct, first = {hashable(one.completion.value) for one in answers}, others[0].completion
     written = _written(history)
-    if len(distinct) == 1 and _is_status(others, written, may_report=may_report):
-        return []
-    if not may_report and (
-        _are_receipts(answers, others, written) or _are_current_values(history, answers, others)
-    ):
+    if len(distinct) == 1 and _is_status(history, others, written, may_report=may_report):
+        return [UnusedPart("results", first)] if may_report and first.value in (0, 1) else []
+    if _flags(answers, written):
+        is_evident = may_report and (FALSE in distinct or distinct == {0, 1})
+        return [UnusedPart("results", first, True, is_evident)]
+    if _are_receipts(history, answers, others, written) or _are_current_values(history, answers, others):
         return [UnusedPart("results", first)]
-    is_flag = may_report and distinct - {None} in ({freeze(False)}, {freeze(False), freeze(True)}, {0, 1})
-    return [
-        UnusedPart("results", first, True, is_flag or (None in distinct and distinct <= {None, *written}))
-    ]
+    has_absent = first.f != "cas" and not distinct.isdisjoint((None, ""))
+    return [UnusedPart("results", first, True, has_absent and distinct <= {None, "", *written})]
+
+
+def _flags(answers: Sequence[_Answer], written: set[Hashable]) -> dict[Hashable, bool]:
+    """Return the truth value of each result, if they are flags. For a write, true means that the key existed."""
+    results = {hashable(one.completion.value) for one in answers}
+    is_write = answers[0].completion.f in WRITES
+    if is_write and (len(results) != 2 or results <= written or None in results):
+        return {}
+    if results <= {0, 1} or results <= {TRUE, FALSE, None}:
+        # Stores differ in whether a write reports a new key or an existing one. The first write of a key shows which.
+        firsts = {hashable(one.invocation.key): bool(one.completion.value) for one in reversed(answers)}
+        is_inverted = is_write and 2 * sum(firsts.values()) > len(firsts)
+        return {result: bool(result) != is_inverted for result in results - {None}}
+    negative = {
+        result
+        for result in results - written
+        if (
+            result in (201, "created") if is_write else result is FALSE or outcome_of(str(result)) == "absent"
+        )
+    }
+    positive = results - negative - {None}
+    is_pair = bool(negative) and len(positive) <= 1 and positive.isdisjoint(written)
+    return dict.fromkeys(negative, False) | dict.fromkeys(positive, True) if is_pair else {}
 
 
 def _written(history: History) -> set[Hashable]:
     values = (
         op.value[-1] if op.f == "cas" and isinstance(op.value, list | tuple) and op.value else op.value
         for op in history.lines
-        if op.type == "invoke"
+        if op.type == "invoke" and op.value is not None
     )
     return {hashable(history.initial), *map(hashable, values)} - {None}
 
 
-def _is_status(answers: Sequence[_Answer], written: set[Hashable], *, may_report: bool) -> bool:
+def _is_status(
+    history: History, answers: Sequence[_Answer], written: set[Hashable], *, may_report: bool
+) -> bool:
     """Whether a result that all operations share is a code for success, such as 0, 1 or "STORED"."""
     invocation, completion = answers[0]
     result, f = completion.value, completion.f
+    if may_report and result in (0, 1) and result is not False:
+        updates = _answers(history, *WRITES, "add", *REMOVALS)
+        is_shared = all(same(one.completion.value, result) for one in updates)
+        return is_shared and (result == 0 or _idle_removals(updates) > 1)
     if isinstance(result, bool) or (
         f in {"add", "subtract"} and invocation.value is None and type(result) is int
     ):
         return False
     if result in (0, 1):
-        return not (may_report and result == 1)
-    is_amount = isinstance(result, int | float) and f not in ACKNOWLEDGED
-    return len(answers) > 1 and not is_amount and hashable(result) not in written
+        return True
+    if hashable(result) in written or outcome_of(str(result)) == "absent":
+        return False
+    is_amount = isinstance(result, int | float) and f not in ACKNOWLEDGED | REMOVALS
+    return not is_amount and (len(answers) > 1 or result in (200, 201, 204))
 
 
-def _are_receipts(answers: Sequence[_Answer], others: Sequence[_Answer], written: set[Hashable]) -> bool:
+def _idle_removals(updates: Sequence[_Answer]) -> int:
+    """Count the removals of what was absent, by the order of completions. A single one may be a violation."""
+    exists: dict[Hashable, bool] = {}
+    count = 0
+    for op, _ in updates:
+        item = hashable([op.key, op.value if op.f in {"add", "remove"} else None])
+        count += op.f in REMOVALS and not exists.get(item)
+        exists[item] = op.f not in REMOVALS
+    return count
+
+
+def _are_receipts(
+    history: History, answers: Sequence[_Answer], others: Sequence[_Answer], written: set[Hashable]
+) -> bool:
     """Whether all results have one type, and most differ from each other and from the written values."""
     f, kinds = answers[0].completion.f, {type(one.completion.value) for one in answers}
+    if (
+        f in {"delete", "cas"} and len(answers) == 1
+    ):  # too few to show a pattern, so they must share that of writes
+        answers = _answers(history, *WRITES, f)
+        others, kinds = (
+            [one for one in answers if not one.is_silent],
+            {type(one.completion.value) for one in answers},
+        )
     if len(answers) < 2 or len(kinds) > 1 or 2 * len(others) <= len(answers):
         return False
-    if kinds == {int} and f in {"enqueue", "push", "append"}:  # a length or an offset
-        return all(one.completion.value >= 0 for one in answers)
-    fresh = {
-        (hashable(one.invocation.key), result)
-        for one in others
-        if (result := hashable(one.completion.value)) not in written
-    }
-    return (kinds == {dict} or (f in ACKNOWLEDGED and kinds != {bool})) and 2 * len(fresh) > len(answers)
+    results = {(hashable(one.invocation.key), hashable(one.completion.value)) for one in answers}
+    if kinds == {int} and f in {"enqueue", "push", "append"}:
+        is_offset = f == "append" or len(results) == len(answers)
+        return all(one.completion.value >= 0 for one in answers) if is_offset else _are_lengths(history, f)
+    fresh = sum(result not in written for _, result in results)
+    return (kinds == {dict} or (f in {*ACKNOWLEDGED, "delete"} and kinds != {bool})) and 2 * fresh > len(
+        answers
+    )
+
+
+def _are_lengths(history: History, f: str) -> bool:
+    """Whether each put returns a length that its queue or stack may have had, by the numbers of puts and takes."""
+    by_key: dict[Hashable, list[Call]] = {}
+    for call in calls_of(history):
+        if call.status == "info" or (call.status == "ok" and (call.f == f or call.result is not None)):
+            by_key.setdefault(hashable(call.key), []).append(call)
+    start = len(history.initial) if isinstance(history.initial, list | tuple) else 0
+    for calls in by_key.values():
+        puts, takes = ([call for call in calls if call.f in fs] for fs in ({f}, TAKES))
+        put_calls, take_calls = (sorted(call.call for call in some) for some in (puts, takes))
+        put_rets, take_rets = (sorted(call.ret or math.inf for call in some) for some in (puts, takes))
+        for put in (put for put in puts if put.status == "ok"):
+            least = bisect_left(put_rets, put.call) + 1 - bisect_left(take_calls, put.ret or 0)
+            most = bisect_left(put_calls, put.ret or 0) - bisect_left(take_rets, put.call)
+            if not least <= put.result - start <= most:
+                return False
+    return True
 
 
 def _are_current_values(history: History, answers: Sequence[_Answer], others: Sequence[_Answer]) -> bool:
@@ -232,23 +312,48 @@ def _are_current_values(history: History, answers: Sequence[_Answer], others: Se
     return True
 
 
+@collector_paused()
 def with_plain_results(history: History, model: str) -> History:
-    """Spell results as the models with results take them: counts of 0 and 1 as booleans, and acknowledgments alike."""
-    if model not in {REPORTING_KV, REPORTING_SET}:
-        return history
-    fs = ("add", "remove") if model == REPORTING_SET else (*WRITES, "delete")
-    parts = unused_parts(history, dict.fromkeys(fs, Use.ARGUMENT))
-    observed = {part.op.f for part in parts if part.is_observation}
-    plain: dict[int, Any] = {}  # by the identity of a completion
-    for f in fs:
+    """Spell results as the models with results take them: flags as booleans, and acknowledgments alike."""
+    plain: dict[int, Op] = {}  # by the identity of a completion
+    if any(op.f == "contains" and op.type == "ok" and type(op.value) is int for op in history.samples):
+        answers = _answers(history, "contains")
+        flags = {} if all(one.is_silent for one in answers) else _flags(answers, set())
+        plain |= {id(op): replace(op, value=flags.get(hashable(op.value), op.value)) for _, op in answers}
+    fs = {REPORTING_SET: ("add", "remove"), REPORTING_KV: (*WRITES, "delete", "cas")}.get(model, ())
+    observed = {
+        part.op.f for part in unused_parts(history, dict.fromkeys(fs, Use.ARGUMENT)) if part.is_observation
+    }
+    for f in history.client_fs().intersection(fs):
         answers = _answers(history, f)
-        results = {hashable(one.completion.value) for one in answers}
-        if f not in WRITES and results <= {0, 1} and (f in observed or (f == "delete" and not observed)):
-            plain |= {id(one.completion): bool(one.completion.value) for one in answers}
-        elif model == REPORTING_KV and f not in observed and (observed or results != {None}):
-            plain |= {id(one.completion): NO_RESULT for one in answers}
-        elif f in WRITES and None not in results:  # runs record the argument in place of null
-            plain |= {id(one.completion): NO_RESULT for one in answers if one.is_silent}
-    return history.with_lines(
-        [replace(op, value=plain[id(op)]) if id(op) in plain else op for op in history.lines]
-    )
+        flags = (
+            _flags(answers, _written(history))
+            if answers and (f in observed or (f == "delete" and not observed))
+            else {}
+        )
+        for (_, op), result in zip(answers, _plain_results(answers, flags, observed), strict=True):
+            is_refused = f == "cas" and bool(flags) and result is False
+            plain[id(op)] = (
+                replace(op, type="fail", error="mismatch") if is_refused else replace(op, value=result)
+            )
+    return history.with_lines([plain.get(id(op), op) for op in history.lines]) if plain else history
+
+
+def _plain_results(
+    answers: Sequence[_Answer], flags: Mapping[Hashable, bool], observed: set[str]
+) -> list[Any]:
+    """Return the results of the operations of one name; `observed` are the names whose results are observations."""
+    results = [one.completion.value for one in answers]
+    f = answers[0].completion.f if answers else ""
+    is_of_set = f in {"add", "remove"}
+    if flags or is_of_set:
+        return [flags.get(hashable(result), result if is_of_set else NO_RESULT) for result in results]
+    if f not in observed and (observed or f == "cas" or any(result is not None for result in results)):
+        return [NO_RESULT] * len(results)
+    if f == "cas" and not any(
+        one.returns_operand(0) for one in answers
+    ):  # then it returns the value afterwards
+        return [NO_RESULT if one.returns_operand(1) else one.completion.value for one in answers]
+    if f in WRITES and None not in results:  # runs record the argument in place of null
+        return [NO_RESULT if one.is_silent else one.completion.value for one in answers]
+    return results

@@ -135,7 +135,7 @@ NO_RESULT = "ok"
 
 @dataclass(frozen=True, slots=True)
 class ReportingKv:
-    """A register per key whose put returns the previous value. A delete returns that, or whether there was one."""
+    """A register per key whose updates return the previous value. A put or delete may return whether there was one."""
 
     register: Register
     name: str = REPORTING_KV
@@ -145,7 +145,7 @@ class ReportingKv:
     @property
     def uses(self) -> Mapping[str, Use]:
         """The parts of each operation that `step` looks at."""
-        return {**self.register.uses, **dict.fromkeys(WRITES, Use.BOTH), "delete": Use.RESULT}
+        return {**self.register.uses, **dict.fromkeys((*WRITES, "cas"), Use.BOTH), "delete": Use.RESULT}
 
     def initial(self) -> State:
         """The state before the first operation."""
@@ -163,16 +163,30 @@ class ReportingKv:
         """See `Model.step`. Go returns the empty string for an absent key."""
         result = operation.result
         shows_state = result == state or (state is None and result == "")
-        if operation.f == "delete" and result in (TRUE, FALSE):
+        if result in (TRUE, FALSE) and (operation.f == "delete" or _writes_no_boolean(operation)):
             shows_state = shows_state or bool(result) == (state is not None)
         if _reports(operation) and not shows_state:
             return Inconsistent(_holds(state, f"returned {show(result)}"))
-        return state if operation.f in READS and shows_state else self.register.step(state, operation)
+        if operation.f in READS and shows_state:
+            return state
+        after = self.register.step(state, operation)
+        return (
+            state if _reports(operation) and isinstance(after, Inconsistent) else after
+        )  # a cas found another value
+
+
+def _writes_no_boolean(operation: Operation) -> bool:
+    return operation.f in WRITES and operation.argument not in (TRUE, FALSE)
 
 
 def _reports(operation: Operation) -> bool:
-    is_update = operation.f in WRITES or operation.f == "delete"
-    return is_update and operation.status == "ok" and operation.result != NO_RESULT
+    is_silent = operation.f == "cas" and operation.result in (TRUE, operation.argument)
+    return (
+        operation.f not in READS
+        and operation.status == "ok"
+        and operation.result != NO_RESULT
+        and not is_silent
+    )
 
 
 def reporting_kv(initial: Any) -> Model:

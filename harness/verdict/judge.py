@@ -31,12 +31,10 @@ from dataclasses import replace
 import msgspec
 
 from splitbrain.checkers import (
-    Budget,
-    History,
     Op,
 )
 from splitbrain.checkers.judge.catalogue import CheckerCall
-from splitbrain.checkers.linear.commit_log import CHECKER, LoggedRequest, check_with_log
+from splitbrain.checkers.linear.commit_log import CHECKER, LoggedRequest
 from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.requirements import Requirements, fault_kinds
@@ -162,7 +160,7 @@ def check_log(
     if isinstance(log, str):
         return (Check.of(CHECKER, "unknown", [IncompleteLog(log)]),)
     try:
-        verdict = check_with_log(History.of(ops), model, log, budget=Budget(), confirm=confirm)
+        verdict, _ = judge_run(ops, model, confirm=confirm, log=log)
     except Exception as error:  # noqa: BLE001 - whatever a checker dies of, the answer is unknown
         return (crashed(CHECKER, error),)
     return (Check(CHECKER, verdict.valid, tuple(verdict.lines()), details(verdict)),)

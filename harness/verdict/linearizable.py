@@ -15,6 +15,7 @@ from splitbrain.checkers.judge.decision import judge
 from splitbrain.checkers.judge.judgement import NOTHING_ANSWERED
 from splitbrain.checkers.judge.targets import Detail
 from splitbrain.checkers.linear.anomalies import CONFIGURATIONS_MAX, find_anomalies, with_names
+from splitbrain.checkers.linear.commit_log import LoggedRequest
 from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.checkers.verdict.drawing import abridged
 from splitbrain.harness.verdict.checks import Check
@@ -41,6 +42,7 @@ def judge_run(
     budget: Budget | None = None,
     detail: Detail = "counterexample",
     confirm: ConfirmationScope = "none",
+    log: Sequence[LoggedRequest] | None = None,
 ) -> tuple[Verdict, History | None]:
     """Return the verdict, and the history as the model saw it. An ambiguous history is ``unknown``, and gives None.
 
@@ -50,7 +52,7 @@ def judge_run(
     history = History.of(ops)
     model, calls = (None, [target]) if isinstance(target, CheckerCall) else (target, [])
     try:
-        judged = judge(history, model, checkers=calls, budget=budget, detail=detail, confirm=confirm)
+        judged = judge(history, model, checkers=calls, budget=budget, detail=detail, confirm=confirm, log=log)
     except AmbiguousHistoryError as error:
         count = sum(op.type == "invoke" and type(op.process) is int for op in ops)
         checker, name = (target.name, "") if calls else ("linearizable", target.name)

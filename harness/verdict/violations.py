@@ -88,9 +88,13 @@ def find_violations(
 ) -> tuple[Violation, ...]:
     """Return the first violation of each key that shows the anomaly of the run's signature, in order of time."""
     verdict, history = judge_run(ops, model, budget=Budget(configurations=configurations), detail="verdict")
-    if verdict.valid == "valid" or history is None:
+    suspects = {*verdict.failing_keys, *verdict.unknown_keys}
+    if not suspects or history is None:
         return ()
-    anomalies = find_anomalies(history, model, configurations=configurations, load_end_ns=load_end_ns)
+    # The judge's fast algorithms do not find the first violation of a key, so those keys are searched.
+    anomalies = find_anomalies(
+        history, model, configurations=configurations, load_end_ns=load_end_ns, keys=suspects
+    )
     return tuple(
         Violation(one.key, one.index, ops[one.index].time_ns, model.name, one.name)
         for one in anomalies

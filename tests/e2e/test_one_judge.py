@@ -7,9 +7,12 @@ import shutil
 import pytest
 
 import splitbrain
-from splitbrain.checkers import History, model_by_name
+from splitbrain.checkers import History, Op, model_by_name
+from splitbrain.checkers.check import call_of
 from splitbrain.checkers.plugins.own_code import module_from_file
+from splitbrain.checkers.verdict import Verdict
 from splitbrain.harness.run.prefix_checker import check_prefix
+from splitbrain.harness.verdict.linearizable import judge_run
 from splitbrain.harness.verdict.violations import find_violations
 
 SCENARIO = """
@@ -50,3 +53,64 @@ def test_all_callers_agree(cli, tmp_path, monkeypatch, model, operations, run_co
     is_invalid = run_code == 1
     assert (check_prefix(ops, model_by_name(model), []) is not None) == is_invalid
     assert bool(find_violations(ops, model_by_name(model))) == is_invalid
+
+
+def events(*operations):
+    """Return the events of one client, given the name, argument, result and error of each operation."""
+    return [
+        Op(
+            2 * n + end,
+            1 + 2 * n + end,
+            0,
+            ("invoke", "ok")[end],
+            f,
+            None,
+            values[end],
+            error if end else None,
+        )
+        for n, (f, *values, error) in enumerate(operations)
+        for end in (0, 1)
+    ]
+
+
+class Expecting:
+    """A model and a checker that accept only the events that the run recorded."""
+
+    name, by_key = "expecting", True
+
+    def __init__(self, ops):
+        self.ops, self.operations = ops, History.of(ops).operations
+
+    def initial(self):
+        return 0
+
+    def step(self, state, operation):
+        seen = [(one.f, one.argument, one.result) for one in (operation, *self.operations)]
+        return state if seen[0] in seen[1:] else splitbrain.Inconsistent("was changed")
+
+    def check(self, history):
+        return Verdict(valid="valid" if list(history.lines) == self.ops else "invalid")
+
+
+@pytest.mark.parametrize(
+    "ops",
+    [
+        events(("write", ["a", 1], ["a", 1], None), ("read", ["a", None], ["a", 1], None)),
+        events(("cas", [1, 2], False, None), ("read", None, 1, None)),
+        events(("read", [["r", 1, None]], [["r", 1, 2]], None)),
+        events(("read", None, 1, "not found")),
+    ],
+)
+def test_user_code_gets_the_events_of_a_run_from_its_file(tmp_path, ops):
+    code, file = Expecting(ops), tmp_path / "copy.jsonl"
+    splitbrain.write_history(file, ops)
+    assert judge_run(ops, code)[0].valid == splitbrain.check(file, code).valid == "valid"
+    assert judge_run(ops, call_of(code))[0].valid == splitbrain.check(file, checkers=code).valid == "valid"
+
+
+def test_the_check_with_a_log_has_the_aliases_and_guards():
+    mutex = model_by_name("mutex")
+    refused = events(("lock", None, True, None), ("lock", None, False, None))
+    assert judge_run(refused, mutex, log=())[0].valid == "valid"
+    owned = events(("acquire", "alice", None, None), ("release", "bob", None, None))
+    assert judge_run(owned, mutex, log=())[0].valid == "unknown"

@@ -23,6 +23,7 @@ class Timed(NamedTuple):
     result: Any
     outcome: str = "ok"
     error: str | None = None
+    revision: int | None = None
 
 
 def outcome_of(history, *arguments, **options):
@@ -39,12 +40,21 @@ def _date(time):
     ).isoformat()
 
 
+def _revision(one):
+    return {} if one.revision is None else {"revision": one.revision}
+
+
 def _events(operations, field, spell=int):
     events = []
     for one in operations:
         common = {"process": one.process, "f": one.f, "key": one.key}
         events.append((one.start, common | {"type": "invoke", "value": one.argument}))
-        events.append((one.end, common | {"type": one.outcome, "value": one.result, "error": one.error}))
+        events.append(
+            (
+                one.end,
+                common | {"type": one.outcome, "value": one.result, "error": one.error} | _revision(one),
+            )
+        )
     return [event | {field: spell(time)} for time, event in sorted(events, key=lambda pair: pair[0])]
 
 
@@ -53,6 +63,7 @@ def _records(operations, times):
         {"process": one.process, "op": one.f, "key": one.key, "value": one.argument, "result": one.result}
         | {"status": one.outcome, "error": one.error}
         | times(one)
+        | _revision(one)
         for one in operations
     ]
 
@@ -72,7 +83,7 @@ def _calls_and_returns(operations):
             "Status": one.outcome,
             "Time": one.end,
         }
-        events += [common | call, common | ret]
+        events += [common | call, common | ret | _revision(one)]
     return sorted(events, key=lambda event: event["Time"])
 
 

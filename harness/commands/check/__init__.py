@@ -209,7 +209,8 @@ def _check_path(args: argparse.Namespace, path: Path) -> int:
     if args.online:
         from splitbrain.harness.commands.check.online import check_online  # noqa: PLC0415 - few ask
 
-        return check_online(args, path)
+        if (code := check_online(args, path)) is not None:
+            return code
     task = task_of(path, searches=args.report is not None)
     if task is None:
         _refuse_outputs(args, path)

@@ -264,13 +264,13 @@ def _judged(
 
 
 def _with_log(args: argparse.Namespace, history: History, model: Model | None, budget: Budget) -> Verdict:
-    """The narrower verdict."""
+    """Return the verdict on the history as the committed log narrows it."""
     from splitbrain.checkers.formats.commit_log import read_log  # noqa: PLC0415 - most have no log
-    from splitbrain.checkers.linear.commit_log import check_with_log  # noqa: PLC0415 - most have no log
 
     if model is None or (args.model is None and history.model is None):
         raise ConfigError("--with-log needs an explicit model; pass --model, and do not pass --checker")
-    return check_with_log(history, model, read_log(Path(history.source).with_name(_RUN_LOG)), budget=budget)
+    log = read_log(Path(history.source).with_name(_RUN_LOG))
+    return judge(history, model, budget=budget, log=log).verdicts[0]
 
 
 def json_value(text: str | None) -> Any:

@@ -1,4 +1,4 @@
-"""Line by line, as they come, in bounded memory; ends with the first violation."""
+"""`splitbrain check --online`: checks a history line by line, in bounded memory."""
 
 from __future__ import annotations
 
@@ -10,14 +10,15 @@ from pathlib import Path
 
 from splitbrain.checkers import HistoryError, merge
 from splitbrain.checkers.formats.unpack import lines_of, stored
+from splitbrain.checkers.history import AmbiguousHistoryError
 from splitbrain.checkers.judge.stored_verdict import verdicts_of_run
 from splitbrain.checkers.judge.stream import check_stream
 from splitbrain.harness.commands.check.one import json_value
 from splitbrain.harness.errors import EXIT_CODES, ConfigError
 
 
-def check_online(args: argparse.Namespace, path: Path) -> int:
-    """Line by line, as they come; ends with the first violation."""
+def check_online(args: argparse.Namespace, path: Path) -> int | None:
+    """Check up to the first violation and return the exit code; None for a file that must be checked as a whole."""
     other = {
         "--checker": args.checker is not None,
         "--join": args.join,
@@ -50,8 +51,13 @@ def check_online(args: argparse.Namespace, path: Path) -> int:
             )
     except OSError as error:
         raise ConfigError(f"{path} cannot be read ({error.strerror}); give the path of a history") from None
-    except HistoryError:
-        raise
+    except HistoryError as error:
+        if not isinstance(error, AmbiguousHistoryError) or str(path) == "-" or not stored(path).is_file():
+            raise
+        sys.stderr.write(
+            "note: the verdict could depend on an assumption, so the file is checked as a whole\n"
+        )
+        return None
     except ValueError as error:
         raise ConfigError(str(error)) from None
     verdict = merge([verdict, *verdicts_of_run(str(path), [verdict], is_requested=args.model is not None)])

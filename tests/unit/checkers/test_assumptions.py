@@ -12,7 +12,7 @@ from splitbrain.checkers import parse_history
 from splitbrain.checkers.compiled import fast
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.judge.stream import check_stream
-from tests.support.history_files import LAYOUTS, Timed, as_csv, as_json_lines, outcome_of
+from tests.support.history_files import LAYOUTS, Timed, as_csv, as_edn, as_json_lines, outcome_of
 
 
 def in_turn(*operations):
@@ -80,7 +80,17 @@ def test_times_and_lines_must_agree(rows, by_time, by_lines):
         (op("get", error='etcdserver: key "k" not found'), "invalid"),
         (op("get", error="404 Not Found", status="error"), "invalid"),
         (op("get", error="not found", status="fail"), "absent"),
-        (op("get", error="redis: nil"), "absent"),
+        (op("get", error="redis: nil"), "invalid"),
+        (op("get", error="zk: node does not exist"), "invalid"),
+        (op("get", error="server returned 404"), "absent"),
+        (op("get", error="key missing on node n1"), "absent"),
+        (op("get", error="KeyError", status="fail"), "absent"),
+        (op("get", error="no such host"), "valid"),
+        (op("get", error="key is locked"), "valid"),
+        (op("get", error="NullPointerException"), "valid"),
+        (op("delete", error="key not found"), "absent"),
+        (op("cas", [1, 2], error="server: compare failed"), "mismatch"),
+        (op("cas", [1, 2], error="BadVersion", status="fail"), "mismatch"),
         (op("get", error="table not found"), "absent"),
         (op("get", error="E17"), "absent"),
         (op("cas", [1, 2], error="term mismatch"), "valid"),
@@ -133,12 +143,121 @@ def test_a_stated_status_beats_the_presence_of_an_error():
         ),
         ([op("offer", 5, result=True), op("offer", 6, result=False), op("size", result=1)], "valid"),
         ([op("offer", 5, result=True), op("poll", result=None)], "invalid"),
+        (
+            [
+                op("offer", 5, output={"value": True}),
+                op("offer", 6, output={"value": False}),
+                op("size", result=1),
+            ],
+            "valid",
+        ),
+        ([op("add", 5), op("poll", result=5), op("len", result=0)], "valid"),
+        ([op("put", 5), op("put", 6), op("take", result=6)], "invalid"),
+        ([op("put", 5), op("remove", result=5), op("remove", result=None)], "valid"),
+        ([op("insert", 5, result=True), op("delete", 5, result=False)], "invalid"),
+        ([op("add", 5), op("contains", 5, result=0)], "invalid"),
+        ([op("put", 5, result=True), *[op("delete", result=True)] * 2], "rejected"),
+        ([op("put", 5, result=True), *[op("delete", result=True)] * 3], "valid"),
+        ([op("put", 5), *[op("delete", result=True)] * 3], "rejected"),
+        ([op("put", 5, result=0), op("delete", result=0)], "valid"),
+        ([op("put", 5, result="OK"), op("delete", result=0)], "rejected"),
+        ([op("put", 5, result=201), op("put", 6, result=200), op("delete", result=204)], "valid"),
+        ([op("put", 5, result=201), op("put", 6, result=200), op("put", 7, result=201)], "rejected"),
+        ([op("put", 5), op("delete", result="DELETED"), op("delete", result="NOT_FOUND")], "valid"),
+        ([op("put", 5), op("delete", rc="not_found")], "invalid"),
+        ([op(f, 5, result={"rev": n}) for n, f in enumerate(("put", "put", "delete"))], "valid"),
+        ([op("put", 5), op("cas", [5, 6], result=6), op("get", 6)], "valid"),
+        ([op("put", 5), op("cas", [5, 6], result=5), op("get", 6)], "valid"),
+        (
+            [op("push", 2, result=1), op("pop", result=2), op("push", 3, result=1), op("push", 4, result=2)],
+            "valid",
+        ),
+        (
+            [op("push", 2, result=1), op("pop", result=2), op("push", 3, result=1), op("push", 4, result=3)],
+            "rejected",
+        ),
     ],
 )
 def test_the_results_of_updates(operations, expected):
     assert outcome_of(in_turn(*operations)) == expected
     if expected == "rejected":
         assert check(in_turn(*operations), fields=["ignore=results"]).valid == "valid"
+
+
+@pytest.mark.parametrize(("swapped", "kept"), [(1, 0), (5, 6), (6, 6)])
+def test_the_result_of_a_cas_may_say_that_it_failed(swapped, kept):
+    rows = [op("put", 5), op("cas", [5, 6], result=swapped), op("cas", [5, 7], result=kept)]
+    with pytest.raises(HistoryError, match="but valid with --model kv-with-results"):
+        check(in_turn(*rows))
+    assert [check(in_turn(*rows, op("get", n)), "kv-with-results").valid for n in (6, 7)] == [
+        "valid",
+        "invalid",
+    ]
+
+
+@pytest.mark.parametrize("sentinel", [-1, 0, "empty"])
+def test_a_result_may_stand_for_no_value(sentinel):
+    rows = in_turn(op("poll", result=sentinel), op("offer", 5), op("poll", result=5))
+    with pytest.raises(HistoryError, match=f"but valid with --field absent={sentinel} "):
+        check(rows)
+    assert check(rows, fields=["ignore=sentinels"]).valid == "invalid"
+    assert check(in_turn(op("offer", 5), op("poll", result=sentinel))).valid == "invalid"
+
+
+@pytest.mark.parametrize("name", ["t", "created_at", "unixnano"])
+def test_an_unused_field_may_hold_the_times(name):
+    rows = [
+        {name if field == "time" else field: row[field] for field in row}
+        for row in FIRST_MACHINE + SECOND_MACHINE
+    ]
+    with pytest.raises(HistoryError, match=f"invalid with --field time={name} "):
+        check(rows)
+    assert check(rows, order="lines").valid == "valid"
+    assert check(sorted(rows, key=lambda row: row[name])).valid == "invalid"
+
+
+@pytest.mark.parametrize("write", [as_json_lines, as_csv, as_edn])
+def test_logs_may_have_been_numbered_after_joining(write):
+    text = write([row | {"index": n} for n, row in enumerate(FIRST_MACHINE + SECOND_MACHINE)])
+    with pytest.raises(HistoryError, match="invalid with --order time"):
+        check(io.StringIO(text))
+    assert check(io.StringIO(text), order="index").valid == "valid"
+
+
+def test_concatenated_tables_repeat_their_header():
+    assert check(io.StringIO(as_csv(FIRST_MACHINE) + as_csv(SECOND_MACHINE))).valid == "invalid"
+
+
+def test_joined_logs_must_have_one_unit():
+    logs = ((FIRST_MACHINE, 1), (SECOND_MACHINE, 1000))
+    with pytest.raises(HistoryError, match="write all times in one unit"):
+        check([row | {"time": (1_790_000_000 + row["time"]) * unit} for log, unit in logs for row in log])
+
+
+def test_a_duration_without_a_unit_must_fit_between_the_starts():
+    stale = (op("write", 1), op("write", 2), op("read", 1))
+    rows = [
+        one | {"process": 0, "start": 1_790_000_000.5 + n, "latency": 20.5} for n, one in enumerate(stale)
+    ]
+    with pytest.raises(HistoryError, match="--field duration_ms=latency"):
+        check(rows)
+    assert check(rows, fields=["duration_ms=latency"]).valid == "invalid"
+
+
+def test_online_leaves_only_a_doubtful_verdict_to_the_judge(cli, tmp_path):
+    rows = pair(0, "write", 1, 1, 2) + pair(0, "write", 2, 3, 4)
+    rows = [row | {"value": 100 + row["time"]} if row["type"] == "ok" else row for row in rows]
+    for value, code in ((2, 0), (1, 1)):
+        (tmp_path / "h").write_text(as_json_lines(rows + pair(1, "read", value, 5, 6)))
+        done = cli("check", tmp_path / "h", "--online")
+        assert (done.returncode, "checked as a whole" in done.stderr) == (code, code == 0)
+
+
+def test_explain_shows_a_convention(cli, tmp_path):
+    (tmp_path / "h").write_text(
+        as_json_lines(in_turn(op("inc", result=0), op("inc", result=1), op("read", 2)))
+    )
+    assert "alternative --model add-and-get: invalid" in cli("check", tmp_path / "h", "--explain").stdout
 
 
 def test_sequential_has_the_conventions_and_guards_of_linearizability():
@@ -175,7 +294,7 @@ def test_online_rejects_what_the_judge_rejects(rows):
         check_stream(as_json_lines(rows).encode().splitlines(keepends=True), "h", is_finite=True)
 
 
-@pytest.mark.parametrize("kinds", [(False, True), ("call", "return"), (0, 1)])
+@pytest.mark.parametrize("kinds", [(False, True), ("call", "return"), (0, 1), ("request", "response")])
 @pytest.mark.parametrize("fields", [[], ["f=Value.Op:0=get,1=put"], ["f=input.op:0=get,1=put"]])
 def test_porcupines_events(kinds, fields):
     def event(kind, number, **value):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import io
 import random
 from typing import Any, NamedTuple
@@ -10,7 +11,8 @@ import pytest
 
 from splitbrain.checkers import MODELS
 from splitbrain.checkers.judge.catalogue import CHECKERS
-from tests.support.history_files import LAYOUTS, Timed, outcome_of
+from tests.support import etcd_reports
+from tests.support.history_files import LAYOUTS, Timed, as_json_lines, outcome_of
 from tests.tiers import cases
 
 NEVER = 999
@@ -26,13 +28,17 @@ ERRORS = (
 
 
 class Step(NamedTuple):
-    """An operation of a correct object, and a result that it cannot have; ``...`` if any is possible."""
+    """An operation of a correct object, and a result that it cannot have; ``...`` if any is possible.
+
+    With a `revision`, that is the impossible part.
+    """
 
     f: str
     argument: Any = None
     result: Any = None
     impossible: Any = NEVER
     key: Any = "k"
+    revision: int | None = None
 
 
 def update(f, argument=None, impossible=NEVER):
@@ -174,6 +180,11 @@ BY_CHECKER = {
     "monotonic": [Step("incr", 1, 1), Step("incr", 1, 2, 1), read(2), Step("incr", 1, 3, 1)],
     **dict.fromkeys(("causal-reverse", "long-fork"), collection("write", "read")),
     "g2": [update("insert", "a"), update("insert", "b")._replace(key="other")],
+    "revisions": [
+        Step("write", 5, 5, NEVER, revision=2),
+        Step("read", None, 5, 1, revision=2),
+        Step("write", 6, 6, 2, "other", revision=3),
+    ],
     "answered:share=0.5": [step._replace(impossible=...) for step in REGISTER],
 }
 #: Without an option, these operations would get a model that they do not fit.
@@ -187,8 +198,8 @@ TARGETS = {
 
 def test_every_model_and_checker_has_its_operations():
     assert BY_MODEL.keys() == MODELS.keys()
-    # These two read fields that only splitbrain's and etcd's own layouts have.
-    assert {name.partition(":")[0] for name in BY_CHECKER} == CHECKERS.keys() - {"revisions", "etcd"}
+    # The reports of etcd have one layout, and their own test below.
+    assert {name.partition(":")[0] for name in BY_CHECKER} == CHECKERS.keys() - {"etcd"}
 
 
 def layouts_of(target):
@@ -207,7 +218,18 @@ def timed(rng, steps, *, reach):
             process = rng.choice([n for n, time in enumerate(busy_until) if time < start])
             busy_until[process] = end
             if outcome == "ok":
-                operations.append(Timed(process, start, end, step.f, step.key, step.argument, step.result))
+                operations.append(
+                    Timed(
+                        process,
+                        start,
+                        end,
+                        step.f,
+                        step.key,
+                        step.argument,
+                        step.result,
+                        revision=step.revision,
+                    )
+                )
             elif step.f == "cas" or (step.argument is None and step.f != "final-read"):
                 operations.append(
                     Timed(process, start, end, step.f, step.key, step.argument, None, outcome, "timeout")
@@ -279,6 +301,33 @@ def test_an_impossible_result_never_passes(target, layouts):
             layout
         )
         for step in (step for step in steps if step.impossible is not ...):
-            changed = [one._replace(result=one.impossible) if one is step else one for one in steps]
+            wrong = step._replace(**{"revision" if step.revision else "result": step.impossible})
+            changed = [wrong if one is step else one for one in steps]
             text = write(rows_of(timed(rng, changed, reach=4)))
             assert outcome_of(io.StringIO(text), **options) != "valid", (layout, step)
+
+
+@pytest.mark.parametrize("seeds", cases([2, 40], default=[2]))
+def test_the_same_holds_for_reports_of_etcd(tmp_path, seeds):
+    def outcome(*files):
+        for number, rows in enumerate(files):
+            (tmp_path / str(number)).write_text(as_json_lines(rows))
+        paths = [tmp_path / str(number) for number in range(len(files))]
+        return outcome_of(paths if paths[1:] else paths[0])
+
+    for seed in range(seeds):
+        rng, (correct, _) = random.Random(seed), etcd_reports.generate(seed, length=20, timeouts=0.3)
+        answered = [n for n, row in enumerate(correct) if row["Output"].get("Revision", 0) > 0]
+        reports = [(correct, "valid")]
+        for place in rng.sample(answered, 3):
+            wrong = copy.deepcopy(correct)
+            wrong[place]["Output"]["Revision"] = NEVER
+            reports.append((wrong, "invalid"))
+        for rows, expected in reports:
+            machines = [[row for row in rows if row["ClientId"] % 2 == machine] for machine in (1, 0)]
+            reworded = [
+                row | {"Output": {"Error": rng.choice(ERRORS)}} if row["Output"].get("Error") else row
+                for row in rows
+            ]
+            for files in (machines, [machines[0] + machines[1]], [rng.sample(rows, len(rows))], [reworded]):
+                assert outcome(*files) == expected, seed
