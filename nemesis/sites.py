@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Literal, Protocol, runtime_checkable
 
 Effect = Literal["file", "sync", "send", "log"]
+SITES_MAX = 5000
 
 
 @dataclass(slots=True)

@@ -56,7 +56,9 @@ MIX_INTENSITY = 1.5
 
 #: On virtual time each operation costs CPU time, and held threads provide the overlap that load does elsewhere.
 VIRTUAL_LOADS: Sequence[Mapping[str, Any]] = ({"keys": 2}, {"keys": 10}, {"keys": 3, "ops_per_key": 16})
-VIRTUAL_RATE_HZ, VIRTUAL_RUN_S_MIN, VIRTUAL_SLOTS, VIRTUAL_RECOVERY_S = 50.0, 12.0, 2, 1.0
+#: Races and snapshots need many operations; a crash needs few, and the time that is saved buys more crashes.
+VIRTUAL_OPERATIONS = (600, 180, 300, 180)
+VIRTUAL_RATE_HZ_MIN, VIRTUAL_RUN_S_MIN, VIRTUAL_SLOTS, VIRTUAL_RECOVERY_S = 10.0, 12.0, 2, 1.0
 #: Beside failpoints. None stands for one of the adapter's own faults.
 VIRTUAL_MIXES = ((), ("partition",), None, ("pause", "latency"), ("partition", "kill"))
 
@@ -77,7 +79,9 @@ def _lightened(config: Config, seed: int, stated: Collection[str]) -> Config:
     timing = timing_of(config)
     length_s = max(VIRTUAL_RUN_S_MIN, math.ceil(VIRTUAL_SLOTS * timing.slot_ms / 1000) if timing else 0)
     drawn: dict[str, Any] = {
-        "rate_hz": VIRTUAL_RATE_HZ,
+        "rate_hz": max(
+            VIRTUAL_RATE_HZ_MIN, VIRTUAL_OPERATIONS[seed % len(VIRTUAL_OPERATIONS)] // float(length_s)
+        ),
         "time_limit_s": min(config.time_limit_s, length_s),
         "recovery_s": VIRTUAL_RECOVERY_S,
     }

@@ -19,12 +19,12 @@ import msgspec
 
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.nemesis.sites import SITES_MAX
 
 CHECK = "exercised"
 #: Faults of unknown fit may all be shorter than a failover by chance; this many are not.
 LEADER_HITS_MIN = 10
 NODES_SHOWN = 9
-SITES_MAX = 5000
 FIXED_PRIMARY_NOTE = (
     "FAILOVER WAS NOT TESTED: no node took over from a paused leader, so the primary is assumed to be fixed. If it "
     "is, set failover_s = 0 in the adapter or give --failover 0; if it should fail over, give --require-failover"

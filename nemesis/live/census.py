@@ -11,9 +11,8 @@ from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Sequence
 
 from splitbrain.nemesis.plan.trigger import Trigger
-from splitbrain.nemesis.sites import Visit
+from splitbrain.nemesis.sites import SITES_MAX, Visit
 
-SITES_MAX = 5000
 CHANCE_MAX = 0.5  # or the first of several rare sites would hide the others
 NEW_RECOVERY_SITE_CHANCE = 0.15
 #: A node serves for a while before a poll finds it ready. A site with so many ordinary visits is no part of recovery.

@@ -32,7 +32,8 @@ class PostgreSQL(Sql, System):
 
     def start(self, node: Node) -> list[str]:
         standbys = ",".join(name for name, address in node.nodes.items() if address != node.first)
-        own = ["--hba_file=hba.conf", "--unix_socket_directories="]
+        # By default a standby waits 5 s before it reconnects, and no commit succeeds in that time.
+        own = ["--hba_file=hba.conf", "--unix_socket_directories=", "--wal_retrieve_retry_interval=500"]
         waits = f"--synchronous_standby_names={standbys and f'ANY 1 ({standbys})'}"
         return ["postgres", "-D", "db", *own, f"--listen_addresses={node.address}", waits]
 

@@ -20,10 +20,15 @@ admin.enableServer=false
 
 
 class ZooKeeper(Znodes, System):
-    """Three and more members."""
+    """An ensemble of three or more members.
+
+    Attributes:
+        jars: the class path, which selects the version.
+    """
 
     packages = ("zookeeper",)
     ready_timeout_s = 180.0
+    jars = JARS
 
     def files(self, node: Node) -> dict[str, str]:
         members = [
@@ -36,8 +41,10 @@ class ZooKeeper(Znodes, System):
         return [
             "java",
             "-Xmx256m",
+            "-XX:TieredStopAtLevel=1",  # these two suit a small server that restarts often
+            "-XX:+UseSerialGC",
             "-cp",
-            JARS,
+            self.jars,
             "org.apache.zookeeper.server.quorum.QuorumPeerMain",
             "zoo.cfg",
         ]

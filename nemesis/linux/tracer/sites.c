@@ -28,11 +28,11 @@ const char *effect_of(struct thread *thread) {
   return S_ISREG(mode) && flags & O_TRUNC ? "truncate" : NULL;
 }
 
-/* Python writes its cache of bytecode in some runs only. */
+/* Python writes its cache of bytecode in some runs only, and a setting in /proc ends with its process. */
 static bool add_name(struct site *site, const char *path) {
   size_t size = strlen(site->text);
   snprintf(site->text + size, sizeof site->text - size, "/%.255s", basename(path));
-  return strstr(path, "__pycache__") == NULL;
+  return strstr(path, "__pycache__") == NULL && strstr(path, "/proc/") != path;
 }
 
 static bool add_path(struct site *site, struct thread *thread, position at) {
