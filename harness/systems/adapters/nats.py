@@ -37,6 +37,7 @@ class Nats(System):
     Attributes:
         direct: whether replicas answer reads of the bucket.
         sync_interval: how often JetStream syncs its files; `always` is on every write, and "" is NATS's default.
+        is_encrypted: whether JetStream encrypts its files, with a fixed test key.
     """
 
     port = 4222
@@ -47,15 +48,17 @@ class Nats(System):
     workload_defaults = {"log": {"txn_length": 0}}  # noqa: RUF012 - JetStream has no transactions
     direct = True
     sync_interval = ""
+    is_encrypted = False
 
     def files(self, _node: Node) -> dict[str, str]:
-        setting = f"sync_interval: {json.dumps(self.sync_interval)}"
-        return {"nats.conf": f"jetstream {{ {setting} }}\n"} if self.sync_interval else {}
+        settings = [f"sync_interval: {json.dumps(self.sync_interval)}"] * bool(self.sync_interval)
+        settings += ['key: "splitbrain"'] * self.is_encrypted
+        return {"nats.conf": f"jetstream {{ {', '.join(settings)} }}\n"} if settings else {}
 
     def start(self, node: Node) -> list[str]:
         server = [
             "nats-server",
-            *(["-c=nats.conf"] if self.sync_interval else []),
+            *(["-c=nats.conf"] if self.sync_interval or self.is_encrypted else []),
             "-js",
             "-sd=js",
             f"-n={node.name}",
@@ -164,6 +167,12 @@ class LeaderReads(Nats):
     """Only the leader of the bucket answers reads."""
 
     direct = False
+
+
+class Encrypted(Nats):
+    """Streams are encrypted at rest."""
+
+    is_encrypted = True
 
 
 def _replicas(node: Node) -> int:
