@@ -19,7 +19,9 @@ HOLDS_MS = (2.0, 150.0)
 HOLDS_HZ = 3.0
 DOWN_MS = (5.0, 100.0)
 ERROR_MS = 200.0
-KILLS_PER_WINDOW = 3.0  # a rate; the first visit that is chosen ends the search
+KILLS_PER_WINDOW = 3.0  # a rate; a short window ends its search at the first visit that is chosen
+#: A window is long if failovers are slow. Most kills of one node cause none, so it has a kill for each such time.
+KILL_INTERVAL_MS = 2500
 PAUSE_SHARE = 0.6  # of a window
 RECOVERY_CRASH_CHANCE = 0.5  # more would keep a server in its start-up
 #: Frequent kills prevent rare work such as snapshots, so some runs use only a part of the sites.
@@ -58,7 +60,9 @@ def draw_windows(nodes: Sequence[str], random: Random, length_ms: float) -> Iter
         else:
             fault = Kill(aim="all", nodes=tuple(nodes)) if action == "kill all" else kill
             delay_ms = 0.0 if action == "kill" else draw_ms(HOLDS_MS)
-            window.append((fault, ending(hold_ms=draw_ms(DOWN_MS), delay_ms=delay_ms, effects=("file",))))
+            kills = max(1, int(length_ms // KILL_INTERVAL_MS)) if fault is kill and len(nodes) > 2 else 1
+            when = ending(hold_ms=draw_ms(DOWN_MS), delay_ms=delay_ms, effects=("file",), times=kills)
+            window.append((fault, when))
         if chance(random, RECOVERY_CRASH_CHANCE):
             in_recovery = partial(
                 ending, seed=integer(random, 0, 1 << 30), effects=("file",), recovering=True
