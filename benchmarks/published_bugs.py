@@ -68,7 +68,9 @@ class Row(NamedTuple):
             return False
         run_dir = Path(group["run_dir"])
         logs = (log.read_text(errors="replace") for log in run_dir.glob("nodes/*.log"))
-        return self.anomaly in (run_dir / "report.txt").read_text() and any(re.search(self.logged, log) for log in logs)
+        return self.anomaly in (run_dir / "report.txt").read_text() and any(
+            re.search(self.logged, log) for log in logs
+        )
 
 
 SERIALIZABLE = "--workload append --option model=serializable"

@@ -6,6 +6,7 @@ meet the rename. So the chance of a visit is in inverse proportion to how often 
 
 from __future__ import annotations
 
+import re
 import zlib
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Sequence
@@ -17,6 +18,9 @@ CHANCE_MAX = 0.5  # or the first of several rare sites would hide the others
 NEW_RECOVERY_SITE_CHANCE = 0.15
 #: A node serves for a while before a poll finds it ready. A site with so many ordinary visits is no part of recovery.
 ORDINARY_VISITS = 10
+#: A crash anywhere in the writing of a temporary file leaves nearly the same state as one before its rename.
+TEMPORARY = re.compile(r"(create|truncate|write)\([^)]*te?mp(?![a-z])")
+TEMPORARY_WEIGHT = 0.2
 RECENT_MS = 1000
 LEAD_MS_MAX = 200
 
@@ -59,8 +63,9 @@ class Census:
 
     def chance(self, visit: Visit, when: Trigger, now_ms: float) -> float:
         """Return the probability that a visit triggers a fault which has a rate."""
+        weight = TEMPORARY_WEIGHT if TEMPORARY.match(visit.site) else 1.0
         if visit.is_recovering:
-            return self._recovery_chance(visit, when)
+            return self._recovery_chance(visit, when) if weight == 1 else weight * NEW_RECOVERY_SITE_CHANCE
         if (
             zlib.crc32(f"{visit.site}{visit.callers}".encode()) * (2 * when.seed + 1) % 997
             >= 997 * when.share
@@ -68,14 +73,15 @@ class Census:
             return 0.0
         sites = sum(self._sites_by_effect[effect] for effect in when.effects or self._sites_by_effect)
         interval_s = (1 + now_ms / 1000) / self._visits[visit.site, visit.callers]
-        return min(CHANCE_MAX, when.rate_hz * interval_s / (sites * when.share))
+        return weight * min(CHANCE_MAX, when.rate_hz * interval_s / (sites * when.share))
 
     def _recovery_chance(self, visit: Visit, when: Trigger) -> float:
         """Choose one of the sites of earlier recoveries. With a fixed chance, the late ones would rarely be hit."""
         key, visits = (visit.site, visit.callers), self._recovery_visits[visit.effect]
         if visits[key] == 1:
             return NEW_RECOVERY_SITE_CHANCE
-        return float(key == list(visits)[when.seed % len(visits)])
+        sites = [known for known in visits if not TEMPORARY.match(known[0])]
+        return float(key == sites[when.seed % len(sites)])
 
     def address_of(self, visit: Visit) -> tuple[int, int]:
         """Return a time, and how many visits of this site by this node lie between it and the latest one.

@@ -26,6 +26,8 @@ static void serve(int client, const char *path) {
 
 int main(int argc, char **argv) {
   int file = open("state", O_RDONLY), listener = socket(AF_INET, SOCK_STREAM, 0);
+  /* Like the JVM, it tries an option that a virtual node lacks. That must not excuse a failed restart. */
+  getsockopt(listener, SOL_SOCKET, SO_INCOMING_NAPI_ID, &(int){0}, &(socklen_t){sizeof(int)});
   if (file >= 0 && read(file, value, sizeof value) != sizeof value) {
     puts("the state is incomplete");
     return 1;

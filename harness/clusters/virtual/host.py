@@ -81,6 +81,10 @@ class Host:
         on_site: SiteListener | None = None,
     ) -> subprocess.Popen[bytes]:
         """Start a program with these options for the tracer, and if requested with pipes for input and output."""
+        if (
+            self._incarnation == 1 and self.exit_code is None
+        ):  # it ran without these calls until it was killed
+            self._unavailable = dict.fromkeys(self._unavailable, -SUSPECT_US)
         self._incarnation += 1
         rng = self._streams.stream(f"virtual/process/{self.name}/{self._incarnation}")
         tracee = TracedProcess(self._tracer, self.clock, rng, self._sockets)
