@@ -26,6 +26,7 @@ nav:
       - coming-from.md
   - How to:
       - own-system.md
+      - applications.md
       - virtual.md
       - failpoints.md
       - simulator.md

@@ -28,6 +28,8 @@ BEFORE_SYNC = "disk-before-sync"  # only a FUSE disk has it
 DAMAGE = tuple(f"damage-{kind}" for kind in get_args(DamageKind))
 MEMBERSHIP = ("membership", "wipe")
 OF_ADAPTERS = ("upgrade", "custom")  # only systems that an adapter describes have these
+CLIENT_LINKS = "client-links"
+OF_SERVERS = ("stop", CLIENT_LINKS)  # the simulator has neither
 ALL = (*NETWORK, *PROCESS, *CLOCK, *DISK, *DAMAGE, *MEMBERSHIP)  # that the simulator has
 
 

@@ -26,6 +26,7 @@ Exposure = Literal[
     "shutdown",  # an upgrade or a user-defined fault asked it to stop
     "clock-skew",  # the clock of some node was wrong during its life
     "network",  # a fault was active during its life, which can delay or break its connections
+    "dependency",  # a restart policy covers the exit, and another node or a link had a fault or was still starting
     "hang-up",  # a peer closed a connection, and only a task ended of it; that needs no fault
     "declared",  # the test expects this exception
 ]
@@ -42,7 +43,7 @@ Cause = Literal[
 
 _DISK: tuple[Exposure, ...] = ("disk-error", "damaged-data")
 EXCUSES: Mapping[Cause, tuple[Exposure, ...]] = {
-    "status": ("crash-point", "shutdown", *_DISK),
+    "status": ("crash-point", "shutdown", *_DISK, "dependency"),
     "panic": _DISK,
     "crash-point": ("crash-point",),
     "disk-error": ("declared", *_DISK),

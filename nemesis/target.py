@@ -7,7 +7,7 @@ Rules of this module
     2. `kill`, `start`, `pause` and `resume` are idempotent: killing a dead node does nothing, and neither
        does pausing or resuming one. A paused node can be killed, and what `start` starts is running.
     3. All verbs are coroutines, so that one runner serves the simulator and real clusters alike.
-    4. A rule names a direction: `(src, dst)` is traffic from src to dst. Clients are never named by a rule.
+    4. A rule names a direction: `(src, dst)` is traffic from src to dst. `CLIENTS` may be one end.
     5. What not every cluster can do is a protocol of its own, found by `isinstance`. What such a cluster can do
        of it is said before the run, by the names of `nemesis.abilities`.
 """
@@ -20,6 +20,7 @@ from types import MappingProxyType
 from typing import Any, Literal, NamedTuple, Protocol, runtime_checkable
 
 Link = tuple[str, str]
+CLIENTS = "clients"  # in a link: the clients of the test
 Distribution = Literal["uniform", "normal", "pareto", "paretonormal"]
 
 
@@ -327,6 +328,18 @@ class MembershipTarget(Protocol):
         """Forget all that is on the disk of a node that is down: it comes back as a new one that joins."""
 
 
+@runtime_checkable
+class ServerTarget(Protocol):
+    """A cluster of real servers."""
+
+    @property
+    def client_nodes(self) -> Sequence[str]:
+        """The nodes that serve clients."""
+
+    async def shut_down(self, node: str) -> None:
+        """Ask the node to exit, and wait for that until its grace period ends."""
+
+
 Version = Literal["old", "new"]
 
 
@@ -386,7 +399,7 @@ class ProbeTarget(Protocol):
         """How often what is wrong with a node has struck so far: by fields of `DiskRule`, `slow` for its pace."""
 
     async def probe_met(self) -> Mapping[Link, int]:
-        """How many packets or messages have met each link while something was wrong with it.
+        """How many packets or messages other than probes have met each link while it had a fault.
 
         What met it since the last `set_network` may be missing.
         """

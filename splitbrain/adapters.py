@@ -4,5 +4,16 @@ from splitbrain.harness.systems.adapters.guarded import Guarded, OneKey
 from splitbrain.harness.systems.adapters.leases import Leases
 from splitbrain.harness.systems.adapters.transactions import Transactions
 from splitbrain.harness.systems.contract import PANICS, Aborted, client_state, time_left_s
+from splitbrain.harness.systems.node_commands import CommandFailed
 
-__all__ = ["PANICS", "Aborted", "Guarded", "Leases", "OneKey", "Transactions", "client_state", "time_left_s"]
+__all__ = [
+    "PANICS",
+    "Aborted",
+    "CommandFailed",
+    "Guarded",
+    "Leases",
+    "OneKey",
+    "Transactions",
+    "client_state",
+    "time_left_s",
+]

@@ -23,6 +23,7 @@ from splitbrain.nemesis.plan.faults import (
     Reorder,
     Reset,
     Slow,
+    Stop,
     Upgrade,
 )
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -52,6 +53,7 @@ __all__ = [
     "Reorder",
     "Reset",
     "Slow",
+    "Stop",
     "Trigger",
     "Upgrade",
 ]

@@ -6,6 +6,8 @@ Rules of this module
     1. What it answers otherwise is no verdict: the result is ``unknown``, and says what to return.
     2. Nothing that was checked is never a pass.
     3. What it raises is its author's to mend: the result is ``unknown``, and names the line.
+    4. If a run did not make its final reads, the result is ``unknown``, unless the checker sets
+       `needs_final_reads = False`.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from splitbrain.checkers.verdict import Verdict
 
 EVIDENCE_LINES = 20
 MANUAL = "docs/own-workload.md"
+NO_FINAL_READS = "no-final-reads"  # the `f` of the last line in the history of such a run
 
 
 class CheckerObject(CheckerCall, frozen=True):
@@ -94,6 +97,13 @@ def run_own(call: CheckerCall, history: History) -> Verdict:
     """
     name = short(call.name)
     check = call.check if isinstance(call, CheckerObject) and call.check else check_at(call.name)
+    lacks_reads = any(op.f == NO_FINAL_READS and not isinstance(op.process, int) for op in history.lines[-1:])
+    if lacks_reads and getattr(getattr(check, "__self__", check), "needs_final_reads", True):
+        cause = (
+            f"the run did not complete its final reads; if {name} can decide without them, set its "
+            "needs_final_reads = False"
+        )
+        return Verdict(valid="unknown", checker=name, cause=cause)
     try:
         answer = check(history, **call.options)
     except HistoryError:

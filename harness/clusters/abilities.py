@@ -33,18 +33,23 @@ _REAL: dict[str, str] = (
     | dict.fromkeys(abilities.DAMAGE, "files")
     | dict.fromkeys(BY_LIBRARY_AND_FILES, "library and files")
     | {"upgrade": "signals and files", "custom": "requests"}
+    | {"stop": "signals", abilities.CLIENT_LINKS: "nfqueue"}
 )
 DOCKER: Mapping[str, str] = _REAL | {abilities.BEFORE_SYNC: "FUSE"}
 SSH: Mapping[str, str] = _REAL
 LOCAL: Mapping[str, str] = DOCKER
 # The user's containers, left as they are.
-COMPOSE: Mapping[str, str] = dict.fromkeys(SIGNALS, "Docker") | {"custom": "requests"}
+COMPOSE: Mapping[str, str] = dict.fromkeys((*SIGNALS, "stop"), "Docker") | {
+    "custom": "requests",
+    abilities.CLIENT_LINKS: "nfqueue",
+}
 VIRTUAL: Mapping[str, str] = {
     name: how for name, how in _REAL.items() if "library" not in how
 } | dict.fromkeys(
     (
         *abilities.NETWORK,
         *abilities.CLOCK,
+        *abilities.OF_SERVERS,
         *SIGNALS,
         "disk",
         "disk-stalled",

@@ -17,7 +17,7 @@ from splitbrain.harness.systems.base import CommittedRequests
 from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.node_exits import NodeExit
-from splitbrain.nemesis.target import Target
+from splitbrain.nemesis.target import ServerTarget, Target
 
 T = TypeVar("T")
 
@@ -108,6 +108,14 @@ class LogSearcher(Protocol):
 
     def log_matches(self) -> Sequence[LogMatch] | str | None:
         """Return the lines that match the system's patterns; an error message; or None if it has no patterns."""
+
+
+@runtime_checkable
+class ServerCluster(ServerTarget, Protocol):
+    """A cluster whose nodes show what they are only once they run."""
+
+    def finished_jobs(self) -> list[str]:
+        """Return the nodes that turned out to be one-shot jobs."""
 
 
 @runtime_checkable

@@ -76,9 +76,18 @@ class Verifier:
         cluster: which is open.
         clients: of it.
         system: under test.
+        settle_s: how long a write may take to become visible.
     """
 
-    def __init__(self, cluster: RealCluster, clients: Clients, system: System, served: Sequence[str]) -> None:
+    def __init__(
+        self,
+        cluster: RealCluster,
+        clients: Clients,
+        system: System,
+        served: Sequence[str],
+        settle_s: float = 0.0,
+    ) -> None:
+        self._settle_s = settle_s
         self._cluster = cluster
         self._clients = clients
         self._system = system
@@ -99,7 +108,12 @@ class Verifier:
         ]
         if "register" in self._served and serves(self._system, "register"):
             checks.insert(2, self._cas)
-        checks += [self._timeouts, self._late_answers, self._stale_reads]
+        checks += [self._timeouts, self._late_answers]
+        machines = self._cluster.machines
+        if not machines.service.has_leader:
+            checks.remove(self._leaders)
+        if not self._settle_s and not (machines.plan.is_application and len(self._cluster.client_nodes) < 3):
+            checks.append(self._stale_reads)
         for check in checks:
             finding = await check(self.probe)
             yield finding
@@ -139,10 +153,20 @@ class Verifier:
                 return answer
             await asyncio.sleep(PAUSE_S)
 
+    async def _read_written(self, client: str, probe: Probe, key: str, number: int) -> Answer:
+        """Read until a write is visible, or its declared delay is over."""
+        now_s = asyncio.get_running_loop().time
+        deadline_s = now_s() + self._settle_s
+        while True:
+            read = await self._surely(client, *_of(probe.read, key))
+            if read.type != "ok" or probe.has(read.value, number) or now_s() >= deadline_s:
+                return read
+            await asyncio.sleep(PAUSE_S)
+
     async def _leader_first(self) -> list[str]:
-        """All nodes, the leader in front."""
+        """Return the nodes that serve clients, the leader first."""
         leader = await self._cluster.leader()
-        return sorted(self._cluster.nodes, key=lambda node: node != leader)
+        return sorted(self._cluster.client_nodes, key=lambda node: node != leader)
 
     def _key(self) -> str:
         return f"verify{next(self._numbers)}"
@@ -165,9 +189,11 @@ class Verifier:
             written = await self._surely(client, *_of(probe.write(number), key))
             if written.type != "ok":
                 return Finding(what, "wrong", f"a write to a healthy cluster ended with {_told(written)}")
-            read = await self._surely(client, *_of(probe.read, key))
+            read = await self._read_written(client, probe, key, number)
             if read.type != "ok" or not probe.has(read.value, number):
-                return Finding(what, "wrong", f"after a write of {number} a read ended with {_told(read)}")
+                hint = "; if writes take effect later by design, give the longest delay as `settle_s` or --settle"
+                why = f"after a write of {number} a read ended with {_told(read)}"
+                return Finding(what, "wrong", why + hint * (read.type == "ok"))
         return Finding(what, "ok")
 
     async def _leaders(self, _probe: Probe) -> Finding:
@@ -324,6 +350,7 @@ class Verifier:
         client = await self._open(nodes, probe.workload)
         for number, key in enumerate(keys, start=1):
             await self._surely(client, *_of(probe.write(number), key))
+            await self._read_written(client, probe, key, number)
         async with self._all_paused():
             await self._do(client, *_of(probe.read, keys[0]))
         for _ in range(3):

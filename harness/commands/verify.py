@@ -25,11 +25,12 @@ from splitbrain.harness.config.resolve import resolve
 from splitbrain.harness.config.table import DEPLOYMENT_SETTINGS, SETTINGS
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError
 from splitbrain.harness.process.interrupts import interruptible
+from splitbrain.harness.run.settling import declared_settle_s
 from splitbrain.harness.subjects.fitting import adapted
 from splitbrain.harness.systems.tuning import system_of
 
 DEFAULTS = {"cluster": "local", "nodes": 3, "faults": (), "time_limit_s": 1.0, "rate_hz": 1.0}
-_SETTINGS = ("nodes", *DEPLOYMENT_SETTINGS)
+_SETTINGS = ("nodes", "settle_s", *DEPLOYMENT_SETTINGS)
 MARKS = {"ok": "[green]ok     [/]", "wrong": "[bold red]FAILED [/]", "unknown": "[yellow]unknown[/]"}
 
 
@@ -73,7 +74,9 @@ def main(args: argparse.Namespace) -> int:
                 await cluster.open()
                 assert isinstance(cluster.access, AdapterAccess), "the system has an adapter"
                 clients = cluster.access.clients
-                async for finding in Verifier(cluster, clients, adapter, served).all():
+                async for finding in Verifier(
+                    cluster, clients, adapter, served, declared_settle_s(config, adapter) or 0.0
+                ).all():
                     findings.append(finding)
                     _say(finding, console)
             finally:

@@ -11,6 +11,7 @@ from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.nemesis.old_order import accepts_old_order
 
 DEFAULT_FAULTS = ("partition", "latency", "kill", "pause")
+APPLICATION_FAULTS = (*DEFAULT_FAULTS, "stop", "lost-response")
 Depth: TypeAlias = Literal["fast", "whole"]
 
 
@@ -91,6 +92,9 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         attempt_timeout_ms: the timeout of one attempt, after which the client retries on another node if that is safe.
         session_ttl_ms: if the system has sessions, a session expires after this time without a write; 0 for no session.
         recovery_s: the pause between healing all faults and the final reads.
+        settle_s: the longest delay of an effect, which the final reads wait for; see docs/applications.md.
+        fault_length_s: the length of each fault; None to draw it.
+        spared: the roles and nodes that are never the target of a drawn fault.
         liveness: whether a healed majority must make progress after the workload ends; see docs/sweeps.md.
         liveness_bound_s: the time limit for that progress.
         online: whether to check a register history while it is recorded, and stop at the first violation.
@@ -173,6 +177,9 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     crash_model: str = "strict"
     assume_fixed_primary: bool = False
     date: str | None = None
+    settle_s: float | None = None
+    fault_length_s: float | None = None
+    spared: tuple[str, ...] = ()
 
     @property
     def is_scenario(self) -> bool:

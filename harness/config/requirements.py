@@ -17,6 +17,7 @@ from dataclasses import dataclass
 import msgspec
 
 from splitbrain.harness.config import DEFAULT_FAULTS, Config
+from splitbrain.harness.config.model import APPLICATION_FAULTS
 from splitbrain.nemesis.plan.composition import names_in
 
 #: A shorter run compresses its default faults; if the failover time is unknown, all of them may be too brief for one.
@@ -68,7 +69,9 @@ def draws_failpoints(config: Config, explicit: Collection[str]) -> bool:
 
     Failpoints kill and pause, so a system whose defaults spare it those gets none.
     """
-    is_default = "faults" not in explicit and {"kill", "pause"} <= set(config.faults) <= set(DEFAULT_FAULTS)
+    is_default = "faults" not in explicit and {"kill", "pause"} <= set(config.faults) <= set(
+        APPLICATION_FAULTS
+    )
     return (
         is_default and config.cluster_kind.is_traced and not config.require_effect and config.scenario is None
     )
@@ -113,4 +116,8 @@ def _failover_choice(config: Config) -> bool | None:
 
 
 def _names_faults(config: Config, explicit: Collection[str]) -> bool:
-    return config.faults != DEFAULT_FAULTS or "faults" in explicit or config.scenario is not None
+    return (
+        config.faults not in (DEFAULT_FAULTS, APPLICATION_FAULTS)
+        or "faults" in explicit
+        or config.scenario is not None
+    )

@@ -227,6 +227,11 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             "recovery_s", "--recovery", "TIME", limits=(0, 3600),
             help="pause between healing the cluster and the final reads",
         ),
+        Setting(
+            "settle_s", "--settle", "TIME", limits=(0, 3600),
+            help="how long an acknowledged operation may take to have its effect; the final reads wait until the "
+            "system has settled (default: the adapter's settle_s, or 30s for an application)",
+        ),
     ),
     "clients": (
         Setting(
@@ -253,7 +258,8 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             "faults", "--fault", "NAME", scope="both",
             help="the faults to inject: a name from `splitbrain faults`, or `none`; repeatable. any(A,B) injects "
             "both, and they may overlap; mix(A,B) injects one at a time; phases(A,B) injects A in the first "
-            "half of the run and B in the second",
+            "half of the run and B in the second. A:ROLE aims at a role or node, and A:ROLE/ROLE at the links "
+            "between two",
         ),
         Setting(
             "fault_interval_s", "--fault-interval", "TIME", limits=(0.001, 86_400),
@@ -262,6 +268,14 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
         Setting(
             "fault_intensity", "--fault-intensity", "X", limits=(0.001, 1000),
             help="multiplies the fault rate: 2 makes faults twice as frequent",
+        ),
+        Setting(
+            "fault_length_s", "--fault-length", "TIME", limits=(0.001, 86_400),
+            help="how long each fault lasts (default: drawn to fit the system; for an application, up to 34s)",
+        ),
+        Setting(
+            "spared", "--spare", "ROLE",
+            help="never aim a fault at this role or node; repeatable",
         ),
         Setting(
             "failover_s", "--failover", "TIME", limits=(0, 3600),

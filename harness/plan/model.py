@@ -31,12 +31,14 @@ from splitbrain.harness.plan import documents, liveness, maelstrom
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.sim.kernel.network import NetworkParams
 from splitbrain.harness.sim.messages.disk import DiskParams
+from splitbrain.harness.systems.node_roles import roles_of
 from splitbrain.harness.workloads.base import OpTuple
 from splitbrain.nemesis.plan.composition import parse
 from splitbrain.nemesis.plan.faults import FaultError
 from splitbrain.nemesis.plan.kinds import KINDS, FaultKind, without
 from splitbrain.nemesis.plan.schedule import FaultEvent, check_plan, hint
 from splitbrain.nemesis.plan.schedule import draw as draw_faults
+from splitbrain.nemesis.plan.targeting import Layout
 from splitbrain.nemesis.plan.timing import Timing
 
 PLAN_VERSION = 1
@@ -60,6 +62,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         reads_every_node: whether the final reads cover only the keys that were used, and are repeated on each node.
         until_s: on a virtual cluster, the time at which the run stops and keeps the nodes' data, or None.
         suite_options: in a saved failure, the names of the system options that its suite set; the seed drew the rest.
+        is_application: whether the system was taken for an application, with roles that depend on each other.
     """
 
     version: int
@@ -77,6 +80,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     reads_every_node: bool = False
     until_s: float | None = None
     suite_options: tuple[str, ...] = ()
+    is_application: bool = False
 
 
 class _StoredSettings(msgspec.Struct):
@@ -96,8 +100,7 @@ def draw(config: Config, seed: int | None = None) -> Plan:
     # Through JSON's types and back, so that a whole number in a field of floats is stored as it is read again.
     config = msgspec.convert(msgspec.to_builtins(located(msgspec.structs.replace(config, seed=root))), Config)
     streams = Streams(root)
-    by_number = tuple(f"n{i + 1}" for i in range(config.nodes))
-    nodes = config.hosts if config.cluster_kind.names_nodes else by_number
+    nodes = _node_names(config)
     network = NetworkParams(slow_start_ms=SLOW_START_MS if config.depth == "whole" else 0.0)
     is_maelstrom = config.system.startswith(MAELSTROM)
     if is_maelstrom:
@@ -109,7 +112,8 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         longer, last = liveness.longer(config, workload, streams)
         final = [*final, *liveness.beside(last, final)]
     try:
-        if is_maelstrom and not any("(" in one for one in config.faults):
+        is_plain = not (config.spared or config.fault_length_s or {"(", ":"} & set("".join(config.faults)))
+        if is_maelstrom and is_plain:
             faults = maelstrom.draw_faults(config, nodes, streams)
         else:
             faults = _draw_faults(config, workload.faults, nodes, streams)
@@ -129,6 +133,26 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         shares_operations=not config.cluster_kind.is_simulated
         and workloads.has_interchangeable_clients(config),
         reads_every_node=not config.cluster_kind.is_simulated,
+        is_application=layout_of(config).is_application,
+    )
+
+
+def _node_names(config: Config) -> tuple[str, ...]:
+    return (
+        config.hosts if config.cluster_kind.names_nodes else tuple(f"n{i + 1}" for i in range(config.nodes))
+    )
+
+
+def layout_of(config: Config, nodes: Sequence[str] = ()) -> Layout:
+    """Return the roles of a configuration's nodes."""
+    nodes = nodes or _node_names(config)
+    service = None if config.cluster_kind.is_simulated else systems.by_name(config.system).service
+    if service is None or not (service.roles or config.cluster_kind.names_nodes):
+        return Layout({node: node for node in nodes}, config.spared, bool(service and service.is_application))
+    roles = roles_of(nodes, service.roles)
+    has_several = len(set(roles.values())) > 1
+    return Layout(
+        roles, config.spared, has_several if service.is_application is None else service.is_application
     )
 
 
@@ -159,6 +183,8 @@ def _draw_faults(
         "timing": timing_of(config),
         "catalogue": catalogue_of(config),
         "damaged_nodes": config.damaged_nodes,
+        "layout": layout_of(config, nodes),
+        "length_ms": config.fault_length_s and config.fault_length_s * 1000,
     }
     if (config.damaged_nodes or 0) > len(nodes):
         raise FaultError(

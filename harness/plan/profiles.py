@@ -24,7 +24,7 @@ from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.requirements import draws_failpoints
 from splitbrain.harness.config.seeds import Streams, pick
-from splitbrain.harness.plan.model import catalogue_of, timing_of
+from splitbrain.harness.plan.model import catalogue_of, layout_of, timing_of
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.kinds import FAILPOINT, FAULTS, kind
 from splitbrain.nemesis.plan.timing import is_disruptive
@@ -67,6 +67,10 @@ def profiled(config: Config, seed: int, stated: Collection[str]) -> Config:
     """Return the configuration with the load and the faults of this seed."""
     if config.scenario is not None:
         return config
+    # An application needs its long faults, and a saturating load would only fill its queues.
+    is_short = config.cluster_kind.is_traced and seed % 2 and draws_failpoints(config, stated)
+    if layout_of(config).is_application and not is_short:
+        return config
     if config.cluster_kind.is_traced:
         return _with_failpoints(_lightened(config, seed, stated), seed, stated)
     return _with_faults(_with_load(config, seed, stated), seed, stated)
@@ -74,7 +78,7 @@ def profiled(config: Config, seed: int, stated: Collection[str]) -> Config:
 
 def _lightened(config: Config, seed: int, stated: Collection[str]) -> Config:
     """Return a short run with little load, unless the workload or an upgrade needs the time."""
-    if workloads.has_leases(config) or config.upgrade_to or config.require_effect:
+    if workloads.has_leases(config) or config.upgrade_to or config.require_effect or config.fault_length_s:
         return config
     timing = timing_of(config)
     length_s = max(VIRTUAL_RUN_S_MIN, math.ceil(VIRTUAL_SLOTS * timing.slot_ms / 1000) if timing else 0)

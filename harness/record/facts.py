@@ -38,6 +38,7 @@ class FaultRecord:
         hit_leader: it separated that node from a majority that was running, which calls for a failover.
         killed: the nodes that it killed.
         pinned: if it was injected at a site, the event that repeats just this injection.
+        reached: the nodes that it hit, or whose traffic it met.
     """
 
     event: FaultEvent
@@ -54,6 +55,7 @@ class FaultRecord:
     killed: tuple[str, ...] = ()
     text: str = ""
     pinned: FaultEvent | None = None
+    reached: frozenset[str] = frozenset()
 
     @property
     def kind(self) -> str:
@@ -152,6 +154,7 @@ class RunRecord:
         recovery: None in the simulator, and for a run that ended early.
         log_matches: panics in the nodes' output, or why it could not be searched; None if there are no patterns.
         sites: those that nodes reached, with the number of faults at each; only in a run with failpoints.
+        assumed_settle_s: how long the final reads waited for a system that does not say when it has settled.
     """
 
     faults: list[FaultRecord] = field(default_factory=list)
@@ -179,6 +182,7 @@ class RunRecord:
     sites: dict[str, int] = field(default_factory=dict)
     positions: dict[int, int] = field(default_factory=dict)
     disk_losses: Sequence[DiskLoss] = ()
+    assumed_settle_s: float = 0.0
 
     @property
     def crashes(self) -> list[str]:

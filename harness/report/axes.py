@@ -29,7 +29,8 @@ class Band(NamedTuple):
     @property
     def shade(self) -> str:
         """The colour of its kind."""
-        return KINDS[self.kind].shade if self.kind in KINDS else SHADE_OF_OTHERS
+        name = self.kind.partition(":")[0]
+        return KINDS[name].shade if name in KINDS else SHADE_OF_OTHERS
 
 
 def bands_of(faults: Iterable[StoredFault], end_s: float) -> list[Band]:

@@ -3,6 +3,7 @@
 Both times are what clients see: they end when every key is served, whichever shard has it, and several operations in
 a row are answered. The leader is paused rather than killed, since a closed connection lets some systems react sooner
 than they do to a partition.
+A missing failover counts only in a cluster that has had time to settle.
 
 A cluster that does not serve again is stored as a run, with its history, its logs, and a plan of the same faults.
 One that shows neither a failover nor any election is taken to have a fixed primary.
@@ -47,6 +48,8 @@ KEYS = 16
 POLL_S = 0.05
 #: How long a new cluster may take to answer the workload. If it does not, only the nodes' own status is measured.
 FIRST_ANSWER_S = 5.0
+#: A cluster may serve before it can fail over, for example until it has chosen a synchronous standby.
+SETTLE_S_MAX = 25.0
 
 Log = Callable[[str], object]
 
@@ -119,6 +122,9 @@ class _Calibration:
         self._key_probes = _key_probes(plan)
         self._clients = itertools.count()
         self._uses_clients = bool(plan.ops)
+        # The parts of an application notice a change one after another.
+        self._limit_s = adapter.ready_timeout_s * (2 if plan.is_application else 1)
+        self._first_answer_s = adapter.ready_timeout_s if plan.is_application else FIRST_ANSWER_S
 
     def run(self) -> tuple[float | None, float]:
         """Return the failover time, None if it could not be measured, and the restart time."""
@@ -158,40 +164,50 @@ class _Calibration:
         with waiting(self._log, "the nodes to start and to elect a leader"):
             await cluster.open()
         try:
-            self._uses_clients = await self._served_within(cluster.nodes, FIRST_ANSWER_S) is not None
+            self._uses_clients = (
+                await self._served_within(cluster.client_nodes, self._first_answer_s) is not None
+            )
             # The restart comes first: a node that is still rejoining after a failover restarts more slowly.
             if restart_s is None:
                 restart_s = await self._restart_s()
             if failover_s is None and not self.failure:
-                failover_s = await self._failover_s()
+                failover_s = await self._failover_s(settles=self._plan.is_application)
         finally:
             if self.failure:
                 cluster.keep_data(has_failed=True)
             await cluster.close()
         return failover_s, restart_s
 
-    async def _failover_s(self) -> float | None:
+    async def _failover_s(self, *, settles: bool) -> float | None:
         """Return None if the cluster is not healthy to begin with, or fails to fail over; 0 for a fixed primary."""
-        cluster, limit_s = self._cluster, self._adapter.ready_timeout_s
+        cluster, limit_s = self._cluster, self._limit_s
         with waiting(self._log, "every node to be ready", limit_s):
             await cluster.recover()
+        if self._plan.is_application and cluster.monitor.claims.is_leaderless:
+            return 0.0
+        if settles:
+            settle_s = min(SETTLE_S_MAX, limit_s / 2)
+            with waiting(self._log, "the cluster to settle", settle_s):
+                await asyncio.sleep(settle_s)
         leader = await cluster.leader()
-        if leader is None or await self._served_within(cluster.nodes, FIRST_ANSWER_S) is None:
+        if leader is None or await self._served_within(cluster.client_nodes, self._first_answer_s) is None:
             return None
+        if not (others := [node for node in cluster.client_nodes if node != leader]):
+            return 0.0
         paused_ns = cluster.now_ns()
         await cluster.pause(leader)
         try:
             with waiting(
                 self._log, f"the other nodes to serve every key while the leader {leader} is paused", limit_s
             ):
-                failover_s = await self._served_within(
-                    [node for node in cluster.nodes if node != leader], limit_s
-                )
+                failover_s = await self._served_within(others, limit_s)
         finally:
             await cluster.resume(leader)
         self._note_fault(Pause(aim="named", nodes=(leader,)), f"pause {leader}", paused_ns, leader)
         if failover_s is None:
-            is_back = await self._served_within(cluster.nodes, FIRST_ANSWER_S) is not None
+            is_back = await self._served_within(cluster.client_nodes, FIRST_ANSWER_S) is not None
+            if is_back and not settles:
+                return await self._failover_s(settles=True)
             if not self._expects_failover():
                 return 0.0
             self.is_frozen = True
@@ -209,7 +225,7 @@ class _Calibration:
 
     async def _restart_s(self) -> float:
         """Return 0 for a system that does not come back: longer pauses would not help."""
-        cluster, limit_s = self._cluster, self._adapter.ready_timeout_s
+        cluster, limit_s = self._cluster, self._limit_s
         if "kill" in self._adapter.unfelt:
             return 0.0
         killed_ns = cluster.now_ns()
@@ -217,7 +233,7 @@ class _Calibration:
         await asyncio.gather(*map(cluster.start, cluster.nodes))
         self._note_fault(Kill(aim="named", nodes=tuple(cluster.nodes)), "kill all nodes", killed_ns)
         with waiting(self._log, "the restarted nodes to serve every key", limit_s):
-            restart_s = await self._served_within(cluster.nodes, limit_s)
+            restart_s = await self._served_within(cluster.client_nodes, limit_s)
         if restart_s is None:
             self.failure = (
                 f"{self._adapter.name} did not serve within {limit_s:g} s after a restart of all nodes"

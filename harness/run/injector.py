@@ -15,8 +15,9 @@ Rules of this module
 from __future__ import annotations
 
 import asyncio
+import re
 from collections import Counter
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Any, Literal, Protocol
 
 import msgspec
@@ -32,6 +33,7 @@ from splitbrain.nemesis.plan.descriptions import describe
 from splitbrain.nemesis.plan.faults import Hold, name_of
 from splitbrain.nemesis.plan.impacts import Impact
 from splitbrain.nemesis.plan.schedule import FaultEvent
+from splitbrain.nemesis.plan.targeting import OUTAGES, without_nodes
 from splitbrain.nemesis.plan.timing import Timing
 from splitbrain.nemesis.sites import SiteTarget
 from splitbrain.nemesis.target import ClusterEvent, EventTarget, Target
@@ -79,6 +81,7 @@ class Injector:
     """Everything that the nemesis does in one run of a cluster or a scenario.
 
     `is_paced` is for real time, in which an injection takes a while. By default, faults are proved by probes.
+    `roles` are those of an application's nodes.
 
     Attributes:
         nemesis: what does it.
@@ -99,8 +102,10 @@ class Injector:
         *,
         is_paced: bool = False,
         prover: FaultProver | None = None,
+        roles: Mapping[str, str] | None = None,
     ) -> None:
         self._is_paced = is_paced
+        self._node_roles = roles or {}
         self.kills: list[NodeEvent] = []
         self._timing = timing
         self.steps_in_flight = 0
@@ -114,7 +119,7 @@ class Injector:
         self._leader: str | None = None
         self._roles = Roles(cluster.nodes)
         self._begun: dict[str, Begun] = {}
-        self._prover = prover or Prover(cluster, self.nemesis, self._now_ms)
+        self._prover = prover or Prover(cluster, self.nemesis, self._now_ms, needs_traffic=is_paced)
         self._reactor = Reactor(self._set_off, self._heal_set_off, cluster.leader, self._now_ms)
 
     def listen(self) -> None:
@@ -123,6 +128,15 @@ class Injector:
             self._cluster.subscribe(self._on_event)
         if isinstance(self._cluster, SiteTarget) and any(record.event.is_at_site for record in self.faults):
             self._cluster.watch_sites(self._reactor.on_visit)
+
+    def leave_out(self, nodes: Collection[str]) -> None:
+        """Remove these nodes from the planned faults, and drop the faults that hit no other."""
+        events = ((record.event, without_nodes(record.event.fault, nodes)) for record in self.faults)
+        self.faults[:] = [
+            FaultRecord(msgspec.structs.replace(event, fault=fault))
+            for event, fault in events
+            if fault is not None
+        ]
 
     def sites(self) -> dict[str, int]:
         """Return each site that a node has reached, with the number of faults that were injected there."""
@@ -216,15 +230,14 @@ class Injector:
             if record.started_ns is not None and record.stopped_ns is None:
                 record.stopped_ns = self._cluster.now_ns()
             if record.event.id in begun:
-                found = await self._prover.after_heal(begun[record.event.id])
-                record.evidence = merge([record.evidence, found])
+                await self._conclude(record, begun[record.event.id])
 
     async def abandon(self) -> None:
         """Collect the evidence of the active faults without healing them, because their target is about to end."""
         for record in self.faults:
             if (begun := self._begun.pop(record.event.id, None)) is not None:
                 await self._prover.before_heal(begun)
-                record.evidence = merge([record.evidence, await self._prover.after_heal(begun)])
+                await self._conclude(record, begun)
 
     def close(self) -> None:
         """Nothing happens any more: count what each fault caused."""
@@ -253,7 +266,7 @@ class Injector:
         self._note(injected.errors)
         if not injected.errors:
             record.started_ns = self._cluster.now_ns()
-            record.text = describe(event.fault, injected.details).injection
+            record.text = self._with_roles(describe(event.fault, injected.details).injection)
             if injected.impact is not None:
                 self._begun[event.id] = self._prover.begin(injected.impact)
                 record.killed = (*injected.impact.killed, *injected.impact.dies_at_end)
@@ -277,9 +290,20 @@ class Injector:
         if record.started_ns is not None:
             record.stopped_ns = self._cluster.now_ns()
         if begun is not None:
-            record.evidence = merge([record.evidence, await self._prover.after_heal(begun)])
+            await self._conclude(record, begun)
         value = {"event": record.event.id, "description": healed.description}
         self._recorder.record("nemesis", "info", f"stop-{name_of(record.event.fault)}", value=value)
+
+    async def _conclude(self, record: FaultRecord, begun: Begun) -> None:
+        record.evidence = merge([record.evidence, await self._prover.after_heal(begun)])
+        record.reached = frozenset(begun.nodes if record.evidence.verdict == "proved" else ())
+
+    def _with_roles(self, text: str) -> str:
+        """Add its role to each node that is only numbered."""
+        roles = {node: role for node, role in self._node_roles.items() if role not in node}
+        return re.sub(
+            r"\bn\d+\b", lambda node: f"{node[0]} ({roles[node[0]]})" if node[0] in roles else node[0], text
+        )
 
     async def _set_off(self, event: FaultEvent, node: str) -> None:
         record = FaultRecord(event)
@@ -327,6 +351,11 @@ class Injector:
     def _silent_ms(self) -> float:
         """How long clients have been waiting without any answer."""
         since_ns = self._recorder.unanswered_ns
+        if (
+            self._node_roles and since_ns is not None
+        ):  # an application is expected to be silent during an outage
+            outages = (one for one in self.faults if one.started_ns and name_of(one.event.fault) in OUTAGES)
+            since_ns = max([since_ns, *(one.stopped_ns or self._cluster.now_ns() for one in outages)])
         return 0.0 if since_ns is None else self._now_ms() - since_ns / NS_PER_MS
 
     def _now_ms(self) -> float:

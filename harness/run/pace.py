@@ -22,6 +22,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 
 from splitbrain.harness.record.facts import FaultRecord
+from splitbrain.nemesis.plan.faults import Stop
 from splitbrain.nemesis.plan.timing import Timing
 
 OUTAGE_MS = 1_500.0  # without an answer for so long, the system is given time
@@ -102,7 +103,9 @@ class Pace:
             if self._recovery_ms:
                 held_ms = min(event.stop_ms - event.start_ms, self._end_ms - began_ms)
             await self._start(record)
-            took_ms = self._now_ms() - began_ms
+            took_ms = (
+                0.0 if isinstance(event.fault, Stop) else self._now_ms() - began_ms
+            )  # not its grace period
             await self._until(
                 max(began_ms + held_ms, self._now_ms() + max(took_ms, min(held_ms, HELD_MS_MIN)))
             )

@@ -29,7 +29,7 @@ class Roles:
         if event.leader in current and leader in current:
             counterpart = next(recorded for recorded, node in current.items() if node == leader)
             current[counterpart], current[event.leader] = current[event.leader], leader
-        if isinstance(event.fault, Upgrade):  # it must reach every node once
+        if isinstance(event.fault, Upgrade) or event.targets:  # it must reach every node once, or only some
             return event
         fault: Any = replace(event.fault, nodes=self._map(event.fault.nodes))
         if is_destructive(fault) or (isinstance(fault, Custom) and fault.aim == "named"):

@@ -27,6 +27,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
+import itertools
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace
@@ -34,6 +36,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain.checkers.plugins.user_checker import NO_FINAL_READS, is_own
 from splitbrain.harness.clusters.base import (
     LOAD_BALANCER,
     Cluster,
@@ -46,6 +49,7 @@ from splitbrain.harness.clusters.base import (
     Observable,
     Recovering,
     Replicated,
+    ServerCluster,
 )
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.errors import CutShort, Interrupted, NodeCrash
@@ -54,6 +58,7 @@ from splitbrain.harness.generators.simulate import GeneratorError
 from splitbrain.harness.plan import Plan, timing_of
 from splitbrain.harness.plan.components import Components, resolve
 from splitbrain.harness.plan.liveness import RETRY_PAUSE_S, LivenessRecord, among_members
+from splitbrain.harness.plan.model import layout_of
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.record import node_events
 from splitbrain.harness.record.facts import EarlyStop, FaultRecord, Recovery, RunRecord
@@ -64,6 +69,7 @@ from splitbrain.harness.run import by_test, write_probe
 from splitbrain.harness.run.by_generator import drive
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.run.progress import Announcer, Progress, waiting
+from splitbrain.harness.run.settling import BOUND_FACTOR, Settling
 from splitbrain.harness.systems.base import Client, ClientOptions, Driver, LoggedClient
 from splitbrain.harness.verdict import election_safety
 from splitbrain.harness.verdict.findings import ReplicasDiffer
@@ -122,6 +128,9 @@ def run(
         runner.result.problems.append(str(error))
     if isinstance(cluster, Leaving):
         runner.result.problems += cluster.left()
+    is_incomplete = runner.lacks_final_reads or runner.has_unread_keys
+    if is_incomplete and any(is_own(call.name) for call in components.checkers):
+        recorder.record("nemesis", "info", NO_FINAL_READS)
     runner.injector.close()
     runner.result.problems += runner.injector.problems
     runner.result.exits[:0] = _exits_of(cluster)
@@ -194,8 +203,17 @@ class _Runner:
             plan.faults,
             timing_of(plan.config),
             is_paced=not plan.config.cluster_kind.is_simulated,
+            roles=layout_of(plan.config, plan.nodes).roles if plan.is_application else None,
         )
         self.result = RunRecord(faults=self.injector.faults)
+        self.client_nodes = plan.nodes
+        self.settling = Settling(plan, components)
+        # A plan may have been edited, or shrunk by an earlier version.
+        self.has_unread_keys = bool(
+            getattr(components.workload, "final", "")
+            and {str(op.key) for op in plan.ops} - {str(op.key) for op in plan.final}
+        )
+        self.lacks_final_reads = bool(plan.final)
         self.limit_ns = int(plan.config.time_limit_s * 1e9)
         self.live: Any = None
         self.liveness = plan.liveness
@@ -216,6 +234,9 @@ class _Runner:
         self.injector.listen()
         with waiting(self.announce, "the nodes to start and to elect a leader"):
             await self.cluster.open()
+        if isinstance(self.cluster, ServerCluster):
+            self.client_nodes = tuple(self.cluster.client_nodes)
+            self.injector.leave_out(self.cluster.finished_jobs())
         watcher = asyncio.ensure_future(self._watch())
         workers = [_Worker(self, index) for index in range(self.plan.config.concurrency)]
         try:
@@ -386,11 +407,31 @@ class _Runner:
                 self.announce, "every node to be ready again, and for a leader", self.ready_timeout_s
             ):
                 self.result.recovery = await self.cluster.recover()
+        if self.settling.time_s and not await self._settle():
+            return
         with waiting(self.announce, "each final read to succeed", self.ready_timeout_s):
             await self._final_reads(workers)
 
+    async def _settle(self) -> bool:
+        """Wait for delayed effects; return whether they are over."""
+        settling, attempts = self.settling, itertools.count()
+        with waiting(self.announce, "the system to settle", BOUND_FACTOR * settling.time_s):
+            problem = await settling.wait(
+                self._final_ops(), lambda: self._unrecorded_client("trial", next(attempts))
+            )
+        self.result.problems += [problem] if problem else []
+        self.result.assumed_settle_s = 0.0 if settling.is_declared else settling.time_s
+        return not problem
+
+    def _final_ops(self) -> tuple[PlannedOp, ...]:
+        if not self.plan.reads_every_node:
+            return self.plan.final
+        return final_of_used_keys(self.plan, (op for op in self.recorder.ops if op.type == "invoke"))
+
     async def _brief_final_phase(self, workers: list[_Worker]) -> None:
         """Make the final reads of a run that has failed already; they tell a lost write from a stale read."""
+        if self.settling.time_s:
+            return  # they would take delayed effects for lost ones
         await self._pause_for_recovery()
         with waiting(self.announce, "the final reads", STOPPED_FINAL_S), contextlib.suppress(TimeoutError):
             async with asyncio.timeout(STOPPED_FINAL_S):
@@ -402,28 +443,28 @@ class _Runner:
                 await asyncio.sleep(self.plan.config.recovery_s)
 
     async def _final_reads(self, workers: list[_Worker]) -> None:
-        if not (final := self.plan.final):
+        if not self.plan.final:
             return
-        if self.plan.reads_every_node:
-            final = final_of_used_keys(self.plan, (op for op in self.recorder.ops if op.type == "invoke"))
+        final = self._final_ops()
         ops: list[list[PlannedOp]] = [[] for _ in workers]
         for op in final:
             ops[op.worker].append(op)
-        await asyncio.gather(*(worker.read_finally(mine) for worker, mine in zip(workers, ops, strict=True)))
-        if self.plan.reads_every_node and len(self.plan.nodes) > 1:
+        reads = (worker.read_finally(mine) for worker, mine in zip(workers, ops, strict=True))
+        self.lacks_final_reads = not all(await asyncio.gather(*reads))
+        if self.plan.reads_every_node and len(self.client_nodes) > 1:
             await self._read_every_node(workers, [op for op in final if op.is_read])
 
-    async def _probe_writes(self, recovery: Recovery) -> None:
-        nodes = self.plan.nodes
+    def _unrecorded_client(self, purpose: str, attempt: int) -> Client:
+        nodes = self.client_nodes
         options = ClientOptions(
             op_timeout_ms=self.plan.config.op_timeout_ms, workload=self.contract, settings=self.settings
         )
+        return self.system.client(
+            self.cluster.transport(), nodes, nodes[attempt % len(nodes)], f"{purpose}{attempt}", options
+        )
 
-        def connect(attempt: int) -> Client:
-            return self.system.client(
-                self.cluster.transport(), nodes, nodes[attempt % len(nodes)], f"probe{attempt}", options
-            )
-
+    async def _probe_writes(self, recovery: Recovery) -> None:
+        connect = functools.partial(self._unrecorded_client, "probe")
         healed_ns = max((fault.stopped_ns or 0 for fault in self.result.faults), default=0)
         recovery.is_healed = not self.injector.problems
         is_excused = not recovery.is_healed or recovery.damaged or unexcused(_exits_of(self.cluster))
@@ -449,7 +490,7 @@ class _Runner:
         sample = reads[:: -(-len(reads) // NODE_READS_MAX)] if reads else []
 
         async def visit(index: int) -> None:
-            for node in self.plan.nodes[index :: len(workers)]:
+            for node in self.client_nodes[index :: len(workers)]:
                 await workers[index].read_at(node, sample)
 
         await asyncio.gather(*map(visit, range(len(workers))))
@@ -532,7 +573,7 @@ class _Worker:
         self._told: Any = None
         self._error: str | None = None
         plan = runner.plan
-        self._nodes = (LOAD_BALANCER,) if plan.config.via == "lb" else plan.nodes
+        self._nodes = (LOAD_BALANCER,) if plan.config.via == "lb" else runner.client_nodes
         self._home = self._nodes[index % len(self._nodes)]
         # In a mixed run: the node's own clients, those that begin there, and those that leave it when it is silent.
         manner = ("own", "nodes", "leader")[index % 3] if plan.config.via == "mixed" else plan.config.via
@@ -575,16 +616,17 @@ class _Worker:
                 return
             await self._perform(op)
 
-    async def read_finally(self, ops: list[PlannedOp]) -> None:
-        """Perform each operation until it succeeds, or the system has had its time to recover."""
+    async def read_finally(self, ops: list[PlannedOp]) -> bool:
+        """Perform each operation until it succeeds, or the system has had its time; return whether all did."""
         for op in ops:
             if tried := await self._read_finally(op):
                 self._runner.report_failed_final(op, tried)
-                return  # the next ones would wait as long for the same reason
+                return False  # the next ones would wait as long for the same reason
+        return True
 
     async def read_at(self, node: str, ops: list[PlannedOp]) -> None:
         """Perform reads on this node alone, until it has rejected several in a row, as a follower may."""
-        self._nodes, self._home = self._runner.plan.nodes, node
+        self._nodes, self._home = self._runner.client_nodes, node
         self._options = msgspec.structs.replace(self._options, keeps_home=True, follows_leader=False)
         await self._retire()
         failures, until_ns = 0, self._runner.cluster.now_ns() + NODE_READS_S_MAX * 1e9

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.checkers import Op
+from splitbrain.checkers.plugins.user_checker import is_own
 from splitbrain.checkers.workloads.convergence import FINAL
 from splitbrain.harness import systems
 from splitbrain.harness.config import Config
@@ -23,7 +24,9 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.plan.search import CLIENT_SETTINGS
 from splitbrain.harness.record.facts import FaultRecord
+from splitbrain.harness.record.performed import final_of_used_keys
 from splitbrain.harness.verdict.violations import Violation
+from splitbrain.harness.workloads import checkers_of
 from splitbrain.nemesis.plan.faults import (
     Corrupt,
     Duplicate,
@@ -66,6 +69,21 @@ def with_recovery_of(plan: Plan, origin: Plan) -> Plan:
     if not any(op.f == FINAL for op in plan.final):
         return plan
     return replace(plan, config=replace(plan.config, recovery_s=origin.config.recovery_s))
+
+
+def needs_final_reads(plan: Plan) -> bool:
+    """Return whether a user-defined checker may rely on the plan's final operations."""
+    return bool(plan.final) and any(is_own(call.name) for call in checkers_of(plan.config))
+
+
+def with_final_reads_of(plan: Plan, origin: Plan) -> Plan:
+    """Give the plan the origin's recovery time, and its final operations for all keys that are still in use.
+
+    A checker that compares them with the load would otherwise find every write lost, in a correct system too.
+    """
+    concurrency = plan.config.concurrency
+    final = tuple(replace(op, worker=op.worker % concurrency) for op in final_of_used_keys(origin, plan.ops))
+    return replace(plan, final=final, config=replace(plan.config, recovery_s=origin.config.recovery_s))
 
 
 def with_limit_ms(plan: Plan, end_ms: int) -> Plan:

@@ -18,6 +18,7 @@ from typing import Self
 from msgspec.structs import replace
 
 from splitbrain.checkers import Op, read_history
+from splitbrain.checkers.judge.catalogue import CHECKERS
 from splitbrain.harness.config.seeds import MAX_SEED
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
@@ -117,6 +118,10 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
     ) -> None:
         super().__init__(plan, budget, report)
         self.best_run = original
+        self._origin, check = plan, original.violation.what
+        self._needs_final_reads = edits.needs_final_reads(plan) or (
+            check in CHECKERS and not CHECKERS[check].judges_prefixes
+        )
         self._directory = directory
         self._rounds, self._round, self._first_seed = tries, 1, plan.seed
 
@@ -142,7 +147,11 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
 
     def consider(self, candidate: Plan) -> bool:
         """Run a candidate, unless no client would observe the system."""
+        candidate = self._completed(candidate)
         return bool(candidate.ops or candidate.final) and super().consider(self._reseeded(candidate))
+
+    def _completed(self, candidate: Plan) -> Plan:
+        return edits.with_final_reads_of(candidate, self._origin) if self._needs_final_reads else candidate
 
     def _reseeded(self, candidate: Plan) -> Plan:
         """On a virtual cluster a candidate would pass again, so each later round has a seed of its own."""
@@ -216,7 +225,9 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
 
     def _final_reads(self) -> bool:
         self.stage = "remove final operations"
-        return self.minimize(self.best.final, lambda kept: replace(self.best, final=tuple(kept)))
+        return not self._needs_final_reads and self.minimize(
+            self.best.final, lambda kept: replace(self.best, final=tuple(kept))
+        )
 
     def _gaps(self) -> bool:
         """Halve each gap as often as possible. The last comes first, so that the others keep their times."""
@@ -233,4 +244,4 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
     def _simplify(self) -> bool:
         self.stage = "simplify operations"
         simpler = edits.pack_workers(edits.writes_for_cas(self.best), keep_homes=True)
-        return simpler != self.best and self.consider(simpler)
+        return self._completed(simpler) != self.best and self.consider(simpler)

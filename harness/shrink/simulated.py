@@ -134,6 +134,8 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
 
     def consider(self, candidate: Plan) -> bool:
         """Run a candidate, with the recovery time that even a correct system needs."""
+        if edits.needs_final_reads(self._origin):
+            candidate = edits.with_final_reads_of(candidate, self._origin)
         return super().consider(edits.with_recovery_of(candidate, self._origin))
 
     def record(self, candidate: Plan, run: Attempt | None) -> None:
@@ -394,6 +396,8 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
 
     def _names(self) -> None:
         """Renumber keys and values. In other workloads they carry meaning: a watch has a prefix, a bank amounts."""
+        if edits.needs_final_reads(self._origin):
+            return  # the final reads are restored by their keys
         if all(op.f in REGISTER_OPS for op in (*self.best.ops, *self.best.final)):
             self.consider(edits.renumbered_values(self.best))
             self.consider(edits.renumbered_keys(self.best))

@@ -22,11 +22,13 @@ from splitbrain.harness import clusters, workloads
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import DEFAULT_FAULTS, OPERATIONS_MAX, Config
 from splitbrain.harness.config.flags import FITTED
+from splitbrain.harness.config.model import APPLICATION_FAULTS
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.config.requirements import fault_kinds, waives_failover
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.components import resolve
+from splitbrain.harness.plan.model import layout_of
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.contract import System
 from splitbrain.harness.systems.tuning import system_of
@@ -44,6 +46,8 @@ LIVENESS_RECOVERIES = 4
 STEPS = (1.0, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0)  # in each power of ten
 STEP_S_MIN = 0.5
 CALIBRATION_OPS = 100
+APPLICATION_RATE_HZ = 20.0
+FIXED_LENGTHS = 3  # a run with `fault_length_s` has this many of them for each disruptive kind
 
 
 def _to_stderr(line: str) -> None:
@@ -64,7 +68,11 @@ def fitted(
         return config
     config = adapted(config, stated, log)
     kinds = (*fault_kinds(config), *workloads.by_name(config.workload).faults)
-    if config.upgrade_to is not None and UPGRADES.keys().isdisjoint(kinds) and not is_draft:
+    if (
+        config.upgrade_to is not None
+        and UPGRADES.keys().isdisjoint(name.partition(":")[0] for name in kinds)
+        and not is_draft
+    ):
         raise ConfigError(
             "upgrade_to is set, but no fault uses it; add --fault upgrade", setting="upgrade_to"
         )
@@ -89,7 +97,7 @@ def _derived(config: Config, timing: Timing, disruptive_kinds: int) -> dict[str,
     slot_s = timing.slot_ms / 1000
     longest_s = min(TIME_LIMIT_S_MAX, OPERATIONS_MAX // config.rate_hz)
     key_life_s = LEASED_KEY_SLOTS * slot_s if workloads.has_leases(config) else 0
-    return {
+    derived: dict[str, Any] = {
         "ops_per_key": max(config.ops_per_key, math.ceil(key_life_s * config.rate_hz / config.keys)),
         "fault_interval_s": max(config.fault_interval_s, math.ceil(slot_s * disruptive_kinds)),
         "time_limit_s": max(
@@ -100,6 +108,13 @@ def _derived(config: Config, timing: Timing, disruptive_kinds: int) -> dict[str,
             config.liveness_bound_s, LIVENESS_RECOVERIES * timing.recovery_ms / 1000 * config.liveness
         ),
     }
+    needed_s = math.ceil(FIXED_LENGTHS * disruptive_kinds * (config.fault_length_s or 0))
+    if (
+        layout := layout_of(config)
+    ).is_application:  # its outages take turns, and leave time for each recovery
+        needed_s = max(needed_s, math.ceil(len(set(layout.roles.values())) * timing.role_ms / 1000))
+        derived["fault_interval_s"] = config.fault_interval_s
+    return derived | {"time_limit_s": max(derived["time_limit_s"], min(longest_s, needed_s))}
 
 
 def adapted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> Config:
@@ -111,8 +126,12 @@ def adapted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> C
     config = replace(config, workload_options={**defaults, **config.workload_options})
     if system.node_count and "nodes" not in stated and not config.hosts:
         config = replace(config, nodes=system.node_count)
-    if config.failover_s is None and system.adapter is not None and system.adapter.failover_s == 0:
-        config = replace(config, failover_s=0.0)
+    if config.failover_s is None and system.adapter is not None and system.service is not None:
+        declared_s = system.adapter.failover_s
+        if declared_s == 0 or (declared_s is None and not system.service.has_leader):
+            config = replace(config, failover_s=0.0)
+    if layout_of(config).is_application and "rate_hz" not in stated:
+        config = replace(config, rate_hz=min(config.rate_hz, APPLICATION_RATE_HZ))
     return _with_applicable_faults(config, stated, log)
 
 
@@ -124,7 +143,12 @@ def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -
     if config.faults != DEFAULT_FAULTS or "faults" in stated:
         return config
     system = system_of(config)
-    reasons = dict(system.unfelt)
+    reasons, layout = dict(system.unfelt), layout_of(config)
+    if layout.is_application and system.service is not None:
+        added = (name for name in APPLICATION_FAULTS if name not in system.service.faults)
+        config = replace(
+            config, faults=tuple(name for name in added if name != "stop" or "kill" not in reasons)
+        )
     for name in config.faults:
         if config.nodes < kind(name).nodes_min:
             reasons[name] = f"it needs {kind(name).nodes_min} nodes"
@@ -148,7 +172,9 @@ def _with_measured_times(config: Config, system: Driver, adapter: System, log: L
     from splitbrain.harness.run import calibration  # noqa: PLC0415
 
     # Faults that the user named are validated now, rather than after a minute of measuring.
-    clusters.check(plans.draw(replace(config, rate_hz=CALIBRATION_OPS / config.time_limit_s), 0))
+    clusters.check(
+        plans.draw(replace(config, rate_hz=CALIBRATION_OPS / config.time_limit_s, fault_length_s=None), 0)
+    )
     load = replace(config, time_limit_s=1, rate_hz=CALIBRATION_OPS, keys=calibration.KEYS, key_skew=1.0)
     plan = plans.draw(replace(load, faults=(), liveness=False), 0)
 

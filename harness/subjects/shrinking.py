@@ -58,6 +58,8 @@ def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduc
     )
     if plan.config.cluster_kind.is_simulated and not has_real_timers:
         return _in_simulator(plan, seconds, stored)
+    if not unpack.stored(stored.run_dir / files.HISTORY).exists():
+        return _after_replay(plan, seconds, stored)
     if not plan.config.cluster_kind.is_simulated:
         plan = performed(plan, stored.run_dir)
     original = FailingRun.find(plan, read_history(stored.run_dir / files.HISTORY).lines, results)
@@ -130,6 +132,19 @@ def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, origina
     if plan.config.cluster_kind.is_traced and not shrunk.is_interrupted:
         execution = exactness.check(execution, lambda other: execute(shrunk.case, other, QuietProgress()))
     return Reduction(shrunk.case, story, shrunk, execution)
+
+
+def _after_replay(plan: Plan, seconds: float | None, stored: StoredRun) -> Reduction | None:
+    """Replay a saved failure, which has no history, and shrink the first run that fails."""
+    clusters.check(plan)
+    for _ in range(1 if plan.config.cluster_kind.is_traced else stored.tries):
+        execution = execute(plan, store.create(stored.store, plan), QuietProgress())
+        if execution.results.interrupted:  # the run has consumed the signal
+            raise KeyboardInterrupt
+        if reduction := shrink(plan, seconds, stored._replace(run_dir=execution.run_dir)):
+            return reduction
+        store.discard(execution.run_dir)
+    return None
 
 
 def _in_temporary_store(plan: Plan, seconds: float | None) -> Reduction | None:

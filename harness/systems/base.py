@@ -163,6 +163,8 @@ class Service(ABC):
         clock_exit_message: what a node logs when it exits because clocks disagree.
         ready_timeout_s, look_timeout_s: the time limits for a new cluster, and for a node to report its status.
         roles: of the nodes, in their order.
+        is_application, client_roles, supervised_roles: as in `System`.
+        has_leader: whether a node can report that it leads.
         keep: the files of a node's directory that are stored with the run; None leaves the directory as it is.
         is_bundled: whether the server is part of splitbrain, so that nothing else must be installed or examined.
         calls_kernel: whether its programs make system calls without the C library.
@@ -186,6 +188,10 @@ class Service(ABC):
     clock_exit_message = assertions_file = ""
     ready_timeout_s, look_timeout_s = 30.0, 0.25
     roles: tuple[str, ...] = ()
+    is_application: bool | None = False
+    client_roles: tuple[str, ...] = ()
+    supervised_roles: tuple[str, ...] = ()
+    has_leader = True
     keep: tuple[str, ...] | None = None
     programs: tuple[Path, ...] = ()
     install = user = ""

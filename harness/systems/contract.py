@@ -53,6 +53,9 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, ClassVar, NamedTuple
 
+from splitbrain.harness.systems.node_commands import CommandChannel, CommandFailed
+from splitbrain.harness.systems.node_roles import roles_of
+
 #: How the runtimes of Go, Rust, C, Java and Python report a panic or a failed assertion.
 PANICS = (
     r"^panic: ",
@@ -135,11 +138,21 @@ class Node(NamedTuple):
         """The address of the first node, for systems in which one node bootstraps the cluster and the others join."""
         return next(iter(self.nodes.values()))
 
+    def run(self, *argv: object, timeout_s: float = 10.0) -> str:
+        """Run a program on this node, as its user and in its directory, and return the standard output.
+
+        Raises:
+            CommandFailed: the node is down or paused, or the program failed or timed out.
+        """
+        if CommandChannel.current is None:
+            raise CommandFailed("node.run needs a running node; before the first start, use `prepare`")
+        return CommandChannel.current.run(self.name, list(map(str, argv)), timeout_s)
+
 
 class System:
     """The base class of adapters, which define how to start a database's nodes and perform client operations.
 
-    A subclass needs only `port`, `start`, `leads`, `connect` and the operations of a workload, such as `read`, `write`
+    A subclass needs only `port`, `start`, `connect` and the operations of a workload, such as `read`, `write`
     and `cas`; see docs/own-system.md. `--system-option NAME=VALUE` sets any string, number or boolean attribute of it.
 
     Attributes:
@@ -178,6 +191,12 @@ class System:
         client_operations: the operation methods which that program implements.
         client_files: files and directories that clients need if they run in a container, such as certificates.
         retries_safely: whether the client may repeat a write, because the server recognizes duplicates.
+        is_application: whether the roles depend on each other, as an API, a database and workers do. By default this is
+            true if there are several roles; see docs/applications.md.
+        client_roles: the roles that serve clients. In an application, by default those that listen on `port`.
+        supervised_roles: the roles that are restarted whenever they exit. A Compose file has its own restart policies.
+        settle_s: how long an acknowledged operation may take to have its effect. An adapter may also define
+            `is_settled(connection)`, which returns whether no work is pending.
     """
 
     name: ClassVar[str] = ""
@@ -208,6 +227,10 @@ class System:
     client_operations: Sequence[str] = ("read", "write", "cas")
     client_files: Sequence[str | Path] = ()
     retries_safely: bool = False
+    is_application: bool | None = None
+    client_roles: Sequence[str] = ()
+    supervised_roles: Sequence[str] = ()
+    settle_s: float | None = None
 
     def __init_subclass__(cls, **keywords: Any) -> None:
         super().__init_subclass__(**keywords)
@@ -217,12 +240,12 @@ class System:
     # -- nodes ----------------------------------------------------------------------------------------------------
 
     def role_of(self, node: Node) -> str:
-        """Return the role of a node, from `roles`."""
-        return self.roles[node.number - 1]
+        """Return the role of a node, from `roles` or from the name of its service."""
+        return roles_of(node.nodes, self.roles)[node.name]
 
     def addresses_of(self, role: str, node: Node) -> list[str]:
         """Return the addresses of all nodes with this role, in the cluster of `node`."""
-        return [address for address, own in zip(node.nodes.values(), self.roles, strict=True) if own == role]
+        return [node.nodes[name] for name, own in roles_of(node.nodes, self.roles).items() if own == role]
 
     def files(self, node: Node) -> Mapping[str, str]:
         """Return the files to write in the node's directory before its first start, as a mapping from path to text."""
@@ -248,9 +271,11 @@ class System:
     def leads(self, node: Node) -> int | bool:
         """Return the term or True if the node is the leader, and False otherwise. Raise until the node is ready.
 
-        Two leaders of one term make the run invalid. In a leaderless system, return True for every node.
+        Two leaders of one term make the run invalid. A system without a leader needs no such method: a node is then
+        ready when its health check passes and, if it serves clients, its port is open.
         """
-        raise NotImplementedError
+        del node
+        return True
 
     def digests(self, node: Node) -> Mapping[Any, Any]:
         """Return the node's state by position in the system's history, as `{revision: hash}`.
@@ -323,6 +348,7 @@ def _read(method: str, told: Callable[[Any, Any], Any] = _as_returned) -> Operat
     return Operation(method, _no_arguments, told, reads=True)
 
 
+IS_SETTLED = "is_settled"  # an operation of every workload, without a key; see `harness.run.settling`
 REGISTER = {
     "read": _read("read"),
     "write": Operation("write"),
@@ -398,6 +424,8 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
 
 def operation_of(workload: str, f: str) -> Operation:
     """How that operation is asked; one of a workload of the user's own by the method of its name, key and value."""
+    if f == IS_SETTLED:
+        return _read(IS_SETTLED, lambda returned, _value: bool(returned))
     known = OPERATIONS.get(workload, {}).get(f)
     # An unknown operation may leave anything on the connection.
     return known or Operation(f.replace("-", "_"), told=_as_returned, reads=f.startswith("read"), holds=True)

@@ -68,6 +68,12 @@ class ExternalService(Service):
         self.look_timeout_s = system.look_timeout_s
         self.tells_digests = type(system).digests is not System.digests
         self.roles = tuple(system.roles)
+        self.is_application = system.is_application
+        self.client_roles = _role_names(system, "client_roles")
+        self.supervised_roles = _role_names(system, "supervised_roles")
+        self.has_leader = type(system).leads is not System.leads or bool(
+            system.client_command and not self.client_roles
+        )
         self.calls_kernel = system.calls_kernel
         self.has_unique_terms = system.has_unique_terms
         self.may_have_shards = not any(
@@ -159,6 +165,15 @@ class ExternalService(Service):
         """Return the result of `System.leads`."""
         term: int | None = status["term"]
         return term
+
+
+def _role_names(system: System, attribute: str) -> tuple[str, ...]:
+    names: Any = getattr(system, attribute)
+    if not isinstance(names, list | tuple) or not all(isinstance(name, str) for name in names):
+        raise ConfigError(
+            f"the system {system.name} has the {attribute} {names!r:.60}; give a list of strings"
+        )
+    return tuple(names)
 
 
 def _checked_patterns(system: System) -> tuple[str, ...]:

@@ -16,6 +16,8 @@ output, `[number, answer]`, in any order.
                                      the client goes back to the first one after it was rejected there
     do CLIENT OPERATION KEY VALUE    {"type": ok, fail or info, "value": ..., "error": ..., "node": ...}
     close CLIENT                     no answer
+    ran NUMBER OUTPUT FAILURE        no answer; the result of a `Node.run`, which this process has requested with the
+                                     line `[null, [NUMBER, NODE, ARGV, SECONDS]]`
     tap ADDRESS PORT                 where a proxy to that node listens (`wiretap`), for `splitbrain verify`
     arm                              it swallows the next answer
     stall                            likewise, but it leaves the connection open
@@ -59,6 +61,7 @@ from splitbrain.harness.systems.adapters import system_at
 from splitbrain.harness.systems.client_paths import client_command_of
 from splitbrain.harness.systems.client_program import ClientProgramError, Mismatch, ProgramAdapter
 from splitbrain.harness.systems.contract import (
+    IS_SETTLED,
     Aborted,
     ClientContext,
     Node,
@@ -68,6 +71,7 @@ from splitbrain.harness.systems.contract import (
     operation_of,
 )
 from splitbrain.harness.systems.custom_faults import faults_of
+from splitbrain.harness.systems.node_commands import CommandChannel
 from splitbrain.harness.systems.options import register_secrets_of, with_options
 from splitbrain.harness.systems.wiretap import ADDRESS, Wiretap
 
@@ -225,7 +229,12 @@ class Client:
             own_key = f"{self._keys}{'' if key is None else key}" if self._keys else key
             if not _takes(method, self._connection, own_key, *arguments):
                 arguments = ()
-            returned = await call(self.threads, method, self._connection, own_key, *arguments)
+            keys = (
+                ()
+                if operation.method == IS_SETTLED and not isinstance(self._system, ProgramAdapter)
+                else (own_key,)
+            )
+            returned = await call(self.threads, method, self._connection, *keys, *arguments)
         except Mismatch:
             return {"type": "fail", "error": "mismatch"}
         except Exception as error:  # noqa: BLE001 - the table
@@ -299,6 +308,9 @@ class Server:
         self._system = system
         self._loop, self._receiving = asyncio.get_running_loop(), threading.Lock()
         self._answers, self._writing = answers, threading.Lock()
+        self._commands = CommandChannel.current = CommandChannel(
+            lambda request: self._write(json.dumps([None, request]))
+        )
         self._errors = Errors()
         self._clients: dict[str, Client] = {}
         self._looks = ThreadPoolExecutor(32)
@@ -335,7 +347,9 @@ class Server:
                 returns=all(returns),
             )
             return
-        if what == "close":
+        if what == "ran":
+            self._commands.complete(*rest)
+        elif what == "close":
             client = self._clients.pop(rest[0])
             client.is_left = True
             self._begin(self._close(client))
@@ -366,6 +380,9 @@ class Server:
             line = json.dumps([number, said])
         except Exception as error:  # noqa: BLE001 - what an operation returned is no JSON, or worse
             line = json.dumps([number, {"type": "info", "error": self._errors.short(error)}])
+        self._write(line)
+
+    def _write(self, line: str) -> None:
         with self._writing:
             self._answers.write(line + "\n")
             self._answers.flush()

@@ -47,6 +47,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         excused_exits: how often a node exited by itself because of a fault.
         has_unexpected_election: the leader or its term changed, although the primary was assumed to be fixed.
         sites: those that nodes reached in a run with failpoints, each with the number of faults injected there.
+        services: those of a deployment, each with the number of faults that hit it or met its traffic.
     """
 
     failover_s: float | None = None
@@ -62,6 +63,7 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
     excused_exits: int = 0
     has_unexpected_election: bool = False
     sites: dict[str, int] = {}
+    services: dict[str, int] = {}
 
     def __add__(self, other: Exercise) -> Exercise:
         changes = [count for count in (self.leader_changes, other.leader_changes) if count is not None]
@@ -74,6 +76,10 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             sites={
                 site: self.sites.get(site, 0) + other.sites.get(site, 0)
                 for site in list(self.sites | other.sites)[:SITES_MAX]
+            },
+            services={
+                name: self.services.get(name, 0) + other.services.get(name, 0)
+                for name in self.services | other.services
             },
             restarts=self.restarts + other.restarts,
             answers={
@@ -140,6 +146,8 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             if self.outage_s
             else "no outage of 2 s or more"
         )
+        if unreached := [name for name, count in self.services.items() if not count]:
+            parts.append(f"no fault reached {', '.join(unreached)}")
         return f"run statistics: {'; '.join(parts)}"
 
 

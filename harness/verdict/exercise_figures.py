@@ -32,14 +32,21 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
         and config.failover_s == 0
         and has_election(record.facts.get("first_leaders", {}), record.events),
         sites=record.sites,
+        services=_faults_by_service(record),
         restarts=sum(len(fault.killed) for fault in record.faults),
-        answers=dict.fromkeys(record.nodes, 0) | answers,
+        answers=dict.fromkeys(record.facts.get("client_nodes", record.nodes), 0) | answers,
         concurrent_pairs=concurrent,
         contending_pairs=contending,
         load_s=round(load_ns / 1e9, 3),
         outage_s=round(availability.share_out_in_all * load_ns / 1e9, 3),
         longest_outage_s=round(availability.longest_outage_s, 3),
     )
+
+
+def _faults_by_service(record: RunRecord) -> dict[str, int]:
+    services = record.facts.get("services", {}) if record.faults else {}
+    reached = [{services.get(node) for node in fault.reached} for fault in record.faults]
+    return {name: sum(name in names for names in reached) for name in services.values()}
 
 
 def untested(figures: Exercise, config: Config, record: RunRecord) -> Iterator[str]:

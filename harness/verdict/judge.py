@@ -79,7 +79,7 @@ def check_run(
     config = components.config
     spans = effect.spans_of(ops)
     checks = [
-        *check_workload(ops, components, confirm=confirm),
+        *(of_workload := check_workload(ops, components, confirm=confirm)),
         *check_invariants(record),
         *check_replicas(record),
         *check_node_logs(record),
@@ -91,6 +91,9 @@ def check_run(
         available := check_availability(spans, config, record, ops),
         check_exercise(ops, config, record, availability.Availability(**available.details)),
     ]
+    if record.assumed_settle_s and merged(of_workload) == "invalid":
+        note = f"delayed effects were given {record.assumed_settle_s:g} s; if they may take longer, raise --settle"
+        checks.append(Check("settling", "valid", (note,)))
     if broken := record.facts.get("failed_assertions"):
         checks.append(check_properties(broken))
     checks += check_disk(record, has_failed=merged(checks) == "invalid" or bool(record.crashes))

@@ -193,10 +193,16 @@ def coverage(result: Results, checks: Sequence[Check]) -> list[str]:
         if change["at_s"]
     )
     roles = ", ".join(f"{node} {role}" for node, role in result.facts.get("roles", {}).items())
+    jobs = ", ".join(result.facts.get("finished_jobs", ()))
+    restarts = ", ".join(
+        f"{node}={count}" for node, count in result.facts.get("restarts_by_policy", {}).items()
+    )
     lines = [
         version and f"server version: {version}",
         changes and f"version changes: {changes}",
         roles and f"roles: {roles}",
+        jobs and f"finished as one-shot jobs: {jobs}",
+        restarts and f"restarts by a restart policy: {restarts}",
         figures and figures.summary(),
         *node_time(result.facts),
         *exactness(result.facts),

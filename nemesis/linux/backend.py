@@ -30,7 +30,7 @@ from splitbrain.nemesis import abilities
 from splitbrain.nemesis.linux.remedies import remedy
 from splitbrain.nemesis.plan.faults import Fault, FaultError, name_of
 from splitbrain.nemesis.plan.impacts import resolve
-from splitbrain.nemesis.target import Link, LinkRule, Ruleset
+from splitbrain.nemesis.target import CLIENTS, Link, LinkRule, Ruleset
 
 Means = Literal["tc", "netem", "nfqueue", "iptables"]
 NETWORK_FIELDS = abilities.NETWORK
@@ -109,6 +109,7 @@ class Backend(msgspec.Struct, frozen=True):
             "blocked": self.blocked,
             "rate_kbit": self.rate,
             "reset": self.resets,
+            abilities.CLIENT_LINKS: self.resets,
             "delay_correlation": self.resets,
             "duplicate": self.duplicates,
         }
@@ -118,7 +119,7 @@ class Backend(msgspec.Struct, frozen=True):
         """Why nothing does it."""
         others = {
             "blocked": "blocked", "rate_kbit": "rate", "reset": "resets", "delay_correlation": "resets",
-            "duplicate": "duplicates",
+            "duplicate": "duplicates", abilities.CLIENT_LINKS: "resets",
         }  # fmt: skip
         return self.reasons.get(others.get(name, "shapes"), "")
 
@@ -196,6 +197,12 @@ def needs(fault: Fault, nodes: Sequence[str]) -> tuple[str, ...]:
     wanted += abilities.of_clocks(impact.clocks.values()) + abilities.of_disks(impact.disks.values())
     wanted += abilities.of_damages(impact.damages.values())
     wanted += ("upgrade",) * bool(impact.versions) + ("custom",) * bool(impact.custom)
+    wanted += ("stop",) * bool(impact.stopped)
+    of_clients = [rule for link, rule in impact.rules.links.items() if CLIENTS in link]
+    wanted += (abilities.CLIENT_LINKS,) * bool(of_clients)
+    wanted += ("client-link-shaping",) * any(
+        rule.rate_kbit or rule.duplicate for rule in of_clients
+    )  # no cluster has it
     return wanted + ("membership",) * bool(changes) + ("wipe",) * bool(impact.wiped)
 
 
@@ -223,9 +230,12 @@ def check_faults(
     reasons: Mapping[str, str] = MappingProxyType({}),
 ) -> None:
     """Refuses faults that neither the backend has means for nor the cluster, which can do the `others`."""
-    supported = [name for name in NETWORK_FIELDS if backend.means(name)]
-    why = {name: backend.reason(name) for name in NETWORK_FIELDS} | dict(reasons)
-    check_supported(faults, nodes, (*supported, *others), why)
+    names = (*NETWORK_FIELDS, abilities.CLIENT_LINKS)
+    supported = [name for name in names if backend.means(name)]
+    why = {name: backend.reason(name) for name in names} | dict(reasons)
+    check_supported(
+        faults, nodes, (*supported, *(name for name in others if name != abilities.CLIENT_LINKS)), why
+    )
 
 
 def only(rules: Ruleset, names_of: Callable[[Link], Iterable[str]]) -> Ruleset:

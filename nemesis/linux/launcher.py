@@ -66,7 +66,7 @@ def in_image(order: Order, image: Mapping[str, Any]) -> Order:
 
     entry_point = [_absolute(word, directory) for word in entry_point]
     is_installed = "/" in program or shutil.which(program, path=order.search_path()) is not None
-    if entry_point and program not in INTERPRETERS and not is_installed:
+    if entry_point and program not in INTERPRETERS and not is_installed and not order.timeout_s:
         order = replace(order, commands=[[*entry_point, *arguments], *others])
     beside = [str(Path(directory, word).parent) for word in (*entry_point[:1], *default[:1])]
     return replace(order, last_path=[*order.last_path, *beside, directory])

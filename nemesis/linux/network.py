@@ -20,6 +20,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
+import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -33,11 +34,13 @@ from splitbrain.nemesis.linux import nfqueue, prober, tc
 from splitbrain.nemesis.linux.backend import Backend, only
 from splitbrain.nemesis.linux.children import finish, start
 from splitbrain.nemesis.linux.probers import Conversation, Probers
-from splitbrain.nemesis.target import HEALTHY, Link, LinkRule, Ruleset
+from splitbrain.nemesis.target import CLIENTS, HEALTHY, Link, LinkRule, Ruleset
 
 ANSWER_S_MAX = 30.0
 LINE_BYTES_MAX = 1 << 16
 NOBODY = nfqueue.State({})
+#: Nothing listens there, so a probe is one packet each way, and the system does not see it.
+PROBE_PORT = 4
 
 
 class NetworkError(RuntimeError):
@@ -78,6 +81,7 @@ class Network:
     """The network of some nodes, broken and healed through a backend.
 
     `published_ports` returns the ports of the host that lead to a node. With it, faults cover every path (rule 8).
+    `client_port` is needed for faults on the links of clients.
     """
 
     def __init__(
@@ -88,6 +92,7 @@ class Network:
         *,
         python: str = sys.executable,
         published_ports: Callable[[str], Sequence[int]] | None = None,
+        client_port: int = 0,
     ) -> None:
         self._reach = reach
         self._addresses = dict(addresses)
@@ -95,6 +100,10 @@ class Network:
         self._python = python
         self._rules = HEALTHY
         self._published_ports = published_ports
+        self._client_port = client_port
+        self._probes: list[
+            tuple[Link, int, float]
+        ] = []  # their packets on a link, and until when they may travel
         self._devices: dict[str, list[str]] = {}
         #: The addresses and published ports that lead to each node.
         self._paths: dict[str, list[str | int]] = {node: [address] for node, address in addresses.items()}
@@ -146,7 +155,11 @@ class Network:
             await self._write_all()
 
     async def evidence(self) -> dict[Link, int]:
-        """How many packets met each link that something is wrong with now, since this was last asked or since it is."""
+        """How many packets met each link that something is wrong with now, since this was last asked or since it is.
+
+        Probes of `PROBE_PORT` are subtracted; if in doubt, too many.
+        """
+        asked_s = time.monotonic()
         sick = list(self._rules.links)
         counts = dict.fromkeys(sick, 0)
         concerned = {node for link in sick for node in link}
@@ -159,6 +172,10 @@ class Network:
             self._counted[link, counter] = count
             if link in counts:  # on both ways at once it is the same packets
                 counts[link] = max(counts[link], count - before.get((link, counter), 0))
+        for link, packets, _ in self._probes:
+            if link in counts:
+                counts[link] = max(0, counts[link] - packets)
+        self._probes = [probe for probe in self._probes if probe[2] > asked_s]
         return counts
 
     async def _met(self, node: str) -> list[tuple[Link, str, int]]:
@@ -177,6 +194,11 @@ class Network:
             for peer, paths in self._paths.items():
                 if found := [count for address, count in met.items() if address in paths]:
                     counts.append(((peer, node), f"queue {self._told[node]}", sum(found)))
+            counts += [
+                (link, f"queue {self._told[node]}", met[way])
+                for way, link in _client_links(node).items()
+                if way in met
+            ]
         return counts
 
     async def _met_by_tc(self, node: str, rated: frozenset[str]) -> list[tuple[Link, str, int]]:
@@ -196,12 +218,22 @@ class Network:
         is_cut = any(self._rules.links.get(link, LinkRule()).blocked for link in ((src, dst), (dst, src)))
         aliases = self._aliases(dst) if is_cut else ()
         question = prober.Question(self._addresses[dst], port, count, timeout_ms, aliases)
+        if port == PROBE_PORT:
+            self._note_probes(src, dst, count * (1 + len(aliases)), timeout_ms)
         answer = await self._probers.ask(src, msgspec.json.encode(question).decode())
         try:
             return msgspec.json.decode(answer, type=list[float | None])
         except msgspec.DecodeError:
             await self._probers.leave(src)
             raise NetworkError(f"the prober of {src} answered {answer or 'nothing'!r}") from None
+
+    def _note_probes(self, src: str, dst: str, count: int, timeout_ms: float) -> None:
+        until_s = time.monotonic() + 2 * timeout_ms / 1000  # an earlier probe may have to end first
+        for link in ((src, dst), (dst, src)):
+            rule = self._rules.links.get(link, LinkRule())
+            count *= 2 if rule.duplicate else 1
+            until_s += (rule.delay_ms + rule.jitter_ms) / 1000
+            self._probes.append((link, count, until_s))
 
     async def prepare_to_probe(self) -> None:
         """Starts what the first probe would wait for."""
@@ -285,7 +317,9 @@ class Network:
             self._rules, lambda link: [n for n in backends.NETWORK_FIELDS if n not in by_queue[link]]
         )
         state = self._queue_state(node, by_queue)
-        mine = Ruleset({link: rule for link, rule in rules.links.items() if link[0] == node})
+        mine = Ruleset(
+            {link: rule for link, rule in rules.links.items() if link[0] == node and CLIENTS not in link}
+        )
         if not self._has_tree[node] and not mine.links:
             return _Written(None, state)
         return _Written(mine, state, counts_by_tc=tc.is_sick(mine, node))
@@ -304,6 +338,12 @@ class Network:
                         ":" in address and address != self._addresses[peer]
                     )  # see `nemesis.linux.packet`
                     by_address[address] = replace(rule, duplicate=0.0, reset=0.0) if is_ipv6_alias else rule
+        links = self._rules.links
+        if of_clients := {way: links[link] for way, link in _client_links(node).items() if link in links}:
+            nodes = tuple(str(path) for paths in self._paths.values() for path in paths if "." in str(path))
+            return nfqueue.State(
+                by_address | of_clients, nfqueue.ClientPort(self._addresses[node], self._client_port, nodes)
+            )
         return nfqueue.State(by_address)
 
     async def _remove_tree(self, node: str) -> None:
@@ -373,6 +413,10 @@ class Network:
 
     async def _run_script(self, node: str, script: str) -> None:
         await self._reach.run(node, ["sh"], script)
+
+
+def _client_links(node: str) -> dict[str, Link]:
+    return {nfqueue.REQUESTS: (CLIENTS, node), nfqueue.RESPONSES: (node, CLIENTS)}
 
 
 class CommandReach:

@@ -4,14 +4,14 @@ For kernels without netem. Packets from a peer are handed to this process by an 
 in a heap until their time has come, and get their verdict.
 
 Rules of this module
-    1. Only packets from the addresses of peers reach the queue, and none over loopback.
+    1. Only packets from the addresses of peers or of `ClientPort` reach the queue, and none over loopback.
     2. The receiver delays, not the sender: a queued packet still counts as unsent for its socket, and a
        sender so throttled is far slower than a slow link.
     3. If this process dies, packets pass (`--queue-bypass`); if its input ends, or nothing comes for `SILENCE_S`, it
        removes its rules and goes. So nobody is left cut off by a forgotten daemon. An empty line says that somebody is
        there.
     4. All rules live in one chain of our own in the mangle table, replaced whole and at once. No other chain
-       is changed but for one jump.
+       is changed but for a jump.
     5. When a rule is lifted, packets that wait are let through at once, in order.
 
 Theory of operation
@@ -51,9 +51,10 @@ from splitbrain.nemesis.linux.nfnetlink import payload, verdict
 from splitbrain.nemesis.linux.packet import as_reset, with_bit_flipped, with_checksum
 from splitbrain.nemesis.linux.prober import SILENCE_S
 from splitbrain.nemesis.linux.tc import NEIGHBOR_DISCOVERY
-from splitbrain.nemesis.target import Link, LinkRule, Ruleset
+from splitbrain.nemesis.target import CLIENTS, Link, LinkRule, Ruleset
 
 CHAIN = "SPLITBRAIN"
+REQUESTS, RESPONSES = "requests", "responses"  # in place of a peer's address: the links from and to clients
 FIRST_QUEUE = 0x5B00
 DONE_HERE = ("delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt", "reset")
 QUEUE_PACKETS_MAX = 100_000
@@ -73,10 +74,34 @@ class QueueError(RuntimeError):
     """The kernel or iptables refused; the message says what and what helps."""
 
 
+class ClientPort(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """Identifies the traffic of clients: TCP on this address and port of the node, except that of `nodes`.
+
+    Clients may run on the user's own machine, which gets no rules. So the node handles both directions.
+    """
+
+    address: str
+    port: int
+    nodes: tuple[str, ...]
+
+    def matches(self) -> dict[str, str]:
+        """Return the options of iptables for each direction."""
+        return {
+            REQUESTS: f"-d {self.address} -p tcp --dport {self.port}",
+            RESPONSES: f"-s {self.address} -p tcp --sport {self.port}",
+        }
+
+    def exemptions(self) -> list[str]:
+        """Return the options of iptables for the traffic of nodes."""
+        others = (f"{end} {node}" for node in self.nodes if node != self.address for end in ("-s", "-d"))
+        return [f"-s {self.address} -d {self.address}", *others]
+
+
 class State(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The whole desired state of one node: what is wrong with what arrives from each peer's address."""
 
     peers: dict[str, LinkRule]
+    client_port: ClientPort | None = None  # needed if `peers` has `REQUESTS` or `RESPONSES`
 
 
 def state(
@@ -90,7 +115,7 @@ def state(
     """
     arriving: dict[str, LinkRule] = {}
     for (src, dst), rule in rules.links.items():
-        if dst == node:
+        if dst == node and src != CLIENTS:
             fields = fields_of((src, dst))
             kept = ("blocked",) if rule.blocked else fields
             here = LinkRule(**{name: getattr(rule, name) for name in kept if name in fields})
@@ -99,7 +124,7 @@ def state(
     return State(arriving)
 
 
-def chain(verdicts: Mapping[str, int | None]) -> str:
+def chain(verdicts: Mapping[str, int | None], client_port: ClientPort | None = None) -> str:
     """Input for `iptables-restore --noflush`: our chain, whole, one rule per address: its queue, or drop.
 
     >>> print(chain({"10.0.0.1": 23296, "10.0.0.2": None}), end="")
@@ -111,11 +136,17 @@ def chain(verdicts: Mapping[str, int | None]) -> str:
     """
     exempt = NEIGHBOR_DISCOVERY if "ip6tables" in tools(verdicts) else ()
     lines = [f"-A {CHAIN} -p ipv6-icmp --icmpv6-type {kind} -j RETURN" for kind in exempt]
+    actions = {
+        peer: "DROP" if number is None else f"NFQUEUE --queue-num {number} --queue-bypass"
+        for peer, number in verdicts.items()
+    }
+    matches = client_port.matches() if client_port else {}
     lines += [
-        f"-A {CHAIN} ! -i lo -s {address} -j "
-        + ("DROP" if number is None else f"NFQUEUE --queue-num {number} --queue-bypass")
-        for address, number in verdicts.items()
+        f"-A {CHAIN} ! -i lo -s {peer} -j {action}" for peer, action in actions.items() if peer not in matches
     ]
+    if client_port and actions.keys() & matches.keys():
+        lines += [f"-A {CHAIN} {match} -j RETURN" for match in client_port.exemptions()]
+        lines += [f"-A {CHAIN} {match} -j {actions[way]}" for way, match in matches.items() if way in actions]
     return "\n".join(("*mangle", f":{CHAIN} - [0:0]", *lines, "COMMIT", ""))
 
 
@@ -124,6 +155,7 @@ def heal_script() -> str:
     return "".join(
         f"if {tool} -w -t mangle -S {CHAIN} >/dev/null 2>&1; then\n"
         f"  while {tool} -w -t mangle -D PREROUTING -j {CHAIN} 2>/dev/null; do :; done\n"
+        f"  while {tool} -w -t mangle -D POSTROUTING -j {CHAIN} 2>/dev/null; do :; done\n"
         f"  {tool} -w -t mangle -F {CHAIN} && {tool} -w -t mangle -X {CHAIN}\n"
         "fi\n"
         for tool in ("iptables", "ip6tables")
@@ -156,8 +188,10 @@ def met(said: str) -> dict[str, int]:
         words = line.split()
         # The source is the first address of a row; ip6tables has one column less before it.
         addresses = [word for word in words if ":" in word or word.count(".") == 3]
-        if addresses and words[0].isdigit():
-            counts[addresses[0]] = int(words[0])
+        if addresses and words[0].isdigit() and "RETURN" not in words:
+            counts[REQUESTS if "dpt:" in line else RESPONSES if "spt:" in line else addresses[0]] = int(
+                words[0]
+            )
     return counts
 
 
@@ -334,7 +368,7 @@ class Daemon:
         self._numbers: dict[str, int] = {}
         self._pending = b""
         self._has_rules = False
-        self._jumps: set[str] = set()  # the commands by which our chain is jumped to
+        self._jumps: set[tuple[str, str]] = set()  # the commands and hooks that jump to our chain
         self._heard_s = time.monotonic()
 
     def serve(self) -> None:
@@ -384,21 +418,22 @@ class Daemon:
             address: self._numbers[address] for address, rule in state.peers.items() if not rule.blocked
         }
         self._queue.set_rules({number: state.peers[address] for address, number in queues.items()})
-        self._write_chain({address: queues.get(address) for address in state.peers})
+        self._write_chain({address: queues.get(address) for address in state.peers}, state.client_port)
 
-    def _write_chain(self, verdicts: Mapping[str, int | None]) -> None:
+    def _write_chain(self, verdicts: Mapping[str, int | None], client_port: ClientPort | None) -> None:
         """One command for each change, once all is there: an empty chain costs nothing, and stays to the end."""
         for tool in tools(self._numbers) if self._has_rules else tools(verdicts):
             mine = {address: number for address, number in verdicts.items() if tools([address]) == (tool,)}
             self._has_rules = True
-            _run([f"{tool}-restore", "-w", "--noflush"], chain(mine))
-            if tool not in self._jumps:
-                self._jump(tool)
-                self._jumps.add(tool)
+            _run([f"{tool}-restore", "-w", "--noflush"], chain(mine, client_port))
+            for hook in ("PREROUTING", "POSTROUTING") if RESPONSES in mine else ("PREROUTING",):
+                if (tool, hook) not in self._jumps:
+                    self._jump(tool, hook)
+                    self._jumps.add((tool, hook))
 
     @staticmethod
-    def _jump(tool: str) -> None:
-        jump = ["PREROUTING", "-j", CHAIN]
+    def _jump(tool: str, hook: str) -> None:
+        jump = [hook, "-j", CHAIN]
         with contextlib.suppress(QueueError):  # it is there already
             _run([tool, "-w", "-t", "mangle", "-C", *jump])
             return

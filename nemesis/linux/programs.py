@@ -62,6 +62,7 @@ class Order:
         calls_kernel: some program bypasses the C library, even if the commands do not show it.
         working_directory: of the commands, if it is not `directory`.
         remove_if_empty: files that are removed before each start, if they are empty.
+        timeout_s: if set, the only command runs beside a node that has started, for at most so long.
     """
 
     directory: str
@@ -75,6 +76,7 @@ class Order:
     calls_kernel: bool = False
     working_directory: str = "."
     remove_if_empty: list[str] = field(default_factory=list)
+    timeout_s: float = 0.0
 
     def search_path(self) -> str:
         """Return the PATH of the programs on this machine."""
@@ -101,6 +103,8 @@ def run(order: Order) -> int:
     ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1)  # whose parent ends stays in the tree of the node
     if order.user and os.geteuid() == 0:
         _become(order.user)
+    if order.timeout_s:
+        _run_beside(order.commands[0], order.timeout_s)
     if not Path(PREPARED).exists():
         _prepare(order)
     for file in map(Path, order.remove_if_empty):
@@ -113,6 +117,15 @@ def run(order: Order) -> int:
     if len(order.commands) == 1:
         os.execvp(order.commands[0][0], order.commands[0])  # noqa: S606 - the system's own command line
     return _together(order.commands)
+
+
+def _run_beside(command: list[str], timeout_s: float) -> None:
+    signal.alarm(int(timeout_s) + 1)  # it survives exec, and ends a program that the harness cannot reach
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    try:
+        os.execvp(command[0], command)  # noqa: S606 - the adapter's own command line
+    except OSError as error:
+        sys.exit(f"{command[0]}: {error.strerror}")
 
 
 def _reset_signals() -> None:

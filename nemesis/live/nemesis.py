@@ -36,7 +36,7 @@ from splitbrain.nemesis.live import aspects
 from splitbrain.nemesis.live.aspects import Aspect
 from splitbrain.nemesis.live.custom import CustomDriver
 from splitbrain.nemesis.live.membership import MembershipDriver
-from splitbrain.nemesis.plan.faults import FaultError, name_of, wants_leader, wants_members
+from splitbrain.nemesis.plan.faults import FaultError, Partition, Stop, name_of, wants_leader, wants_members
 from splitbrain.nemesis.plan.impacts import Impact, Now, resolve
 from splitbrain.nemesis.plan.rules import compose
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -48,6 +48,7 @@ from splitbrain.nemesis.target import (
     MembershipTarget,
     PrimariesTarget,
     Ruleset,
+    ServerTarget,
     Target,
     UpgradeTarget,
     Version,
@@ -175,16 +176,20 @@ class Nemesis:
             event: the fault.
             trigger: the node whose doings set it off, for a reactive one.
         """
+        first_error = len(self.errors)
+        stopped = await self._shut_down(event, trigger) if isinstance(event.fault, Stop) else None
+        stop_errors = tuple(error for error in self._errors(first_error) if error.event == event.id)
         async with self._lock:
             first_error = len(self.errors)
             is_new = event.id not in self._in_force
             try:
-                impact = await self._resolve(event, trigger)
+                impact = stopped or await self._resolve(event, trigger)
             except FaultError as error:
                 self._note(event, "resolve", None, error)
                 return Injected(
                     event.id, f"{name_of(event.fault)}: not injected", {}, self._errors(first_error)
                 )
+            self._in_force[event.id] = (event, impact)
             for node, version in impact.versions.items() if is_new else ():
                 await self._ask(
                     event, "set_version", node, functools.partial(self._set_version, node, version)
@@ -196,7 +201,7 @@ class Nemesis:
             errors = self._errors(first_error)
         if is_new and impact.custom and self._custom:
             details |= await self._custom.inject(event.id, impact)
-        return Injected(event.id, impact.description, details, errors, impact)
+        return Injected(event.id, impact.description, details, stop_errors + errors, impact)
 
     async def heal(self, event: FaultEvent) -> Injected:
         """Takes a fault out of force; where it is not in force, nothing happens."""
@@ -241,6 +246,26 @@ class Nemesis:
             *self._errors(first_error),
         )
 
+    async def _shut_down(self, event: FaultEvent, trigger: str | None) -> Impact | None:
+        """Ask the nodes of a graceful stop to exit. Other faults need not wait for the end of the grace period."""
+        target = self._target
+        try:
+            impact = await self._resolve(event, trigger)
+        except FaultError:
+            return None  # the caller reports it
+        if isinstance(target, ServerTarget):
+            await asyncio.gather(
+                *(
+                    self._ask(event, "stop", node, functools.partial(target.shut_down, node))
+                    for node in impact.stopped
+                )
+            )
+        else:
+            self._note(
+                event, "stop", None, FaultError("this cluster has no graceful stop; use the fault 'kill'")
+            )
+        return impact
+
     async def _set_version(self, node: str, version: Version) -> None:
         if not isinstance(self._target, UpgradeTarget):
             raise FaultError("this cluster cannot change the version of a node; remove the fault")
@@ -278,9 +303,17 @@ class Nemesis:
                     members = await self._target.members()
             except Exception as error:  # noqa: BLE001 - whatever it is, the drawn nodes stand in and it is told
                 self._note(event, "leader", None, error)
-        impact = resolve(event.fault, self._target.nodes, Now(leader, primaries, trigger, members))
-        self._in_force[event.id] = (event, impact)
-        return impact
+        nodes = self._target.nodes
+        if event.targets:
+            leader = leader if leader in event.targets else None
+            primaries = tuple(node for node in primaries if node in event.targets)
+            if not isinstance(event.fault, Partition) and event.fault.aim == "others":
+                nodes = event.targets
+        keeps_clients = isinstance(event.fault, Partition) and event.fault.keeps_clients
+        serving = (
+            self._target.client_nodes if keeps_clients and isinstance(self._target, ServerTarget) else ()
+        )
+        return resolve(event.fault, nodes, Now(leader, primaries, trigger, members, tuple(serving)))
 
     async def _act(self, event: FaultEvent, impact: Impact) -> dict[str, Any]:
         """Does what happens once; what the system refused goes into the details."""

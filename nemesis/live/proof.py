@@ -8,6 +8,7 @@ Rules of this module
        ask for, and is not held against a fault if they have changed meanwhile.
     4. Of many links only some are probed, the same ones each time.
     5. What would look the same without the fault proves nothing.
+    6. On real servers, a network fault is proved only by the system's own traffic. A probe can only refute it.
 
 >>> merge([Evidence("proved", ("n1 is down",)), Evidence("unproved", ("n2 was not looked at",))]).verdict
 'proved'
@@ -29,6 +30,7 @@ from splitbrain.nemesis.plan.impacts import Impact
 from splitbrain.nemesis.target import (
     BYPASSED,
     BYTES_LOST,
+    CLIENTS,
     HEALTHY_DISK,
     NAMES_LOST,
     POWER_LOSSES,
@@ -56,7 +58,6 @@ DRIFT_SHARE_MIN = 0.5
 DRIFT_MS_CERTAIN = 5.0  # no clock is read so badly
 LAST_LOOK_S_MAX = 0.6
 STATE_LOOKS_MAX, STATE_PAUSE_S = 40, 0.02  # a sync on a busy disk takes that long
-PACKETS_PER_PROBE = 3  # one on each way, and one more that was sent again
 CLOCK_SAMPLES_MAX = 20
 LINES_MAX = 8
 #: What each counter of a node counts.
@@ -111,8 +112,8 @@ class Begun:
         troubles: of each node, as they were.
         met: by each link, as they were.
         probing: what is still looked at.
-        probes_sent: how many packets of our own may have met it.
         masked: its links that another fault blocked both after the injection and before the heal.
+        used_links: after the heal, those of its links on which it met traffic.
     """
 
     impact: Impact
@@ -121,8 +122,15 @@ class Begun:
     troubles: dict[str, Mapping[str, int]] = field(default_factory=dict)
     met: Mapping[Link, int] = field(default_factory=dict)
     probing: asyncio.Task[None] | None = None
-    probes_sent: int = 0
     masked: frozenset[Link] = frozenset()
+    used_links: tuple[Link, ...] = ()
+
+    @property
+    def nodes(self) -> set[str]:
+        """The nodes that the fault has reached, if it is proved."""
+        if self.impact.rules.links:
+            return {node for link in self.used_links for node in link}
+        return set(self.impact.details.get("hit", ()))
 
     @property
     def is_proved(self) -> bool:
@@ -136,7 +144,10 @@ Look = Callable[[ProbeTarget], Awaitable[Evidence]]
 class Prover:
     """Looks at what one nemesis does to its target."""
 
-    def __init__(self, target: Target, nemesis: Nemesis, now_ms: Callable[[], float]) -> None:
+    def __init__(
+        self, target: Target, nemesis: Nemesis, now_ms: Callable[[], float], *, needs_traffic: bool = False
+    ) -> None:
+        self._needs_traffic = needs_traffic
         self._target = target
         self._probes = target if isinstance(target, ProbeTarget) else None
         self._nemesis = nemesis
@@ -170,7 +181,10 @@ class Prover:
         if self._probes is None:
             return Evidence("unproved", ("this cluster cannot be probed",))
         if begun.impact.rules.links:
-            begun.found.append(await self._safely(lambda probes: self._met(probes, begun)))
+            traffic = await self._safely(lambda probes: self._met(probes, begun))
+            if self._needs_traffic and traffic.verdict != "proved":
+                return merge([traffic, *(found for found in begun.found if found.verdict != "proved")])
+            begun.found.append(traffic)
         for node in begun.impact.versions:
             begun.found.append(await self._safely(functools.partial(_changed_version, node)))
         for node, before in begun.troubles.items():
@@ -189,7 +203,9 @@ class Prover:
             begun.troubles[node] = await probes.probe_troubles(node)
         if impact.rules.links:
             begun.met = await probes.probe_met()
-        for link in _some([link for link in impact.rules.links if link not in begun.masked]):
+        for link in _some(
+            [link for link in impact.rules.links if link not in begun.masked and CLIENTS not in link]
+        ):
             begun.found.append(await self._safely(functools.partial(self._link, link=link, begun=begun)))
         for node in _losing(impact):
             begun.found.append(_lost(node, begun.troubles[node]))
@@ -232,7 +248,6 @@ class Prover:
         if (there.blocked or back.blocked) and not any(rule.blocked for rule in own):
             return Evidence("unproved", (f"another fault blocked the probe from {src} to {dst}",))
         count = _probes_for(there, back)
-        begun.probes_sent += count
         found = await probes.probe_link(src, dst, count)
         if self._nemesis.rules.links != rules or not (was_written and self._nemesis.is_network_written):
             return Evidence(
@@ -309,10 +324,10 @@ class Prover:
         links = begun.impact.rules.links.keys() - begun.masked
         if not links:
             return Evidence("unproved", ("another fault blocked all of its links",))
-        met = sum(max(0, now.get(link, 0) - begun.met.get(link, 0)) for link in links)
-        if met > PACKETS_PER_PROBE * begun.probes_sent:
+        begun.used_links = tuple(link for link in sorted(links) if now.get(link, 0) > begun.met.get(link, 0))
+        if met := sum(now[link] - begun.met.get(link, 0) for link in begun.used_links):
             return Evidence("proved", (f"it affected {met} packet{'s' * (met != 1)}",))
-        return Evidence("unproved", (f"{met} packets were affected, including probes",))
+        return Evidence("unproved", ("the system sent nothing on its links",))
 
     async def _drift(self, probes: ProbeTarget, *, node: str, rule: ClockRule, begun: Begun) -> Evidence:
         wanted: ClockRule = self._nemesis.wanted(aspects.CLOCK, node)

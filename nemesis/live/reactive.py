@@ -110,7 +110,9 @@ class Reactor:
         if not self.census.add(visit, now_ms):
             return None
         for armed in self._armed.values():
-            if armed.count >= armed.when.times or not _matches(armed, visit):
+            if armed.count >= armed.when.times or not (
+                armed.event.may_hit(visit.node) and _matches(armed, visit)
+            ):
                 continue
             if armed.random is not None and armed.random.random() >= self.census.chance(
                 visit, armed.when, now_ms
@@ -139,6 +141,8 @@ class Reactor:
         )
 
     def _set_off(self, armed: _Armed, node: str) -> None:
+        if not armed.event.may_hit(node):
+            return
         if armed.next_came is not None and not armed.next_came.done():
             armed.next_came.set_result(None)
         armed.seen += 1

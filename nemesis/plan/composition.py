@@ -1,6 +1,7 @@
 """Kinds of fault put together: at the same time, by turns, or one after another.
 
     kill                 one kind
+    kill:worker          one kind, aimed at a role (`nemesis.plan.targeting`)
     any(kill,partition)  each in its own rhythm, at the same time; what a list of kinds means
     mix(kill,partition)  one at a time, by turns
     phases(kill,any())   each in its own part of the run, of equal length; `any()` is a part without faults
@@ -28,7 +29,7 @@ from splitbrain.nemesis.plan.kinds import FaultKind, kind
 
 Manner = Literal["any", "mix", "phases"]
 DEPTH_MAX = 8
-_TOKEN = re.compile(r"\s*([A-Za-z][A-Za-z0-9-]*|[(),])\s*")
+_TOKEN = re.compile(r"\s*([A-Za-z][A-Za-z0-9-]*(?::[\w.+/-]*)?|[(),])\s*")
 _REMEDY = "write a kind of fault, or combine kinds with any(...), mix(...) or phases(...)"
 
 

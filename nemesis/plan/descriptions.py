@@ -18,6 +18,7 @@ _WAYS: Mapping[str, tuple[str, str]] = {  # of all links of the nodes, and of th
     "in": ("to {}", "from the other nodes to {}"),
     "out": ("from {}", "from {} to the other nodes"),
 }
+_WAYS_WITH_PEERS = {"both": "between {0} and {1}", "in": "from {1} to {0}", "out": "from {0} to {1}"}
 
 _RESTART = "{nodes} {are} allowed to restart"
 
@@ -26,6 +27,7 @@ _CLOCK_RESET = "the clock fault on {nodes} ends"
 #: For each kind of fault, the phrases for its injection and its heal.
 _PHRASES: Mapping[str, tuple[str, str]] = {
     "kill": ("{nodes}{leader} {are} killed", _RESTART),
+    "stop": ("{nodes}{leader} {are} stopped gracefully", _RESTART),
     "power-loss": ("power fails on {nodes}{leader}, and unsynced data is lost{more}", _RESTART),
     "pause": ("{nodes}{leader} {are} paused", "{nodes} {are} resumed"),
     "hold": ("a thread of {nodes} is held", "the thread of {nodes} continues"),
@@ -168,6 +170,9 @@ def _describe(fault: Fault, details: Mapping[str, Any]) -> FaultText:
             variant = "downgrade"
         case faults.Custom():
             name = fault.name
+        case faults.Degrading() if fault.peers:
+            peers = ", ".join(peer for peer in fault.peers if peer not in hit)
+            messages = f"messages {_WAYS_WITH_PEERS[fault.direction].format(nodes, peers)}"
         case faults.Degrading():
             messages = f"messages {_WAYS[fault.direction][fault.is_between].format(nodes)}"
     leader = " (the leader)" if fault.aim == "leader" and len(hit) == 1 else ""

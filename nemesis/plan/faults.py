@@ -84,12 +84,14 @@ class Partition(AnyFault, frozen=True, kw_only=True, tag_field="fault", tag="par
         hearing: `none` blocks both directions between `nodes` and the rest; `deaf` blocks only the traffic to `nodes`,
             and `mute` only the traffic from them.
         grudge: for `custom`, a mapping from each node to the nodes whose messages it drops.
+        keeps_clients: if none of `nodes` serves clients, the nodes that do still reach both sides.
     """
 
     topology: Topology
     nodes: tuple[str, ...] = ()
     hearing: Hearing = "none"
     grudge: dict[str, tuple[str, ...]] | None = None
+    keeps_clients: bool = False
 
     def __post_init__(self) -> None:
         if (self.topology == "custom") != (self.grudge is not None):
@@ -114,6 +116,10 @@ class Partition(AnyFault, frozen=True, kw_only=True, tag_field="fault", tag="par
 
 class Kill(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="kill"):
     """A fault that kills the processes (SIGKILL). They are restarted when the fault heals."""
+
+
+class Stop(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="stop"):
+    """A graceful stop: SIGTERM, then SIGKILL after a grace period. The processes are restarted when the fault heals."""
 
 
 class Pause(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="pause"):
@@ -147,10 +153,12 @@ class Degrading(Aimed, frozen=True, kw_only=True):
     Attributes:
         direction: `in` for what the nodes receive from others, `out` for what they send, or `both`.
         is_between: the links among the nodes hit are left out, as if they stood together and the others elsewhere.
+        peers: the other ends of the links, which may include `clients`; empty for all nodes.
     """
 
     direction: Direction = "both"
     is_between: bool = False
+    peers: tuple[str, ...] = ()
 
     def rule(self) -> LinkRule:
         """Return the rule to apply to each affected link."""
@@ -474,6 +482,7 @@ Fault: TypeAlias = (
     | Membership
     | Upgrade
     | Custom
+    | Stop
 )
 FAULT_TYPES: tuple[type[AnyFault], ...] = get_args(Fault)
 

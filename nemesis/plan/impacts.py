@@ -32,6 +32,7 @@ from splitbrain.nemesis.plan.faults import (
     ClockStrobe,
     Crash,
     Custom,
+    Degrading,
     Disk,
     DiskDamage,
     DiskFault,
@@ -48,10 +49,12 @@ from splitbrain.nemesis.plan.faults import (
     PowerLoss,
     Rate,
     Slow,
+    Stop,
     Upgrade,
 )
 from splitbrain.nemesis.plan.grudges import Grudge
 from splitbrain.nemesis.target import (
+    CLIENTS,
     HEALTHY,
     ClockRule,
     CrashPoint,
@@ -74,12 +77,14 @@ class Now:
         primaries: all nodes that think they lead.
         trigger: the node whose doings set the fault off.
         members: who belongs to the cluster, as the leader says.
+        client_nodes: the nodes that serve clients.
     """
 
     leader: str | None = None
     primaries: tuple[str, ...] = ()
     trigger: str | None = None
     members: Members | None = None
+    client_nodes: tuple[str, ...] = ()
 
 
 NOTHING_KNOWN = Now()
@@ -112,6 +117,7 @@ class Impact:
         details: the same as JSON, for the record: who was hit, who was leader, the grudge.
         versions: the version that a node which is killed runs afterwards.
         custom: the name and the arguments of the user-defined fault that is injected on a node.
+        stopped: those of `killed` that are first asked to exit.
     """
 
     description: str
@@ -131,6 +137,7 @@ class Impact:
     details: Mapping[str, Any] = field(default_factory=dict)
     versions: Mapping[str, Version] = field(default_factory=dict)
     custom: Mapping[str, tuple[str, dict[str, Any]]] = field(default_factory=dict)
+    stopped: tuple[str, ...] = ()
 
     @property
     def touched(self) -> tuple[str, ...]:
@@ -178,13 +185,16 @@ def partition_grudge(fault: Partition, group: Sequence[str], cluster: Sequence[s
 
 def _resolve_partition(fault: Partition, cluster: Sequence[str], now: Now) -> Impact:
     what = f"partition {fault.topology}"
-    check_names(what, _names_in(fault), cluster)
+    check_names(what, (*fault.nodes, *names_of(fault)), cluster)
     aim = "leader" if fault.topology in LEADER_TOPOLOGIES else fault.topology
     group = _hit(aim, fault.nodes, cluster, now)
     if fault.topology in MEMBER_TOPOLOGIES and now.leader and now.leader in cluster and now.members:
         group = _along_members(fault.topology, now.leader, cluster, now.members)
     if fault.topology == "leader-unheard" and now.leader and now.leader in group:
         group = (now.leader, *(node for node in group if node != now.leader))
+    if fault.keeps_clients and set(group).isdisjoint(now.client_nodes):
+        behind = [node for node in cluster if node not in now.client_nodes]
+        cluster = behind if len(behind) > len(group) else cluster
     grudge = partition_grudge(fault, group, cluster)
     details: dict[str, Any] = {"grudge": grudge} | _who(aim, now)
     if len(details) > 1:
@@ -226,7 +236,7 @@ def _resolve_aimed(
 ) -> Impact:
     start = f"{name_of(fault)} {fault.aim}: {' '.join(hit)}"
     match fault:
-        case Kill() | Pause() | Hold() | Slow() | Crash():
+        case Kill() | Stop() | Pause() | Hold() | Slow() | Crash():
             return _resolve_process(fault, start, hit, details)
         case ClockSkew() | ClockStrobe() | ClockDrift():
             clocks = dict.fromkeys(hit, fault.rule())
@@ -252,11 +262,16 @@ def _resolve_of_adapter(fault: Upgrade | Custom, hit: tuple[str, ...], details: 
 
 
 def _resolve_process(
-    fault: Kill | Pause | Hold | Slow | Crash, start: str, hit: tuple[str, ...], details: Mapping[str, Any]
+    fault: Kill | Stop | Pause | Hold | Slow | Crash,
+    start: str,
+    hit: tuple[str, ...],
+    details: Mapping[str, Any],
 ) -> Impact:
     match fault:
         case Kill():
             return Impact(start, killed=hit, details=details)
+        case Stop():
+            return Impact(start, killed=hit, stopped=hit, details=details)
         case Pause():
             return Impact(start, paused=hit, details=details)
         case Hold():
@@ -328,15 +343,18 @@ def _resolve_degrading(
 ) -> Impact:
     rule = fault.rule()
     links: dict[Link, LinkRule] = {}
-    for src in cluster:
-        for dst in cluster:
-            sends = src in hit and fault.direction != "in"
-            receives = dst in hit and fault.direction != "out"
+    check_names(name_of(fault), names_of(fault), cluster)
+    peers, ends = fault.peers or cluster, dict.fromkeys((*cluster, *fault.peers))
+    for src in ends:
+        for dst in ends:
+            sends = src in hit and dst in peers and fault.direction != "in"
+            receives = dst in hit and src in peers and fault.direction != "out"
             is_within = fault.is_between and src in hit and dst in hit
             if src != dst and (sends or receives) and not is_within:
                 links[src, dst] = rule
     way = "" if fault.direction == "both" else f" ({fault.direction})"
     way += " from the others" if fault.is_between else ""
+    way += f" with {' '.join(fault.peers)}" if fault.peers else ""
     return Impact(
         description=f"{name_of(fault)} {fault.aim}: {' '.join(hit)}{way} {_amount(fault)}",
         rules=Ruleset(links),
@@ -390,7 +408,9 @@ def _names_in(fault: Partition) -> list[str]:
 
 def names_of(fault: Fault) -> tuple[str, ...]:
     """All nodes that the fault names."""
-    return tuple(dict.fromkeys(_names_in(fault) if isinstance(fault, Partition) else fault.nodes))
+    names = _names_in(fault) if isinstance(fault, Partition) else fault.nodes
+    peers = fault.peers if isinstance(fault, Degrading) else ()
+    return tuple(name for name in dict.fromkeys((*names, *peers)) if name != CLIENTS)
 
 
 __all__ = ["NOTHING_KNOWN", "Aimed", "Impact", "Now", "check", "names_of", "partition_grudge", "resolve"]

@@ -52,9 +52,11 @@ from splitbrain.nemesis.plan.variants import (
     draw_hasty_changes,
     draw_jitters,
     draw_kills,
+    draw_late_responses,
     draw_latencies,
     draw_lies,
     draw_losses,
+    draw_lost_responses,
     draw_misdirections,
     draw_moving_majorities,
     draw_partitions,
@@ -64,8 +66,10 @@ from splitbrain.nemesis.plan.variants import (
     draw_rates,
     draw_reorderings,
     draw_resets,
+    draw_rolling_restarts,
     draw_slow,
     draw_stalls,
+    draw_stops,
     draw_stragglers,
     draw_strobes,
     draw_timer_drifts,
@@ -169,6 +173,7 @@ class FaultKind:
             nodes that it shares with the first one have stored.
         rolls: for a kind that goes from node to node: how often each episode visits all nodes.
         draw_windows: for a kind that is armed all the time: its faults for one window of this length after another.
+        targets: the only nodes that it may hit; empty for all. See `nemesis.plan.targeting`.
     """
 
     name: str
@@ -188,6 +193,12 @@ class FaultKind:
     draw_restarts: DrawFaults | None = None
     rolls: int = 0
     draw_windows: Callable[[Nodes, Random, float], Iterator[failpoints.Window]] | None = None
+    targets: tuple[str, ...] = ()
+
+    @property
+    def base_name(self) -> str:
+        """The name without the roles at which it aims."""
+        return self.name.partition(":")[0]
 
     @property
     def shade(self) -> str:
@@ -198,8 +209,8 @@ class FaultKind:
         """
         mine = [one.name for one in KINDS.values() if one.category == self.category]
         first, last = HUES[self.category]
-        hue = first + (last - first) * (mine.index(self.name) * GOLDEN % 1)
-        lightness = LIGHTNESSES[mine.index(self.name) % len(LIGHTNESSES)]
+        hue = first + (last - first) * (mine.index(self.base_name) * GOLDEN % 1)
+        lightness = LIGHTNESSES[mine.index(self.base_name) % len(LIGHTNESSES)]
         red, green, blue = colorsys.hls_to_rgb(hue / 360 % 1, lightness, SATURATION)
         return f"#{round(red * 255):02x}{round(green * 255):02x}{round(blue * 255):02x}"
 
@@ -217,6 +228,8 @@ def kind(name: str, kinds: Mapping[str, FaultKind] | None = None) -> FaultKind:
     kinds = kinds or KINDS
     if name in kinds:
         return kinds[name]
+    if ":" in name:
+        return replace(kind(name.partition(":")[0], kinds), name=name)
     family = name.partition("-")[0]  # the general kind is a better guess than an unlike variant of it
     near = difflib.get_close_matches(name, kinds, n=1, cutoff=0.85 if family in kinds else 0.6)
     near = near or [family] * (family in kinds)
@@ -589,7 +602,27 @@ _DISK_FAILPOINT = FaultKind(
     "failpoint-disk", "just before a file change or sync, the power fails, or the disk returns an error",
     draw_power_losses(("all",), torn=False), category="disk", draw_windows=failpoints.draw_disk_windows,
 )  # fmt: skip
-KINDS: Mapping[str, FaultKind] = {**FAULTS, **UPGRADES, **_registry((FAILPOINT, _DISK_FAILPOINT))}
+#: These need real servers.
+_OF_SERVERS = (
+    FaultKind(
+        "stop", "processes get SIGTERM, are killed after a grace period, and are restarted", draw_stops,
+        category="process",
+    ),
+    FaultKind(
+        "rolling-restart", "one node after another is stopped gracefully and restarted", draw_rolling_restarts,
+        category="process", rolls=1,
+    ),
+    FaultKind(
+        "lost-response", "10 to 40 % of what a node sends, also to clients, is replaced by a connection reset",
+        draw_lost_responses,
+    ),
+    FaultKind("late-response", "what a node sends, also to clients, takes 1 to 8 s", draw_late_responses),
+)  # fmt: skip
+KINDS: Mapping[str, FaultKind] = {
+    **FAULTS,
+    **UPGRADES,
+    **_registry((FAILPOINT, _DISK_FAILPOINT, *_OF_SERVERS)),
+}
 
 DEFAULT_MIX = ("partition", "latency", "kill", "pause")
 

@@ -53,10 +53,12 @@ from splitbrain.nemesis.plan.faults import (
     Hold,
     Topology,
     name_of,
+    wants_leader,
 )
 from splitbrain.nemesis.plan.impacts import check
 from splitbrain.nemesis.plan.kinds import FLAPS, KINDS, FaultKind, Moves, Series, kind
-from splitbrain.nemesis.plan.timing import Timing, is_disruptive
+from splitbrain.nemesis.plan.targeting import DEGRADATIONS, OUTAGES, Layout, aimed
+from splitbrain.nemesis.plan.timing import OUTAGE_LENGTHS_MS, SERVING, UNIT_MS_MIN, Timing, is_disruptive
 from splitbrain.nemesis.plan.trigger import Trigger
 from splitbrain.nemesis.plan.victims import confined
 from splitbrain.nemesis.target import CrashPoint, DamageKind, Distribution, EventKind, Version
@@ -70,6 +72,12 @@ TIMED_EPISODES = ("single", "single", "long", "burst", "storm")
 LENGTH_MS_MIN = 100.0
 WINDOW_MS, WINDOW_MS_MIN, WINDOW_RESTARTS = 2_000.0, 600.0, 2
 DOWN_SHARE = 0.1  # of the time that a rolling restart has for each node
+OUTAGE_SHARE_MAX, TURN_SHARE_MAX = (
+    0.4,
+    0.8,
+)  # for one outage of an application: of the run, and of its kind's turn
+LINK_FAULT_MS = 3_000.0  # in an application
+LATE_RESPONSE_MS = 10_000.0  # longer than any of its delays
 
 
 class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -84,6 +92,7 @@ class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         kind: the label by which results group faults: the `--fault` name, or any other. If empty, it is derived from
             `id` or `fault`.
         leader: in a replay, the leader at the time that the fault was recorded; the current leader takes its place.
+        targets: the only nodes that it may hit as the leader or the trigger; empty for all.
     """
 
     id: str
@@ -93,6 +102,7 @@ class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     when: Trigger | None = None
     kind: str = ""
     leader: str | None = None
+    targets: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         if not 0 <= self.start_ms < self.stop_ms:
@@ -100,6 +110,10 @@ class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
                 f"event {self.id}: start_ms {self.start_ms} and stop_ms {self.stop_ms} are out of order; "
                 "it must be 0 <= start_ms < stop_ms"
             )
+
+    def may_hit(self, node: str) -> bool:
+        """Return whether a node is among its targets."""
+        return not self.targets or node in self.targets
 
     @property
     def is_at_site(self) -> bool:
@@ -141,6 +155,8 @@ def draw(  # noqa: PLR0913 - options by keyword
     timing: Timing | None = None,
     catalogue: Mapping[str, FaultKind] = KINDS,
     damaged_nodes: int | None = None,
+    layout: Layout | None = None,
+    length_ms: float | None = None,
 ) -> Plan:
     """The fault events of a run, sorted by start.
 
@@ -155,20 +171,27 @@ def draw(  # noqa: PLR0913 - options by keyword
         timing: how fast the system recovers; without it, faults suit the reference Raft.
         catalogue: the kinds that there are, by name.
         damaged_nodes: how many nodes the destructive faults hit together; by default at most a minority.
+        layout: the roles of the nodes; by default each node is its own.
+        length_ms: how long each fault lasts, unless its kind consists of several steps or has a trigger.
     """
     chosen = [parse(one, catalogue) if isinstance(one, str) else one for one in dict.fromkeys(kinds)]
-    known = [kind(name, catalogue) for name in kinds_in(chosen)]
+    layout = layout or Layout({node: node for node in nodes})
+    has_failover = timing is not None and timing.failover_ms > 0
+    known = [aimed(kind(name, catalogue), layout, has_failover=has_failover) for name in kinds_in(chosen)]
     _check_arguments(known, nodes, duration_ms, interval_ms, intensity)
     end_ms = duration_ms - (quiet_at_end_ms(duration_ms) if quiet_ms is None else quiet_ms)
-    drawer = (
-        _Drawer(nodes, stream, interval_ms, intensity, known)
-        if timing is None
-        else _TimedDrawer(nodes, stream, interval_ms, intensity, timing, known)
-    )
+    drawer: _Drawer
+    if layout.is_application:
+        drawer = _ApplicationDrawer(nodes, stream, interval_ms, intensity, timing or Timing(0, 0), known)
+    elif timing is not None:
+        drawer = _TimedDrawer(nodes, stream, interval_ms, intensity, timing, known)
+    else:
+        drawer = _Drawer(nodes, stream, interval_ms, intensity, known)
+    drawer.length_ms = length_ms
     events = drawer.events(Together("any", tuple(chosen)), 0.0, end_ms)
     ordered = sorted(events, key=lambda event: (event.start_ms, event.stop_ms, event.id))
     return with_shared_victims(
-        ordered, nodes, damaged_nodes, [one.name for one in known if not one.survivable]
+        ordered, nodes, damaged_nodes, [one.base_name for one in known if not one.survivable]
     )
 
 
@@ -178,7 +201,9 @@ def with_shared_victims(
     """Apply `nemesis.plan.victims.confined` to the faults of these events."""
     faults = confined((event.fault for event in events), nodes, count, custom)
     return tuple(
-        event if fault is event.fault else msgspec.structs.replace(event, fault=fault)
+        event
+        if fault is event.fault or not all(map(event.may_hit, fault.nodes))
+        else msgspec.structs.replace(event, fault=fault)
         for event, fault in zip(events, faults, strict=True)
     )
 
@@ -284,6 +309,7 @@ class _Drawer:
         intensity: float,
         kinds: Sequence[FaultKind],
     ) -> None:
+        self.length_ms: float | None = None
         self._kinds = {one.name: one for one in kinds}
         self._nodes = nodes
         self._stream = stream
@@ -354,15 +380,43 @@ class _Drawer:
     def _episodes_of(self, one: FaultKind, span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
         """Return the episodes of any kind. Windows follow each other without a pause, and fill the time."""
         if one.draw_windows is None:
-            return self._episodes(one, span_ms)
+            length_ms = self._fixed_length_ms(one, span_ms)
+            return self._fixed(one, length_ms, span_ms) if length_ms else self._episodes(one, span_ms)
         count = max(1, round(span_ms / max(self._window_ms / self._intensity, WINDOW_MS_MIN)))
         random, length_ms = self._random(one.name), max(1, math.floor(span_ms / count))
         windows = one.draw_windows(self._nodes, random, length_ms)
         return repeat((one, _Episode(0.0, [(0.0, length_ms)], iter(()), windows), random))
 
+    def _fixed_length_ms(self, one: FaultKind, span_ms: float) -> float | None:
+        """Return the length of all faults of a kind; None if it is drawn."""
+        if one.rolls or one.draw_trigger or one.only_flaps:
+            return None
+        if self.length_ms is None:
+            return min(LATE_RESPONSE_MS, span_ms / 3) if one.base_name == "late-response" else None
+        if self.length_ms >= span_ms:
+            raise FaultError(
+                f"fault length is {self.length_ms / 1000:g} s, but the run has only {span_ms / 1000:g} s for the "
+                f"fault {one.name!r}; raise --time-limit"
+            )
+        return self.length_ms
+
+    def _fixed(
+        self, one: FaultKind, length_ms: float, span_ms: float, gap_ms_min: float = 0.0
+    ) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+        """Yield single faults of one length, with gaps that leave the system as much time without any."""
+        random = self._random(one.name)
+        faults = one.draw(self._nodes, random)
+        mean_ms = (
+            max(self._interval_ms - length_ms, length_ms * len(self._kinds), gap_ms_min) / self._intensity
+        )
+        gap_ms = min(mean_ms, span_ms - length_ms) * uniform(random, 0.1, 0.9)
+        while True:
+            yield one, _Episode(gap_ms, [(0.0, length_ms)], faults), random
+            gap_ms = mean_ms * uniform(random, 0.6, 1.4)
+
     def _roll(self, one: FaultKind, length_ms: float) -> list[tuple[float, float]]:
         """Return the gaps and lengths of a rolling restart that takes so long."""
-        steps = one.rolls * len(self._nodes)
+        steps = one.rolls * len(one.targets or self._nodes)
         return [((1 - DOWN_SHARE) * length_ms / steps, DOWN_SHARE * length_ms / steps)] * steps
 
     def _place(
@@ -398,6 +452,7 @@ class _Drawer:
                         fault=fault,
                         when=when,
                         kind=one.name,
+                        targets=one.targets,
                     )
                 now_ms = max(to_ms, float(stop_ms))  # whole milliseconds must not overlap either
 
@@ -480,6 +535,55 @@ class _TimedDrawer(_Drawer):
             (fault, when and msgspec.structs.replace(when, hold_ms=round(when.hold_ms * scale)))
             for fault, when in super()._script(one, episode, random, length_ms / scale)
         ]
+
+
+class _ApplicationDrawer(_TimedDrawer):
+    """Draws one outage at a time: no role stands in for another, so overlapping ones would leave no service."""
+
+    def events(self, composition: Composition, start_ms: float, end_ms: float) -> Iterator[FaultEvent]:
+        parts = (composition,) if isinstance(composition, str) else composition.parts
+        outages = [part for part in parts if isinstance(part, str) and self._kinds[part].base_name in OUTAGES]
+        others = tuple(part for part in parts if part not in outages)
+        manner = "any" if isinstance(composition, str) else composition.manner
+        if outages and (manner == "any" or (manner == "mix" and not others)):
+            yield from self._place(self._outages(outages, end_ms - start_ms), start_ms, end_ms)
+            composition = Together("any", others)
+        yield from super().events(composition, start_ms, end_ms)
+
+    def _episodes(self, one: FaultKind, span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+        """Keep the faults of links brief and rare, since they come on top of the outages."""
+        if one.base_name not in DEGRADATIONS:
+            return super()._episodes(one, span_ms)
+        length_ms = min(LINK_FAULT_MS, span_ms / 3)
+        return self._fixed(one, length_ms, span_ms, gap_ms_min=self._timing.recovery_ms)
+
+    def _outages(self, names: Sequence[str], span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+        """Let the kinds take turns. In a short run the turns are cut, so that each kind has one."""
+        random, timing, turn_ms = self._random("outages"), self._timing, math.floor(span_ms / len(names)) - 1
+        kinds = [self._kinds[name] for name in names]
+        faults = {one.name: one.draw(self._nodes, self._random(one.name)) for one in kinds}
+        lengths = {one.name: deck(random, OUTAGE_LENGTHS_MS[one.base_name]) for one in kinds}
+        rest_ms, left_ms = timing.recovery_ms, span_ms - 1
+        for turn, one in enumerate(chain(kinds, deck(random, kinds))):
+            fault = next(faults[one.name])
+            is_failover = timing.failover_ms > 0 and wants_leader(fault)
+            length_ms = timing.length_ms(random) if is_failover else 0.0
+            length_ms = max(length_ms, uniform(random, *next(lengths[one.name])))
+            length_ms = max(1.0, min(length_ms, TURN_SHARE_MAX * turn_ms, OUTAGE_SHARE_MAX * span_ms))
+            gap_ms = max(rest_ms, self._interval_ms / len(kinds) - length_ms) * uniform(random, 1.0, 1.3)
+            gap_ms = max(
+                0.0, min(gap_ms / self._intensity, turn_ms - length_ms if turn < len(kinds) else span_ms)
+            )
+            if fixed_ms := self._fixed_length_ms(one, span_ms):
+                gap_ms, length_ms = min(gap_ms, 0.9 * (span_ms - fixed_ms)), fixed_ms
+            elif left_ms - gap_ms >= UNIT_MS_MIN and not is_failover:
+                length_ms = min(length_ms, left_ms - gap_ms)
+            left_ms -= gap_ms + length_ms
+            yield one, _Episode(gap_ms, [(0.0, length_ms)], iter([fault])), random
+            # Retries back off during an outage, so the recovery grows with its length.
+            rest_ms = max(
+                SERVING * max(timing.restart_ms, UNIT_MS_MIN), length_ms / (2 if is_failover else 3)
+            )
 
 
 def _single(random: Random, mean_ms: float) -> list[tuple[float, float]]:

@@ -24,6 +24,16 @@ LENGTHS = (1.5, 2.5)  # in failovers: the new leader must also have time to acce
 SERVING = 1.5  # in recoveries: for this long clients are served between two episodes
 SERIES_MAX = 4.0  # in recoveries: the longest series of short faults
 
+_BRIEF, _OVER_5_S, _OVER_10_S, _OVER_30_S = (1_500, 2_500), (6_000, 9_000), (11_000, 17_000), (31_000, 34_000)
+#: The ranges of lengths that an application's outages take in turn, in milliseconds. A closed connection is noticed at
+#: once, but silence only when a timeout ends. Every pause is long, since a request sent during it takes effect later.
+OUTAGE_LENGTHS_MS = {
+    "pause": (_OVER_5_S, _OVER_10_S, _OVER_30_S),
+    "partition": (_BRIEF, _OVER_5_S, _OVER_10_S, _OVER_30_S),
+    "kill": (_BRIEF, _BRIEF, _BRIEF, _OVER_5_S),
+    "stop": (_BRIEF,),
+}
+
 
 class Timing(NamedTuple):
     """The times that a system needs to recover.
@@ -56,6 +66,11 @@ class Timing(NamedTuple):
         """The mean time for one episode: a fault, the recovery, and a time of service."""
         return sum(LENGTHS) / 2 * self.unit_ms + (1 + SERVING) * self.recovery_ms
 
+    @property
+    def role_ms(self) -> float:
+        """The time in which one role of an application gets each kind of outage, and recovers from it."""
+        return 60_000 + 3 * self.restart_ms
+
     def length_ms(self, random: Random) -> float:
         """Draw the length of a fault that outlasts a failover."""
         return self.unit_ms * uniform(random, *LENGTHS)
@@ -87,7 +102,7 @@ class Timing(NamedTuple):
 
 def is_disruptive(kind: FaultKind) -> bool:
     """Whether a fault of this kind can make a system unavailable until it has recovered."""
-    is_degrading = kind.category == "clock" or kind.name in _DEGRADING
+    is_degrading = kind.category == "clock" or kind.base_name in _DEGRADING
     return not is_degrading and kind.only_with is None and kind.draw_windows is None
 
 

@@ -43,11 +43,12 @@ from splitbrain.nemesis.plan.faults import (
     Reorder,
     Reset,
     Slow,
+    Stop,
     Topology,
     Upgrade,
 )
 from splitbrain.nemesis.plan.grudges import bisect, majority, minority_third
-from splitbrain.nemesis.target import CrashPoint, Distribution, Version
+from splitbrain.nemesis.target import CLIENTS, CrashPoint, Distribution, Version
 
 Nodes = Sequence[str]
 DrawFaults = Callable[[Nodes, Random], Iterator[Fault]]
@@ -465,6 +466,34 @@ def draw_upgrades(versions: Sequence[Version]) -> DrawFaults:
                 yield Upgrade(aim="named", nodes=(node,), to=version)
 
     return draw
+
+
+def draw_stops(nodes: Nodes, random: Random) -> Iterator[Fault]:
+    """Graceful stops."""
+    for aim in deck(random, KILL_AIMS):
+        yield Stop(aim=aim, nodes=_draw_aim(aim, nodes, random))
+
+
+def draw_rolling_restarts(nodes: Nodes, random: Random) -> Iterator[Fault]:
+    """Stop all nodes gracefully, one at a time."""
+    for node in deck(random, nodes):
+        yield Stop(aim="named", nodes=(node,))
+
+
+def draw_lost_responses(nodes: Nodes, random: Random) -> Iterator[Fault]:
+    """Requests reach a node, but what it sends resets the connection, so that TCP cannot deliver it later."""
+    for node in deck(random, nodes):
+        probability = round(uniform(random, 0.1, 0.4), 2)
+        yield Reset(
+            aim="one", nodes=(node,), probability=probability, direction="out", peers=(*nodes, CLIENTS)
+        )
+
+
+def draw_late_responses(nodes: Nodes, random: Random) -> Iterator[Fault]:
+    """Requests reach a node at once, but what it sends takes seconds."""
+    for node in deck(random, nodes):
+        delay_ms = round(log_uniform(random, 1_000, 8_000))
+        yield Latency(aim="one", nodes=(node,), delay_ms=delay_ms, direction="out", peers=(*nodes, CLIENTS))
 
 
 def draw_custom(name: str, aims: Sequence[Aim], choices: Mapping[str, Sequence[Any]]) -> DrawFaults:

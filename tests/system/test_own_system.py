@@ -101,7 +101,9 @@ def test_a_cluster_that_does_not_fail_over_is_reported_and_kept(run, tmp_path, a
     assert "waiting for the other nodes to serve every key" in done.stderr
     assert "--failover 0" in done.stderr
     assert "did not fail over" in (tmp_path / "store/latest/report.html").read_text()
-    assert len(splitbrain.read_plan(tmp_path / "store/latest/plan.json").faults) == 1
+    assert (
+        len(splitbrain.read_plan(tmp_path / "store/latest/plan.json").faults) == 2
+    )  # before and after it settled
 
 
 @pytest.mark.long

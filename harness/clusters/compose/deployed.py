@@ -11,16 +11,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import importlib
 import socket
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+from splitbrain.harness.clusters.deployment import STOP_GRACE_S, RestartPolicy, ServiceSpec
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker.containers import Box, short
+from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.network import Network
@@ -28,6 +32,8 @@ from splitbrain.nemesis.target import ProcessState
 
 GONE_S = 10.0
 POLL_S = 0.005
+EXIT_NOTICE_S = 1.0  # by which the engine's state may lag behind an exit
+HEALTH_CHARS = 200
 
 
 class Deployed:
@@ -39,8 +45,8 @@ class Deployed:
         box: for their helper containers.
 
     Attributes:
-        network: one that all of them share.
-        addresses: of each node in it.
+        networks: those of all nodes, the most widely shared one first.
+        addresses: of each node, in the first of these that it has.
 
     Raises:
         ConfigError: some cannot be tested.
@@ -56,41 +62,35 @@ class Deployed:
         }
         self._freezing = {node: threading.Lock() for node in containers}
         self._can_pause = can_pause(client)
-        self.network = self._shared()
+        members = Counter(name for node in containers for name in self._networks(node))
+        self.networks = [name for name, _ in members.most_common()]
         self.addresses = {node: self._address(node) for node in containers}
 
-    def _networks(self, node: str) -> Mapping[str, Any]:
-        found: Mapping[str, Any] = self._containers[node].attrs["NetworkSettings"]["Networks"]
-        return {name: one for name, one in found.items() if one.get("IPAddress")}
-
-    def _shared(self) -> str:
-        first, *others = self._containers
-        for name in self._networks(first):
-            if all(name in self._networks(other) for other in others):
-                return name
-        raise ConfigError(
-            f"{', '.join(self._containers)} share no network; connect them: docker network connect"
-        )
+    def _networks(self, node: str) -> dict[str, str]:
+        """Return a node's address in each network. A container that is down has only those that were fixed."""
+        endpoints = self._containers[node].attrs["NetworkSettings"]["Networks"]
+        return {
+            name: address
+            for name, one in endpoints.items()
+            if (address := one.get("IPAddress") or (one.get("IPAMConfig") or {}).get("IPv4Address"))
+        }
 
     def _address(self, node: str) -> str:
-        return str(self._networks(node)[self.network]["IPAddress"])
-
-    @property
-    def networks(self) -> list[str]:
-        """The networks of all nodes, the shared one first."""
-        return list(
-            dict.fromkeys(
-                [self.network, *(name for node in self._containers for name in self._networks(node))]
+        own = self._networks(node)
+        if not own:
+            raise ConfigError(
+                f"{node} is {self._containers[node].status} and has no IPv4 address; give it a network, or name the "
+                "other nodes with --node"
             )
-        )
+        return next(own[name] for name in (*self.networks, *own) if name in own)
 
     def is_near(self) -> bool:
-        """Return whether the shared network's bridge is on this machine; else its addresses mean other hosts here."""
-        network = self._client.networks.get(self.network)
+        """Return whether the first network's bridge is on this machine; else its addresses mean other hosts here."""
+        network = self._client.networks.get(self.networks[0])
         bridge = (network.attrs["Options"] or {}).get(
             "com.docker.network.bridge.name", f"br-{network.id[:12]}"
         )
-        container = next(iter(self._containers.values()))
+        container = min(self._containers.values(), key=lambda one: not one.attrs["State"]["Pid"])
         try:  # another engine's bridge may have the same name, so a container must be one of our processes too
             mounts = Path(f"/proc/{container.attrs['State']['Pid']}/mountinfo").read_text(encoding="utf-8")
             return container.id in mounts and socket.if_nametoindex(bridge) > 0
@@ -106,13 +106,46 @@ class Deployed:
 
     def set_paused(self, node: str, *, is_paused: bool) -> None:
         """Freeze or thaw a container that runs."""
-        with self._freezing[node]:
+        with self._freezing[node], self._unless_exited(node):
             if self._can_pause and self.state(node) == ("running" if is_paused else "paused"):
                 (self._containers[node].pause if is_paused else self._containers[node].unpause)()
 
+    @contextlib.contextmanager
+    def _unless_exited(self, node: str) -> Iterator[None]:
+        """Ignore an error of the engine if the container has exited, which it may do at any moment."""
+        try:
+            yield
+        except importlib.import_module("docker").errors.APIError:
+            deadline = time.monotonic() + EXIT_NOTICE_S
+            while self.state(node) != "down":
+                if time.monotonic() > deadline:
+                    raise
+                time.sleep(POLL_S)
+
+    def terminate(self, node: str) -> None:
+        """Send the container's stop signal to its first process, as `docker stop` does."""
+        container = self._containers[node]
+        with self._unless_exited(node):
+            container.kill(container.attrs["Config"].get("StopSignal") or "SIGTERM")
+
+    def cancel_restart(self, node: str) -> None:
+        """End Docker's own wait for a restart, during which a container can be neither attached nor started."""
+        if self._state(node).get("Restarting"):
+            self.kill(node)
+
+    def health_problem(self, node: str) -> str:
+        """Return why the container's health check does not pass, or ""."""
+        health = self._state(node).get("Health")
+        if not health or health["Status"] == "healthy":
+            return ""
+        output = (
+            " ".join(mask(health["Log"][-1]["Output"]).split())[-HEALTH_CHARS:] if health.get("Log") else ""
+        )
+        return f"its health check reports {health['Status']}" + (output and f": {output}")
+
     def kill(self, node: str) -> None:
         """SIGKILL to all of it, after which Docker does not start it by itself."""
-        if self._state(node)["Running"]:
+        with self._unless_exited(node):
             self._containers[node].kill()
         deadline = time.monotonic() + GONE_S
         while self._state(node)["Running"]:
@@ -126,10 +159,10 @@ class Deployed:
         container = self._containers[node]
         container.start()
         self._started[node] = self._state(node)["StartedAt"]
-        _check(node, container)
         self.set_paused(node, is_paused=True)
-        self.addresses[node] = self._address(node)
-        self._start_helper(node)
+        if self.state(node) != "down":
+            self.addresses[node] = self._address(node)
+            self._start_helper(node)
 
     def start_helpers(self) -> None:
         """Give each node a helper container, and resume those that a killed run has left paused."""
@@ -139,7 +172,8 @@ class Deployed:
             self.set_paused(node, is_paused=False)
 
     def _start_helper(self, node: str) -> None:
-        self._box.start_helper(node, images.node_image(), self._containers[node])
+        with self._unless_exited(node):
+            self._box.start_helper(node, images.node_image(), self._containers[node])
 
     def _state(self, node: str) -> Mapping[str, Any]:
         self._containers[node].reload()
@@ -149,7 +183,7 @@ class Deployed:
     def how_it_ended(self, node: str) -> str:
         """What became of the process that was there."""
         state = self._state(node)
-        if state["Running"]:
+        if state["Running"] and not state.get("Restarting"):
             return "a restart by Docker"
         return f"exit code {state['ExitCode']}" + (" (out of memory)" if state.get("OOMKilled") else "")
 
@@ -162,7 +196,7 @@ class Deployed:
         """Return the SDK's object for a node's container."""
         return self._containers[node]
 
-    def network_by(self, backend: Backend) -> Network:
+    def network_by(self, backend: Backend, client_port: int = 0) -> Network:
         """Return their network, whose rules the helpers write."""
         return Network(
             self._box.reach(),
@@ -170,6 +204,7 @@ class Deployed:
             backend,
             python=self._box.python,
             published_ports=self._published_ports,
+            client_port=client_port,
         )
 
     def _published_ports(self, node: str) -> list[int]:
@@ -181,22 +216,34 @@ class Deployed:
         )
 
     def names(self) -> str:
-        """The names by which containers of the network know each other, as lines of /etc/hosts."""
-        lines = []
-        for container in self._client.containers.list(filters={"network": self.network}, ignore_removed=True):
-            there = container.attrs["NetworkSettings"]["Networks"].get(self.network) or {}
-            names = [container.name, *(there.get("Aliases") or ()), *(there.get("DNSNames") or ())]
-            if there.get("IPAddress"):
-                names.append(container.attrs["Config"]["Hostname"])
-                lines.append(f"{there['IPAddress']} {' '.join(dict.fromkeys(names))}\n")
-        return "".join(lines)
+        """Return the names by which the containers of these networks know each other, as lines of /etc/hosts."""
+        lines = {}
+        for network in reversed(self.networks):
+            for container in self._client.containers.list(filters={"network": network}, ignore_removed=True):
+                there = container.attrs["NetworkSettings"]["Networks"].get(network) or {}
+                names = [container.name, *(there.get("Aliases") or ()), *(there.get("DNSNames") or ())]
+                if there.get("IPAddress"):
+                    names.append(container.attrs["Config"]["Hostname"])
+                    lines[container.id] = f"{there['IPAddress']} {' '.join(dict.fromkeys(names))}\n"
+        down = (node for node, container in self._containers.items() if container.id not in lines)
+        return "".join([*lines.values(), *(f"{self.addresses[node]} {node}\n" for node in down)])
+
+
+def spec_of(container: Any) -> ServiceSpec:
+    """Describe a container that was started without a file."""
+    policy = container.attrs["HostConfig"].get("RestartPolicy") or {}
+    return ServiceSpec(
+        container.name,
+        restart=RestartPolicy.named(policy.get("Name", ""), policy.get("MaximumRetryCount", 0)),
+        stop_grace_s=container.attrs["Config"].get("StopTimeout") or STOP_GRACE_S,
+    )
 
 
 def named(client: Any, names: Sequence[str]) -> dict[str, Any]:
     """Running containers, by name.
 
     Raises:
-        ConfigError: there is none of that name.
+        ConfigError: none of that name is running.
     """
     found = {}
     for name in names:
@@ -207,6 +254,8 @@ def named(client: Any, names: Sequence[str]) -> dict[str, Any]:
                 raise SetupError(f"cluster 'compose': {short(error)}") from None
             there = ", ".join(one.name for one in client.containers.list(ignore_removed=True)) or "none"
             raise ConfigError(f"there is no container {name!r}; running: {there}") from None
+        if found[name].status not in ("running", "paused"):
+            raise ConfigError(f"container {name} is {found[name].status}; start it with: docker start {name}")
     return found
 
 
@@ -238,11 +287,7 @@ def leave_whole(client: Any, ids: Sequence[str], backend: Backend) -> None:
 
 
 def _check(node: str, container: Any) -> None:
-    """Raise `ConfigError` unless the container runs, in a network namespace of its own."""
-    if container.status not in ("running", "paused"):
-        raise ConfigError(
-            f"container {container.name} is {container.status}; start it with: docker start {container.name}"
-        )
+    """Raise `ConfigError` unless the container has a network namespace of its own."""
     mode = container.attrs["HostConfig"]["NetworkMode"]
     if mode == "host" or "host" in container.attrs["NetworkSettings"]["Networks"]:
         raise ConfigError(

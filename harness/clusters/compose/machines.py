@@ -7,27 +7,33 @@ import contextlib
 import os
 import shutil
 import signal
+import time
 import uuid
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from splitbrain.harness.clusters.compose.deployed import Deployed, leave_whole, named
+from splitbrain.harness.clusters.compose.deployed import Deployed, leave_whole, named, spec_of
+from splitbrain.harness.clusters.compose.fixed_addresses import fix_addresses
 from splitbrain.harness.clusters.compose.project import (
     LABEL,
     UP_TIMEOUT_S,
     Project,
+    deployment_of,
     last_words,
 )
+from splitbrain.harness.clusters.deployment import Deployment
 from splitbrain.harness.clusters.docker.client_container import ClientContainer, has_route
-from splitbrain.harness.clusters.docker.containers import Box, engine, in_thread
+from splitbrain.harness.clusters.docker.containers import Box, engine, exec_in, in_thread
 from splitbrain.harness.clusters.docker.output import Outputs
 from splitbrain.harness.clusters.real import scratch
+from splitbrain.harness.clusters.real.commands import run_process
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import Launch, Machines
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import Service
+from splitbrain.harness.systems.node_commands import CommandResult
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.target import LinkProbe, ProcessState
@@ -36,6 +42,8 @@ T = TypeVar("T")
 
 HOSTS = Path("/etc/hosts")
 IDS = "containers"  # that a run has taken as they were
+SERVICE_LABEL, NUMBER_LABEL = "com.docker.compose.service", "com.docker.compose.container-number"
+INSPECTION_S = 3.0  # an exit ends a container's output, so the engine is rarely asked while that is open
 WITH_HOSTS = 'mount --bind "$0" /etc/hosts && exec "$@"'
 
 
@@ -44,15 +52,17 @@ class ComposeMachines(Machines):
 
     def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:
         super().__init__(plan, service, directory, backend)
+        file = plan.config.compose_file
+        self._deployment = deployment_of(Path(file)) if file else Deployment({})
         self._client = engine()
         self._box = Box(self._client)
         self._outputs = Outputs(self)
         self._clients: ClientContainer | None = None
-        file = plan.config.compose_file
         self._project = Project(Path(file)) if file else None
         self._deployed: Deployed | None = None
         self._scratch = scratch.make(plan.config.cluster)
         self._changes_begun = self._changes_done = 0  # kills and starts of containers
+        self._inspected_s: dict[str, float] = {}
         self._keys = f"sb{uuid.uuid4().hex[:8]}-"
 
     @property
@@ -64,14 +74,12 @@ class ComposeMachines(Machines):
 
     async def open(self, launch: Launch) -> None:
         if self._project is not None:
-            await self._compose(self._project, "up", "--no-start")
-            await self._call("the volumes could not be inspected", self._refuse_shared_data)
-            await self._call("cannot read the output of the nodes", self._attach_all)
-            await self._compose(self._project, "up", "--detach", "--no-recreate")
+            await self._deploy(self._project)
         self._deployed = await self._call(
-            "no containers", lambda: Deployed(self._client, self._running(), self._box)
+            "no containers", lambda: Deployed(self._client, self._found(), self._box)
         )
         if self._project is None:
+            self.specs |= {node: spec_of(self._there.container(node)) for node in self._names}
             (self._scratch / IDS).write_text("\n".join(self._deployed.ids), encoding="utf-8")
         self._write_hosts()
         await self._call("a helper container was not started", self._there.start_helpers)
@@ -80,18 +88,50 @@ class ComposeMachines(Machines):
         if not await self._can_run_clients_here():
             self._clients = ClientContainer(self._client, self._box, self)
             await self._clients.open(self._there.networks)
-        self.network = self._there.network_by(self.backend)
+        self.network = self._there.network_by(self.backend, self.service.client_port)
+        for node in self._names:
+            if await self.state(node) == "down":
+                await self.network.leave(node)
         await self.network.heal()
         await self.network.open()
         for node in self._names:
             await launch(node)
 
+    async def _deploy(self, project: Project) -> None:
+        """Start the run's own copy of the file."""
+        nodes = self._deployment.nodes
+        if missing := [node for node in self._names if node not in nodes]:
+            raise ConfigError(
+                f"the plan has the node {missing[0]!r}, but {self.plan.config.compose_file} now has "
+                f"{', '.join(nodes)}; restore the file, or start a new run"
+            )
+        self.specs |= {node: nodes[node] for node in self._names}
+        # In one call, Compose 1 would wait for the conditions of services that it does not start.
+        for group in self._deployment.start_order():
+            await self._compose(project, "up", "--no-start", "--no-deps", *group)
+        await self._call("the volumes could not be inspected", self._refuse_shared_data)
+        await self._call("the addresses could not be fixed", lambda: self._fix_addresses(project))
+        await self._call("cannot read the output of the nodes", self._attach_all)
+        await self._compose(project, "up", "--detach", "--no-recreate")
+        await self._call("the restart policies could not be changed", self._take_over_restarts)
+
+    def _fix_addresses(self, project: Project) -> None:
+        for network in self._client.networks.list(filters={"label": f"{LABEL}={project.name}"}):
+            fix_addresses(self._client, network, self._of_project())
+
+    def _take_over_restarts(self) -> None:
+        """Leave restarts to the supervisor. After Docker's, a container would lack its network faults and its log."""
+        for node, container in self._found().items():
+            if self.specs[node].restart.condition != "never":
+                container.update(restart_policy={"Name": "no"})
+
     async def _can_run_clients_here(self) -> bool:
         """Clients need a route to the nodes, and root for an /etc/hosts with their names."""
+        up = [node for node in self._names if await self.state(node) != "down"] or self._names
         return (
             os.geteuid() == 0
             and await self._call("the network could not be inspected", self._there.is_near)
-            and await has_route(self._there.addresses[self._names[0]], self.service.client_port)
+            and await has_route(self._there.addresses[up[0]], self.service.client_port)
         )
 
     async def close(self) -> None:
@@ -99,7 +139,15 @@ class ComposeMachines(Machines):
             await self._clients.close()
 
     def facts(self) -> dict[str, Any]:
-        return {"clients_dial": "from a container" if self._clients else "addresses"}
+        services = {node: spec.name for node, spec in (self._deployment.nodes or self.specs).items()}
+        return {
+            "clients_dial": "from a container" if self._clients else "addresses",
+            "services": {
+                node: name
+                for node, name in services.items()
+                if node not in self.nodes or not self.nodes[node].is_finished
+            },
+        }
 
     async def _compose(self, project: Project, *words: str) -> None:
         process = await asyncio.create_subprocess_exec(
@@ -119,6 +167,7 @@ class ComposeMachines(Machines):
         if process.returncode:
             raise SetupError(
                 f"cluster 'compose': {self.plan.config.compose_file}: {last_words(said.decode(errors='replace'))}"
+                f"; see the logs in {self.directory / 'nodes'}"
             )
 
     def _of_project(self) -> list[Any]:
@@ -147,32 +196,29 @@ class ComposeMachines(Machines):
                         "--node"
                     )
 
-    def _found(self) -> dict[str, Any]:
-        """The container of each node."""
+    def _containers(self) -> dict[str, Any]:
+        """Return the containers by the names of their logs, including jobs and other services that are no nodes."""
         if self._project is None:
             return named(self._client, self._names)
-        by_service: dict[str, list[Any]] = {node: [] for node in self._names}
-        for container in self._of_project():
-            by_service.get(container.labels["com.docker.compose.service"], []).append(container)
-        for node, containers in by_service.items():
-            if len(containers) != 1:
-                raise ConfigError(
-                    f"the service {node} has {len(containers)} containers; write one service for each node"
-                )
-        return {node: containers[0] for node, containers in by_service.items()}
-
-    def _running(self) -> dict[str, Any]:
-        found = self._found()
-        for node, container in found.items() if self._project is not None else ():
-            if container.status != "running":
-                self._outputs.drain(node)
+        containers = sorted(self._of_project(), key=lambda one: int(one.labels[NUMBER_LABEL]))
+        found: dict[str, Any] = {}
+        for service in self._deployment.services:
+            replicas = [one for one in containers if one.labels[SERVICE_LABEL] == service]
+            names = self._deployment.nodes_of(service)
+            if len(replicas) != len(names):
                 raise SetupError(
-                    f"the service {node} exited at startup, last output: {self.nodes[node].log_tail()}"
+                    f"Compose has created {len(replicas)} of {len(names)} containers for {service}"
                 )
+            found.update(zip(names, replicas, strict=True))
         return found
 
+    def _found(self) -> dict[str, Any]:
+        """Return the container of each node."""
+        containers = self._containers()
+        return {node: containers[node] for node in self._names}
+
     def _attach_all(self) -> None:
-        for node, container in self._found().items():
+        for node, container in self._containers().items():
             self._outputs.attach(node, container)
 
     async def _call(self, what: str, call: Callable[[], T]) -> T:
@@ -215,13 +261,27 @@ class ComposeMachines(Machines):
     # -- processes ----------------------------------------------------------------------------------------------
 
     async def exit_status(self, node: str) -> str | None:
+        if (
+            self._outputs.is_attached(node)
+            and time.monotonic() < self._inspected_s.get(node, 0) + INSPECTION_S
+        ):
+            return None
+        self._inspected_s[node] = time.monotonic()
+        incarnation = len(self.nodes[node].incarnations)
         if await self.state(node) != "down":
             return None
         how = await self._call(f"{node} could not be inspected", lambda: self._there.how_it_ended(node))
         await asyncio.to_thread(self._outputs.drain, node)
-        if self.network is not None:
+        if self.network is not None and incarnation == len(self.nodes[node].incarnations):
             await self.network.leave(node)
         return how
+
+    async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
+        del timeout_s  # Docker cannot end the program
+        return await run_process(exec_in(self._there.container(node).id, command))
+
+    async def health_problem(self, node: str) -> str:
+        return await self._call(f"{node} could not be inspected", lambda: self._there.health_problem(node))
 
     async def kill(self, node: str) -> None:
         assert self.network is not None, "the cluster is open"
@@ -232,6 +292,10 @@ class ComposeMachines(Machines):
 
     async def start(self, node: str) -> None:
         is_down = await self.state(node) == "down"
+        if is_down and len(self.nodes[node].incarnations) == 1:
+            return  # Compose has started it, and the supervisor will judge its exit
+        if is_down:
+            await self._call(f"{node} was not started", lambda: self._there.cancel_restart(node))
         if is_down or not self._outputs.is_attached(node):  # a restart policy may have applied during `up`
             await self._call(
                 f"cannot read the output of {node}",
@@ -245,7 +309,7 @@ class ComposeMachines(Machines):
         after = self._there.addresses[node]
         if after != before:
             await asyncio.to_thread(self._write_hosts)
-        if self.network is not None:
+        if self.network is not None and await self.state(node) != "down":
             async with self.network_lock:
                 await self.network.refresh(node, after)
         await self.send_signal(node, signal.SIGCONT)
@@ -260,6 +324,9 @@ class ComposeMachines(Machines):
         return found
 
     async def send_signal(self, node: str, number: signal.Signals) -> None:
+        if number == signal.SIGTERM:
+            await self._call(f"{node} was not stopped", lambda: self._there.terminate(node))
+            return
         assert number in (signal.SIGSTOP, signal.SIGCONT), "no other fault of this cluster sends signals"
         await self._call(
             f"{node} was not paused or resumed",

@@ -12,15 +12,18 @@ import contextlib
 import functools
 import itertools
 import os
-import re
 import subprocess
 import zlib
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
+import yaml
+
+from splitbrain.harness.clusters.deployment import Deployment, from_compose
 from splitbrain.harness.clusters.docker.containers import this_host
 from splitbrain.harness.clusters.real.docker_context import context_name
+from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.nemesis.linux import owners
 
@@ -53,27 +56,28 @@ def tool() -> tuple[str, ...]:
     )
 
 
-def services(file: Path) -> list[str]:
-    """The services of a file, sorted by name with numbers by value: compose prints them in no fixed order.
-
-    Raises:
-        ConfigError: the file cannot be read, or is none of compose.
-    """
+def deployment_of(file: Path) -> Deployment:
+    """Let Compose resolve a file, or raise `ConfigError`."""
     if not file.is_file():
         raise ConfigError(f"compose file {file}: no such file; give it with --file")
-    command = [*tool(), "--file", str(file), "config", "--services"]
-    done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=ASK_TIMEOUT_S)  # noqa: S603
-    if done.returncode:
-        raise ConfigError(f"compose file {file}: {last_words(done.stderr)}; fix the file")
-    found = done.stdout.split()
-    if not found:
+    document = yaml.safe_load(_config(file))
+    # Only Compose 2 and later name the project, and leave out the services of inactive profiles.
+    profiles = None if "name" in document else os.environ.get("COMPOSE_PROFILES", "").split(",")
+    deployment = from_compose(document, profiles)
+    if not deployment.nodes:
         raise ConfigError(f"compose file {file} has no services; fix the file")
-    return sorted(found, key=_natural)
+    return deployment
 
 
-def _natural(name: str) -> list[int | str]:
-    """Return a sort key that puts n2 before n10."""
-    return [int(part) if place % 2 else part for place, part in enumerate(re.split("([0-9]+)", name))]
+def _config(file: Path) -> str:
+    command = [*tool(), "--file", str(file), "--project-name", PREFIX, "config"]
+    try:
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=ASK_TIMEOUT_S)  # noqa: S603
+    except subprocess.TimeoutExpired:
+        raise SetupError(f"compose file {file}: Compose did not read it within {ASK_TIMEOUT_S:g} s") from None
+    if done.returncode:
+        raise ConfigError(f"compose file {file}: {last_words(mask(done.stderr))}; fix the file")
+    return done.stdout
 
 
 def last_words(said: str) -> str:

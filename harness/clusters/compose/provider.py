@@ -17,8 +17,8 @@ from splitbrain.harness.clusters.abilities import Examination
 from splitbrain.harness.clusters.compose.deployed import Deployed, can_pause, leave_whole, named
 from splitbrain.harness.clusters.compose.machines import IDS, ComposeMachines
 from splitbrain.harness.clusters.compose.project import (
+    deployment_of,
     left,
-    services,
 )
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker import provider as docker
@@ -32,11 +32,11 @@ from splitbrain.harness.systems.base import Driver
 from splitbrain.nemesis.abilities import NETWORK
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.plan.faults import FaultError
+from splitbrain.nemesis.target import CLIENTS
 
 NO_FREEZER = dict.fromkeys(
     ("pause", "slow"), "this Docker engine has no control groups, so it cannot pause containers"
 )
-TAKEN = ("clients", "status", "events", "lb")  # files that a run has beside the logs of its nodes
 
 
 def with_nodes(config: Config) -> Config:
@@ -47,20 +47,22 @@ def with_nodes(config: Config) -> Config:
     """
     names = config.hosts
     if config.compose_file:
-        there = services(Path(config.compose_file))
-        unknown = next((name for name in names if name not in there), None)
-        if unknown is not None:
+        deployment = deployment_of(Path(config.compose_file))
+        nodes = deployment.nodes
+        chosen = {name: [node for node in nodes if name in (node, nodes[node].name)] for name in names}
+        if unknown := next((name for name in names if not chosen[name]), None):
+            what = "only a job called" if unknown in deployment.services else "no service"
             raise ConfigError(
-                f"{config.compose_file} has no service {unknown!r}; it has {', '.join(there)}: name each "
+                f"{config.compose_file} has {what} {unknown!r}; it has {', '.join(nodes)}: name each "
                 "service that is a node with --node"
             )
-        names = names or tuple(there)
+        names = tuple(node for name in names for node in chosen[name]) or tuple(nodes)
     if not names:
         raise ConfigError(
             "cluster 'compose' needs containers; give --file compose.yaml, or name each running container with "
             "--node NAME"
         )
-    taken = next((name for name in names if name in TAKEN or names.count(name) > 1), None)
+    taken = next((name for name in names if name == CLIENTS or names.count(name) > 1), None)
     if taken is not None:
         raise ConfigError(
             f"no node can be called {taken!r}; give each container once, by another name or its id"

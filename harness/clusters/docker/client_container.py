@@ -69,7 +69,11 @@ class ClientContainer:
             "the clients' container was not started",
             lambda: self._start(networks, address),
         )
-        if machines.service.access == "http":
+        if (
+            machines.service.access == "http"
+            or machines.plan.is_application
+            or not machines.service.has_leader
+        ):
             process = await machines.start_clients([sys.executable, "-m", relay.__name__])
             assert process.stdin is not None, "a pipe was asked for"
             assert process.stdout is not None, "a pipe was asked for"
@@ -125,7 +129,7 @@ class ClientContainer:
 
     async def dial(self, address: str, port: int) -> Connection:
         """Connect through the relay, or raise `OSError`."""
-        assert self._relay is not None, "only the harness's own clients dial"
+        assert self._relay is not None, "only the harness's own clients and its readiness checks dial"
         return Connection(*await self._relay.dial(address, port))
 
     async def close(self) -> None:

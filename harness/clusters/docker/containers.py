@@ -104,6 +104,13 @@ async def in_thread(cluster: str, what: str, call: Callable[[], T]) -> T:
         raise SetupError(f"cluster {cluster!r}: {what}: {short(error)}") from None
 
 
+def exec_in(container: str, argv: Sequence[str], user: str = "") -> list[str]:
+    """Return the command line that runs a command in a container; by default as the container's user."""
+    if shutil.which("docker") is None:
+        return [sys.executable, str(Path(__file__).with_name("inside.py")), container, user, *argv]
+    return ["docker", "exec", "-i", "-u", user, container, *argv]
+
+
 def archive_of(path: PurePosixPath, data: bytes) -> bytes:
     """Return a tar archive of one file, to unpack at the root."""
     packed = io.BytesIO()
@@ -547,9 +554,7 @@ class Box:
     def exec_command(self, node: str, argv: Sequence[str]) -> list[str]:
         """Return the command line that runs a command as root in a container, or in its helper."""
         name = self._helpers[node].name if node in self._helpers else f"{self.name}-{node}"
-        if shutil.which("docker") is None:
-            return [sys.executable, str(Path(__file__).with_name("inside.py")), name, *argv]
-        return ["docker", "exec", "-i", "-u", "0", name, *argv]
+        return exec_in(name, argv, user="0")
 
     def answers(self) -> bool:
         """Whether the engine does, and soon: one that has gone must not be waited for again and again."""

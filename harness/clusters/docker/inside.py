@@ -1,6 +1,6 @@
-"""Runs a command in a container, as `docker exec -i -u 0` does, for machines that have the engine and not its client.
+"""Runs a command in a container, as `docker exec -i -u USER` does, on a machine without that program.
 
-Run as a file, `python .../inside.py CONTAINER COMMAND...`: so it starts without all that the harness imports.
+Run as a file, `python .../inside.py CONTAINER USER COMMAND...`: so it starts without all that the harness imports.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ def main() -> int:
         place for place in sys.path if Path(place or ".").resolve() != Path(__file__).parent.resolve()
     ]
     api = importlib.import_module("docker").from_env().api
-    number = api.exec_create(sys.argv[1], sys.argv[2:], stdin=True, user="0")["Id"]
+    number = api.exec_create(sys.argv[1], sys.argv[3:], stdin=True, user=sys.argv[2])["Id"]
     stream: Any = api.exec_start(number, socket=True)
     end: socket.socket = getattr(stream, "_sock", stream)
     end.settimeout(None)

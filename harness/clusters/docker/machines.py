@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from splitbrain.harness.clusters.base import LOAD_BALANCER
 from splitbrain.harness.clusters.docker import client_container, images, system_image
 from splitbrain.harness.clusters.docker import node as docker_node
-from splitbrain.harness.clusters.docker.containers import Box, engine, in_thread
+from splitbrain.harness.clusters.docker.containers import Box, engine, exec_in, in_thread
 from splitbrain.harness.clusters.docker.node import CONTROL, DATA, SHIM_FILES
 from splitbrain.harness.clusters.docker.output import Outputs
 from splitbrain.harness.clusters.docker.user_image import UserImage
@@ -26,16 +26,18 @@ from splitbrain.harness.clusters.real import (
     scratch,
     shims,
 )
+from splitbrain.harness.clusters.real.commands import run_process
 from splitbrain.harness.clusters.real.http import Connection
-from splitbrain.harness.clusters.real.machines import Launch, Machines, Restart
+from splitbrain.harness.clusters.real.machines import Launch, Machines, Restart, beside_node
 from splitbrain.harness.clusters.real.process import CLOCK_SCRIPT, ahead_ms, state_of
 from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems.base import Service
+from splitbrain.harness.systems.node_commands import CommandResult
 from splitbrain.nemesis.linux import damage as damages
-from splitbrain.nemesis.linux import power, tree
+from splitbrain.nemesis.linux import launcher, power, tree
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.network import Network
 from splitbrain.nemesis.target import Damage, ProcessState
@@ -97,7 +99,9 @@ class DockerMachines(Machines):
             self._clients = client_container.ClientContainer(self._client, box, self)
             await self._clients.open(address=self._addresses[client_container.NAME])
         nodes = {node: self._addresses[node] for node in self._names}
-        self.network = Network(box.reach(), nodes, self.backend, python=box.python)
+        self.network = Network(
+            box.reach(), nodes, self.backend, python=box.python, client_port=self.service.client_port
+        )
 
     async def repair_start(self, restart: Restart) -> bool:
         image = self._image
@@ -251,6 +255,19 @@ class DockerMachines(Machines):
         if self._image or self.fuse.is_used:
             await self._call(f"{node} was not started", lambda: docker_node.start(self._box, node))
         self._made.add(node)
+
+    async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
+        argv = beside_node(self._argv("python3", node, DATA), command, timeout_s)
+        if self._image is not None:
+            argv = [
+                *launcher.tool("sh"),
+                "-c",
+                f'cd {CONTROL} && exec "$@"',
+                "command",
+                *launcher.COMMAND,
+                argv[-1],
+            ]
+        return await run_process(exec_in(self._box.container(node).id, argv))
 
     async def _update_command_line(self, node: str) -> None:
         """A container's command line is fixed, so the words that differ from it now are appended."""

@@ -16,14 +16,22 @@ from typing import BinaryIO
 from splitbrain.harness.clusters.base import LOAD_BALANCER
 from splitbrain.harness.clusters.real import balancer, kept, scratch, shims
 from splitbrain.harness.clusters.real.cgroups import Groups
+from splitbrain.harness.clusters.real.commands import run_process
 from splitbrain.harness.clusters.real.http import Connection
-from splitbrain.harness.clusters.real.machines import Launch, Machines, empty_directory, read_local_assertions
+from splitbrain.harness.clusters.real.machines import (
+    Launch,
+    Machines,
+    beside_node,
+    empty_directory,
+    read_local_assertions,
+)
 from splitbrain.harness.clusters.real.process import describe_exit, state_of
 from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems.base import Service
+from splitbrain.harness.systems.node_commands import CommandResult
 from splitbrain.nemesis.linux import power, shim, tree
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.children import finish, start
@@ -72,7 +80,12 @@ class LocalMachines(Machines):
             self._net = Netns(self._names)
         except NetnsError as error:
             raise SetupError(f"cluster 'local': {error}") from None
-        self.network = Network(ShellReach(self._net.command), self._net.addresses, self.backend)
+        self.network = Network(
+            ShellReach(self._net.command),
+            self._net.addresses,
+            self.backend,
+            client_port=self.service.client_port,
+        )
         if self.fuse.is_used:
             await asyncio.gather(*map(self._mount, self._names))
         await asyncio.gather(*(launch(node) for node in self._names))
@@ -154,6 +167,11 @@ class LocalMachines(Machines):
             command = self._groups.command(node, command)
         with self.log_file(node).open("ab") as log:
             self._processes[node] = self._spawn(command, log, self._environment(node, data))
+
+    async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
+        assert self._net is not None, "the cluster is open"
+        argv = beside_node(self._argv(sys.executable, node, self._data_of(node)), command, timeout_s)
+        return await run_process(self._net.command(node, argv, sees_mounts=self.fuse.is_used))
 
     def _spawn(
         self, command: list[str], log: BinaryIO, environment: Mapping[str, str]

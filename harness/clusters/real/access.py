@@ -142,7 +142,11 @@ class AdapterAccess(NodeAccess):
         return await self.clients.look(node)
 
     def why_silent(self, nodes: Sequence[str]) -> str:
-        return f"{nodes[0]} is not ready ({self.clients.errors.get(nodes[0], 'it was not asked')})"
+        why = (
+            self.clients.errors.get(nodes[0], "it was not asked")
+            or f"port {self._service.client_port} is closed"
+        )
+        return f"{nodes[0]} is not ready ({why})"
 
     async def digests(self, node: str) -> Digests | str:
         return await self.clients.digests(node)

@@ -12,6 +12,7 @@ Theory of operation
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import json
 from collections.abc import Mapping
@@ -22,8 +23,9 @@ from splitbrain.harness.clusters.real.machines import Machines, PipedProcess
 from splitbrain.harness.config.credentials.masking import read_tail
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems.base import Digests
+from splitbrain.harness.systems.node_commands import CommandResult
 
-UNANSWERED = ("open", "close")
+UNANSWERED = ("open", "close", "ran")
 VERSION_CHARS = 200
 TAIL_BYTES = 4096
 DIGESTS_TIMEOUT_S = 5.0
@@ -41,6 +43,7 @@ class Clients:
         self._numbers = itertools.count()
         self._waiting: dict[int, asyncio.Future[Any]] = {}
         self._looking: dict[tuple[str, str], asyncio.Task[Any]] = {}
+        self._commands: set[asyncio.Task[None]] = set()
         self.errors: dict[str, str] = {}  # why a node is not ready, as its system says
 
     async def ask(self, *what: Any) -> Any:
@@ -134,6 +137,9 @@ class Clients:
         assert process.stdout is not None, "a pipe was asked for"
         async for line in process.stdout:
             number, said = json.loads(line)
+            if number is None:
+                self._commands.add(command := asyncio.create_task(self._run_command(*said)))
+                command.add_done_callback(self._commands.discard)
             future = self._waiting.get(number)
             if future is not None and not future.done():
                 future.set_result(said)
@@ -141,6 +147,19 @@ class Clients:
         for future in list(self._waiting.values()):
             if not future.done():
                 future.set_exception(self._ended())
+
+    async def _run_command(self, number: int, node: str, argv: list[str], timeout_s: float) -> None:
+        result = CommandResult(failure="the node is down or paused")
+        try:
+            async with asyncio.timeout(timeout_s):
+                if self._machines.nodes[node].can_respond:
+                    result = await self._machines.run_command(node, argv, timeout_s)
+        except TimeoutError:
+            result = CommandResult(failure=f"it did not end within {timeout_s:g} s")
+        except Exception as error:  # noqa: BLE001 - of any transport; the adapter gets it
+            result = CommandResult(failure=f"{type(error).__name__}: {error}")
+        with contextlib.suppress(SetupError):  # the next request reports the end of the process
+            await self.ask("ran", number, *result)
 
     def _ended(self) -> SetupError:
         words = list(filter(str.strip, read_tail(self._log, TAIL_BYTES)))[-1:]
@@ -150,7 +169,7 @@ class Clients:
 
     async def close(self) -> None:
         """End it."""
-        for task in [*self._looking.values(), *([self._reader] if self._reader else [])]:
+        for task in [*self._commands, *self._looking.values(), *([self._reader] if self._reader else [])]:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
         self.kill()

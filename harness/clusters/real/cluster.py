@@ -72,6 +72,7 @@ class RealCluster(RealTarget):
         try:
             (machines.directory / "nodes").mkdir(exist_ok=True)
             await machines.open(self.supervisor.launch)
+            self._tasks.append(asyncio.create_task(self.supervisor.supervise()))
             await self._get_ready()
             await self.monitor.find_first_leaders()
             self._server_version = await self.access.server_version()
@@ -84,6 +85,7 @@ class RealCluster(RealTarget):
                 raise SetupError(f"cluster {self.kind!r}: {error}") from None
             raise
         self._loop.start_clock()
+        self.supervisor.restarts.note_ready()
         self.monitor.start()
         self._tasks.append(asyncio.create_task(self.events.follow_logs(self._on_membership_change)))
         if machines.network is not None and machines.plan.faults:
@@ -106,6 +108,7 @@ class RealCluster(RealTarget):
 
     async def _close_after_failure(self) -> None:
         """Clean up without raising an error, since there is a worse one to report."""
+        await cancel(*self._tasks)
         with contextlib.suppress(Exception):
             await self.access.close()
         if self.machines.network is not None:
@@ -128,7 +131,11 @@ class RealCluster(RealTarget):
             await loop.close_step(self.supervisor.is_up(node))
             await loop.close_step(self.supervisor.disks[node].note_exposure())
             await loop.close_step(self.supervisor.assertions.collect(node))
-        problems = (*machines.fuse.problems(), *self.supervisor.assertions.problems)
+        problems = (
+            *machines.fuse.problems(),
+            *self.supervisor.assertions.problems,
+            *self.supervisor.problems,
+        )
         loop.problems += [why for why in problems if why not in loop.problems]
         await loop.close_step(self.access.close())
         if machines.network is not None:
@@ -229,5 +236,18 @@ class RealCluster(RealTarget):
             "processes_started": sum(len(node.incarnations) for node in machines.nodes.values()),
             "nodes_stopped_by_their_disk": excused["disk-error"],
             "nodes_stopped_by_other_faults": excused.total() - excused["disk-error"],
+            **(self._application_facts() if machines.plan.is_application else {}),
             **machines.facts(),
         }
+
+    def _application_facts(self) -> dict[str, Any]:
+        jobs = self.finished_jobs()
+        return {
+            "client_nodes": list(self.client_nodes),
+            "services": {node: spec.name for node, spec in self.machines.specs.items() if node not in jobs},
+            "finished_jobs": jobs,
+            "restarts_by_policy": dict(self.supervisor.restarts.counts),
+        }
+
+    def finished_jobs(self) -> list[str]:
+        return [name for name, node in self.machines.nodes.items() if node.is_finished]

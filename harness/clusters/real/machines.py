@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import shutil
 import signal
 from abc import ABC, abstractmethod
@@ -10,6 +11,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path, PurePath
 from typing import Any, Protocol
 
+from splitbrain.harness.clusters.deployment import RestartPolicy, ServiceSpec
 from splitbrain.harness.clusters.real import shims
 from splitbrain.harness.clusters.real.cgroups import limits_of
 from splitbrain.harness.clusters.real.fuse_disks import FuseDisks
@@ -17,12 +19,14 @@ from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.model import layout_of
 from splitbrain.harness.systems.base import (
     Service,
 )
-from splitbrain.nemesis.linux import children, power, tree
+from splitbrain.harness.systems.node_commands import CommandResult
+from splitbrain.nemesis.linux import children, power, programs, tree
 from splitbrain.nemesis.linux.backend import Backend
-from splitbrain.nemesis.linux.network import Network
+from splitbrain.nemesis.linux.network import PROBE_PORT, Network
 from splitbrain.nemesis.target import (
     Damage,
     DiskRule,
@@ -73,6 +77,7 @@ class Machines(ABC):
 
     Attributes:
         nodes: by name.
+        specs: how each node is deployed.
         network, shims: set by `open`.
         network_lock: allows one change of the network at a time.
         keeps_data: the nodes' data that is in the run directory stays there, within `kept.DATA_BYTES_MAX`.
@@ -86,6 +91,12 @@ class Machines(ABC):
     def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:
         self.plan, self.service, self.directory, self.backend = plan, service, directory, backend
         self.nodes = {name: RealNode(name, self.log_file(name)) for name in plan.nodes}
+        self.layout = layout_of(plan.config, plan.nodes)
+        supervised = {node for role in service.supervised_roles for node in self.layout.select(role)}
+        self.specs = {
+            node: ServiceSpec(role, restart=RestartPolicy("always" if node in supervised else "never"))
+            for node, role in self.layout.roles.items()
+        }
         self.keeps_data = self.fetches_data = False
         self.limits = limits_of(plan)
         self.network: Network | None = None
@@ -150,7 +161,7 @@ class Machines(ABC):
     async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
         """Time connections from the machine of one node to that of another."""
         assert self.network is not None, "the cluster is open"
-        took_ms = await self.network.probe(src, dst, self.service.client_port, count, PROBE_TIMEOUT_MS)
+        took_ms = await self.network.probe(src, dst, PROBE_PORT, count, PROBE_TIMEOUT_MS)
         answered = tuple(one_ms for one_ms in took_ms if one_ms is not None)
         return LinkProbe(count, len(answered), answered)
 
@@ -175,6 +186,15 @@ class Machines(ABC):
     @abstractmethod
     async def state(self, node: str) -> ProcessState:
         """Return the state of a process that has not ended, according to the operating system."""
+
+    async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
+        """Run a program on a node that is up. The caller cancels this after the timeout."""
+        raise NotImplementedError
+
+    async def health_problem(self, node: str) -> str:
+        """Return why a node's health check does not pass; "" if it does, or if there is none."""
+        del node
+        return ""
 
     def pids(self, node: str) -> Sequence[int]:
         """Return the processes of a node that are visible from here."""
@@ -232,6 +252,14 @@ class Machines(ABC):
     async def wipe(self, node: str) -> None:
         """Remove the files of a node that is down."""
         raise NotImplementedError
+
+
+def beside_node(argv: Sequence[str], command: Sequence[str], timeout_s: float) -> list[str]:
+    """Turn the command line of a node into one that runs a command with its user, directory and variables."""
+    order = dataclasses.replace(
+        programs.order_of(argv[-1]), commands=[list(command)], prepare=[], files={}, timeout_s=timeout_s
+    )
+    return [*argv[:-1], order.encode()]
 
 
 def read_local_assertions(file: str | Path) -> bytes:

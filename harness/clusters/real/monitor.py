@@ -18,6 +18,7 @@ from splitbrain.harness.clusters.real.access import NodeAccess
 from splitbrain.harness.clusters.real.events import EventStream
 from splitbrain.harness.clusters.real.log_follower import LogFollower, LoggedService
 from splitbrain.harness.clusters.real.machines import Machines
+from splitbrain.harness.clusters.real.readiness import Readiness
 from splitbrain.harness.clusters.real.replicas import ReplicaWatch
 from splitbrain.harness.clusters.real.run_loop import cancel
 from splitbrain.harness.clusters.real.supervisor import Supervisor
@@ -32,6 +33,7 @@ from splitbrain.harness.systems.base import (
 from splitbrain.nemesis.node_exits import unexcused
 
 READY_POLL_S = 0.05
+APPLICATION_POLL_S = 0.3  # each poll inspects every container
 RECENT_S = 0.01  # a status is reused for so long
 SAMPLE_INTERVAL_S = 1.0
 SHARD_ELECTION_S = 1.0  # by which the first election of one shard may follow that of another
@@ -55,6 +57,7 @@ class Monitor:
     ) -> None:
         self._machines, self._service, self._nodes = machines, machines.service, machines.nodes
         self._access, self._supervisor, self._events, self._now_ns = access, supervisor, events, now_ns
+        self.readiness = Readiness(machines, supervisor.restarts)
         self.claims = leaders.Claims(self._service.leader_term)
         self.versions = Versions(access.version, now_ns)
         self.replicas: ReplicaWatch | None = None
@@ -100,7 +103,7 @@ class Monitor:
 
     def start(self) -> None:
         """Begin to poll a cluster that is ready."""
-        config, names = self._machines.plan.config, tuple(self._nodes)
+        config, names = self._machines.plan.config, self._lasting_nodes()
         jobs = {"samples": self._sample()}
         if config.with_log:
             self._log = LogFollower(cast("LoggedService", self._service), names, self._get, self._now_ns)
@@ -108,8 +111,10 @@ class Monitor:
         if len(names) > 1 and self._service.tells_digests:
             self.replicas = ReplicaWatch(names, self._digests, self._now_ns)
             jobs["replicas"] = self.replicas.watch()
-        if not self._service.logs_events:
-            self.claims.is_leaderless = 1 < len(self.claims) == len(names)
+        if not self._service.has_leader:
+            self.claims.is_leaderless = True
+        elif not self._service.logs_events:
+            self.claims.is_leaderless = 1 < len(self.claims) >= len(names)
             self._is_sharded = 1 < len(self.claims) < len(names)
             self._polled = dict(self._latest[1])
             if self._events.listeners:
@@ -133,10 +138,21 @@ class Monitor:
     async def _status(self, name: str) -> Any:
         node = self._nodes[name]
         incarnations = node.incarnations[-1:]
-        status = None if node.is_paused else await self._access.status(name)
+        status = None if node.is_paused or node.is_finished else await self._ask_status(name)
         for incarnation in incarnations:
             incarnation.was_ready |= status is not None
         return status
+
+    async def _ask_status(self, name: str) -> Any:
+        if self._service.has_leader:
+            return await self._access.status(name)
+        if name not in self.readiness.client_nodes:
+            return {"term": True} if self._nodes[name].is_up else None
+        status = await self._access.status(name)  # which also forms the cluster
+        return status if await self.readiness.listens(name) else None
+
+    def _lasting_nodes(self) -> tuple[str, ...]:
+        return tuple(name for name, node in self._nodes.items() if not node.is_finished)
 
     async def primaries(self) -> Sequence[str]:
         """Return all nodes that claim to lead."""
@@ -156,7 +172,9 @@ class Monitor:
         is_fixed = plan.config.failover_s == 0 and not any(
             event.when and not event.is_at_site for event in plan.faults
         )
-        interval_s = leaders.FIXED_LEADER_INTERVAL_S if is_fixed else leaders.INTERVAL_S
+        interval_s = (
+            leaders.FIXED_LEADER_INTERVAL_S if is_fixed or plan.is_application else leaders.INTERVAL_S
+        )
         while True:
             status = await self._status(name)
             self._polled[name] = status if node.is_up else None
@@ -193,7 +211,10 @@ class Monitor:
                 is_polled = self._machines.poll_s_min and self._polled and self._events.listeners
                 for name, status in (dict(self._polled) if is_polled else await self.statuses()).items():
                     samples.write(json.dumps({"at_s": at_s, "node": name, "status": status}) + "\n")
-                    if status is None and self._nodes[name].can_respond:
+                    # A node without a port has a status even after its exit.
+                    if (status is None or self._machines.plan.is_application) and self._nodes[
+                        name
+                    ].can_respond:
                         await self._supervisor.is_up(name)  # gives a crash its time
                 samples.flush()
                 await asyncio.sleep(SAMPLE_INTERVAL_S)
@@ -205,12 +226,9 @@ class Monitor:
         config, logs = self._machines.plan.config, self._machines.directory / "nodes"
         timeout_s = self._service.ready_timeout_s
         deadline_s = asyncio.get_running_loop().time() + timeout_s
-        silent: list[str] = []
+        what = ""
         while asyncio.get_running_loop().time() < deadline_s:
-            statuses = await self.statuses()
-            silent = [name for name, status in statuses.items() if status is None]
-            # A seeded bug may prevent elections.
-            if not silent and (not elected or self.claims.leader(statuses) or config.bug):
+            if not (what := await self._why_not_ready(elected=elected)):
                 return
             for name in self._nodes:
                 await self._supervisor.is_up(name)
@@ -218,11 +236,31 @@ class Monitor:
                 deadline_s = asyncio.get_running_loop().time() + timeout_s
             if crashes := unexcused(self._supervisor.exits):
                 raise SetupError(f"cluster {config.cluster!r}: {crashes[0]}; see its log in {logs}")
-            await asyncio.sleep(max(READY_POLL_S, self._machines.poll_s_min))
-        what = self._access.why_silent(silent) if silent else "no node became the leader"
+            await asyncio.sleep(self._ready_poll_s())
         raise SetupError(
             f"cluster {config.cluster!r}: {what} within {timeout_s:g} s{self._machines.limits.told()}; see the logs in "
             f"{logs}"
+        )
+
+    async def _why_not_ready(self, *, elected: bool) -> str:
+        for name in self._nodes if self._machines.plan.is_application else ():
+            if not await self._supervisor.is_up(name) and unexcused(self._supervisor.exits):
+                return f"{name} is down"
+        if problems := await self.readiness.problems(self._lasting_nodes()):
+            return mask(next(iter(problems.values())))
+        if not await self.readiness.find_client_nodes():
+            return f"no node listened on the adapter's port {self._service.client_port}"
+        statuses = await self.statuses()
+        if silent := [name for name in self._lasting_nodes() if statuses[name] is None]:
+            return self._access.why_silent(silent)
+        # A seeded bug may prevent elections.
+        has_leader = not elected or self.claims.leader(statuses) or self._machines.plan.config.bug
+        return "" if has_leader else "no node became the leader"
+
+    def _ready_poll_s(self) -> float:
+        return max(
+            APPLICATION_POLL_S if self._machines.plan.is_application else READY_POLL_S,
+            self._machines.poll_s_min,
         )
 
     async def wait_for_recovery(self) -> dict[str, str]:
@@ -231,15 +269,17 @@ class Monitor:
         Returns a description of each node that runs but never responded.
         """
         deadline_s = asyncio.get_running_loop().time() + self._service.ready_timeout_s
-        silent = list(self._nodes)
+        silent, pending = list(self._nodes), self._supervisor.restarts.due_s
         while True:
-            up = [name for name in self._nodes if await self._supervisor.is_up(name)]
+            up = [name for name in self._nodes if await self._supervisor.is_up(name) or name in pending]
+            problems = await self.readiness.problems(up)
             statuses = await self.statuses()
             silent = [name for name in silent if name in up and statuses[name] is None]
             is_ready = up and all(statuses[name] is not None for name in up) and self.claims.leader(statuses)
-            if is_ready or not up or asyncio.get_running_loop().time() > deadline_s:
-                return {name: mask(self._access.why_silent([name])) for name in silent}
-            await asyncio.sleep(max(READY_POLL_S, self._machines.poll_s_min))
+            if (is_ready and not problems) or not up or asyncio.get_running_loop().time() > deadline_s:
+                unready = {name: self._access.why_silent([name]) for name in silent} | problems
+                return {name: mask(why) for name, why in unready.items()}
+            await asyncio.sleep(self._ready_poll_s())
 
     # -- the nodes' data
 

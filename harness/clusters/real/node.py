@@ -43,6 +43,7 @@ class RealNode:
         ahead_ns: how far the monotonic clock of its machine is ahead of ours.
         damaged_from: the offset in the log from which on it may lack synced data.
         log_error: why some of its output may be missing from the log.
+        is_finished: it turned out to be a one-shot job, and is never started again.
     """
 
     name: str
@@ -55,6 +56,7 @@ class RealNode:
     damaged_from: int | None = None
     incarnations: list[Incarnation] = field(default_factory=list)
     log_error: str = ""
+    is_finished: bool = False
 
     @property
     def can_respond(self) -> bool:

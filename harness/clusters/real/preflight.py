@@ -18,11 +18,12 @@ from splitbrain.harness.clusters.real import fuse_disks
 from splitbrain.harness.clusters.real.linked import asks_kernel
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.model import layout_of
 from splitbrain.harness.systems.base import Driver, Service
 from splitbrain.harness.systems.contract import OPERATIONS, operation_of
 from splitbrain.nemesis.linux.backend import needs
 from splitbrain.nemesis.linux.shim import CAN_TRACE
-from splitbrain.nemesis.plan.faults import Custom, Upgrade
+from splitbrain.nemesis.plan.faults import Custom, FaultError, Upgrade
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
 
 POLLED_EVENTS = ("leader", "deposed")
@@ -64,6 +65,7 @@ def check(plan: Plan, system: Driver) -> None:
                 "it, or fix `programs`"
             )
     service.client_files()
+    _check_roles(plan, service)
     _check_source(plan, system)
     is_direct = _bypasses_libc(plan, system)
     for event in plan.faults:
@@ -76,6 +78,15 @@ def check(plan: Plan, system: Driver) -> None:
 def _service_of(system: Driver) -> Service:
     assert system.service is not None, "the registry has checked the driver"
     return system.service
+
+
+def _check_roles(plan: Plan, service: Service) -> None:
+    for attribute in ("client_roles", "supervised_roles"):
+        try:
+            for role in getattr(service, attribute):
+                layout_of(plan.config, plan.nodes).select(role)
+        except FaultError as error:
+            raise ConfigError(f"{attribute} of the system {service.name}: {error}") from None
 
 
 def _check_workload(plan: Plan, system: Driver) -> None:
@@ -100,7 +111,7 @@ def _bypasses_libc(plan: Plan, system: Driver) -> bool:
 def _why_not(event: FaultEvent, plan: Plan, system: Driver, *, is_direct: bool) -> str:
     """Return why a fault cannot affect the system, or ""; `is_direct` is the result of `_bypasses_libc`."""
     asked = needs(event.fault, plan.nodes)
-    if why := system.unfelt.get(kind_of(event)):
+    if why := system.unfelt.get(kind_of(event).partition(":")[0]):
         return why
     if isinstance(event.fault, Custom | Upgrade) and (why := _why_not_own(event.fault, plan, system)):
         return why

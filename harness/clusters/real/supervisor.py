@@ -10,11 +10,16 @@ from splitbrain.harness.clusters.real.assertions import ServerAssertions
 from splitbrain.harness.clusters.real.disks import Disk
 from splitbrain.harness.clusters.real.events import EventStream
 from splitbrain.harness.clusters.real.machines import Machines
+from splitbrain.harness.clusters.real.process import describe_exit
+from splitbrain.harness.clusters.real.restarts import Restarts
 from splitbrain.harness.clusters.real.slowness import SlowProcesses
+from splitbrain.harness.errors import SplitbrainError
+from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.node_exits import Cause, NodeExit
-from splitbrain.nemesis.target import DiskRule
+from splitbrain.nemesis.target import HEALTHY_DISK, DiskRule
 
-SHUTDOWN_TIMEOUT_S, SHUTDOWN_POLL_S = 3.0, 0.01
+SHUTDOWN_TIMEOUT_S, SHUTDOWN_POLLS = 3.0, 300
+SUPERVISION_POLL_S = 0.3
 
 
 class Supervisor:
@@ -22,6 +27,7 @@ class Supervisor:
 
     Attributes:
         exits: of the processes that ended although `kill` was not called.
+        problems: the restarts that could not be performed.
     """
 
     def __init__(self, machines: Machines, events: EventStream, now_ns: Callable[[], int]) -> None:
@@ -32,6 +38,10 @@ class Supervisor:
         self._machines, self._nodes, self._events, self._now_ns = machines, machines.nodes, events, now_ns
         self._skewed: set[str] = set()  # the nodes whose clocks are wrong
         self._stopped_by_skew: set[str] = set()
+        self.restarts = Restarts(machines.specs, _loop_time)
+        self.problems: list[str] = []
+        self._starts: dict[str, asyncio.Task[None]] = {}  # the pending ones that have begun
+        self._frozen: set[str] = set()  # the nodes whose pending start must wait, as during a pause
 
     async def is_up(self, name: str) -> bool:
         """Return whether a node's process runs; an exit is recorded once."""
@@ -43,29 +53,99 @@ class Supervisor:
         if (node.is_up, len(node.incarnations)) == (True, incarnation):  # else another task got there first
             node.is_up = False
             self.disks[name].process_ended()
-            output = node.log_tail() + self._machines.limits.told()
-            message = f"{name} ended with {status}, last output: {output}"
-            cause: Cause = (
-                "clock-skew" if node.has_logged(self._machines.service.clock_exit_message) else "status"
-            )
-            is_restarting = not node.incarnations[-1].was_ready and any(
-                one.was_ready for one in node.incarnations
-            )
-            self.exits.append(
-                NodeExit(
-                    name,
-                    incarnation,
-                    cause,
-                    message,
-                    node.faults_at(),
-                    self._now_ns(),
-                    error=output,
-                    is_failed_restart=is_restarting,
-                )
-            )
-            if self.exits[-1].excuse == "clock-skew":
-                self._stopped_by_skew.add(name)
+            self._record_exit(name, status)
         return node.is_up
+
+    def _record_exit(self, name: str, status: str) -> None:
+        machines, node, has_failed = self._machines, self._nodes[name], status != describe_exit(0)
+        may_be_job = (
+            machines.plan.config.compose_file
+            and machines.plan.is_application
+            and machines.specs[name].may_be_job
+        )
+        if may_be_job and not has_failed and not self.restarts.has_seen_fault:
+            node.is_finished = True
+            return
+        is_restarted = "shutdown" not in node.faults_at() and self.restarts.schedule(
+            name, has_failed=has_failed
+        )
+        if is_restarted and self.restarts.is_explained(name):
+            node.expose("dependency")
+        output = node.log_tail() + machines.limits.told()
+        cause: Cause = "clock-skew" if node.has_logged(machines.service.clock_exit_message) else "status"
+        is_starting = not node.incarnations[-1].was_ready and any(one.was_ready for one in node.incarnations)
+        self.exits.append(
+            NodeExit(
+                name,
+                len(node.incarnations),
+                cause,
+                f"{name} ended with {status}, last output: {output}",
+                node.faults_at(),
+                self._now_ns(),
+                error=output,
+                is_failed_restart=is_starting and not is_restarted,
+            )
+        )
+        if self.exits[-1].excuse == "clock-skew" and not is_restarted:
+            self._stopped_by_skew.add(name)
+
+    async def supervise(self) -> None:
+        """Apply restart policies, and start the nodes whose dependencies are back, until cancelled."""
+        specs = self._machines.specs
+        watched = [name for name, spec in specs.items() if spec.restart.condition != "never"]
+        try:
+            while watched or any(spec.depends_on for spec in specs.values()):
+                await asyncio.sleep(SUPERVISION_POLL_S)
+                for name in watched:
+                    await self.is_up(name)
+                for name in list(self.restarts.due_s):
+                    if await self._has_dependencies(name) and self._is_due(name):
+                        self._starts[name] = asyncio.create_task(self._start_pending(name))
+        except (SplitbrainError, NetworkError, OSError) as error:
+            self.problems.append(f"nodes could no longer be restarted: {error}")
+        finally:
+            await asyncio.gather(*self._starts.values())  # a thread would start its node after the cleanup
+
+    def _is_due(self, name: str) -> bool:
+        is_free = name not in self._frozen and name not in self._starts
+        return is_free and name in self.restarts.due_s and self.restarts.due_s[name] <= _loop_time()
+
+    async def _has_dependencies(self, name: str) -> bool:
+        """Return whether a node may start. With a restart policy it does not wait, as after a real crash."""
+        specs = self._machines.specs
+        needs = specs[name].depends_on if specs[name].restart.condition == "never" else {}
+        for other, node in self._nodes.items():
+            if (condition := needs.get(specs[other].name)) is None or node.is_finished:
+                continue
+            if not node.is_up or (
+                condition == "service_healthy" and await self._machines.health_problem(other)
+            ):
+                return False
+        return True
+
+    async def _start_pending(self, name: str) -> None:
+        try:
+            await self.launch(name)
+        except (SplitbrainError, NetworkError, OSError) as error:
+            self.problems.append(f"{name} could not be restarted: {error}")
+        finally:
+            self.restarts.note_start(name)
+            del self._starts[name]
+
+    async def _finish_pending_start(self, name: str) -> None:
+        if name in self._starts:
+            await asyncio.wait([self._starts[name]])
+
+    async def start(self, name: str) -> bool:
+        """Start a node that is down, or let it wait for its dependencies; return whether it was started."""
+        node = self._nodes[name]
+        if not node.incarnations or await self.is_up(name) or node.is_finished or name in self.restarts.due_s:
+            return False
+        if not await self._has_dependencies(name):
+            self.restarts.due_s[name] = _loop_time()
+            return False
+        await self.launch(name)
+        return True
 
     async def note_clock(self, name: str, *, is_skewed: bool) -> None:
         """Record a change of a node's clock. Any node may exit over it, since none can know whose clock is wrong."""
@@ -98,6 +178,7 @@ class Supervisor:
         self._events.starting(name)
         await self._machines.start(name)
         node.is_up = True
+        self.restarts.note_fault("down", name, is_active=False)
 
     async def start_afresh(self, reset: Callable[[str], Awaitable[None]]) -> None:
         """Before the cluster is ready: kill, reset and start all nodes, and forget their exits."""
@@ -109,7 +190,14 @@ class Supervisor:
     async def kill(self, name: str) -> None:
         """Send SIGKILL. Unsynced writes survive in the kernel, unless a power loss is active."""
         node, disk = self._nodes[name], self.disks[name]
-        if await self.is_up(name):
+        self._frozen.add(name)
+        await self._finish_pending_start(name)
+        is_up = await self.is_up(name)
+        self.restarts.cancel(name)
+        self._frozen.discard(name)
+        self.restarts.note_fault("pause", name, is_active=False)
+        self.restarts.note_fault("down", name, is_active=not node.is_finished)
+        if is_up:
             node.is_up = False
             await disk.before_kill()
             node.is_paused = False
@@ -123,24 +211,29 @@ class Supervisor:
         """Change a node's disk. A node that has outlived dropped writes is killed; the heal then restarts it."""
         disk = self.disks[name]
         previous = disk.rule
+        self.restarts.note_fault("disk", name, is_active=rule != HEALTHY_DISK)
         await disk.set_rule(rule, self.is_up)
         if await disk.needs_restart(previous):
             await self.kill(name)
 
-    async def shut_down(self, name: str) -> None:
-        """Send SIGTERM, and wait up to `SHUTDOWN_TIMEOUT_S` for the exit."""
+    async def shut_down(self, name: str, timeout_s: float = SHUTDOWN_TIMEOUT_S) -> None:
+        """Send SIGTERM, and wait up to this long for the exit."""
         if await self._may_run(name):
             self._nodes[name].expose("shutdown")
+            self.restarts.note_fault("down", name, is_active=True)
             await self._machines.send_signal(name, signal.SIGTERM)
             await self._machines.send_signal(
                 name, signal.SIGCONT
             )  # a signal to a tree of processes stops them first
-            deadline_s = asyncio.get_running_loop().time() + SHUTDOWN_TIMEOUT_S
-            while await self.is_up(name) and asyncio.get_running_loop().time() < deadline_s:  # noqa: ASYNC110 - another process
-                await asyncio.sleep(SHUTDOWN_POLL_S)
+            deadline_s = _loop_time() + timeout_s
+            while await self.is_up(name) and _loop_time() < deadline_s:  # noqa: ASYNC110 - another process
+                await asyncio.sleep(timeout_s / SHUTDOWN_POLLS)
 
     async def pause(self, name: str) -> None:
         """Send SIGSTOP."""
+        self._frozen.add(name)
+        self.restarts.note_fault("pause", name, is_active=True)
+        await self._finish_pending_start(name)
         if await self.is_up(name):
             self._nodes[name].is_paused = True
             await self._machines.send_signal(name, signal.SIGSTOP)
@@ -148,6 +241,12 @@ class Supervisor:
 
     async def resume(self, name: str) -> None:
         """Send SIGCONT."""
+        self._frozen.discard(name)
+        self.restarts.note_fault("pause", name, is_active=False)
         self._nodes[name].is_paused = False
         if await self.is_up(name):
             await self._machines.send_signal(name, signal.SIGCONT)
+
+
+def _loop_time() -> float:
+    return asyncio.get_running_loop().time()

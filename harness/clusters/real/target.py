@@ -58,25 +58,31 @@ class RealTarget:
         self._packets_met: Counter[Link] = Counter()  # up to the last change of the network
         self._crash_in_change: set[str] = set()  # the nodes that die in their next membership change
 
+    @property
+    def client_nodes(self) -> Sequence[str]:
+        return self.monitor.readiness.client_nodes
+
     def subscribe(self, listener: Listener) -> None:
         self.events.listeners.append(listener)
 
     # -- network
 
     async def set_network(self, rules: Ruleset) -> None:
+        self.supervisor.restarts.note_fault("network", is_active=bool(rules.links))
         if (network := self.machines.network) is not None:
             async with self.machines.network_lock:
                 self._packets_met.update(await self._on_all_machines(network.evidence))
                 await self._on_all_machines(functools.partial(network.apply, rules))
 
     async def _on_all_machines(self, call: Callable[[], Awaitable[T]]) -> T:
-        """Make a call, and repeat it once if it failed because a machine has just died."""
-        try:
-            return await call()
-        except NetworkError:
+        """Make a call, and repeat it if it failed because a machine has just died."""
+        for _ in self.nodes:
             up = [name for name, node in self.machines.nodes.items() if node.is_up]
-            if all(await asyncio.gather(*map(self.supervisor.is_up, up))):
-                raise
+            try:
+                return await call()
+            except NetworkError:
+                if all(await asyncio.gather(*map(self.supervisor.is_up, up))):
+                    raise
         return await call()
 
     async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
@@ -91,9 +97,11 @@ class RealTarget:
         await self.supervisor.kill(node)
 
     async def start(self, node: str) -> None:
-        if self.machines.nodes[node].incarnations and not await self.supervisor.is_up(node):
-            await self.supervisor.launch(node)
+        if await self.supervisor.start(node):
             self.monitor.versions.started(node)
+
+    async def shut_down(self, node: str) -> None:
+        await self.supervisor.shut_down(node, self.machines.specs[node].stop_grace_s)
 
     async def pause(self, node: str) -> None:
         await self.supervisor.pause(node)
@@ -102,6 +110,7 @@ class RealTarget:
         await self.supervisor.resume(node)
 
     async def set_slowness(self, node: str, factor: float) -> None:
+        self.supervisor.restarts.note_fault("slow", node, is_active=factor != 1)
         await self.supervisor.slowness.set(node, factor)
 
     async def set_crash_point(self, node: str, point: CrashPoint | None) -> None:
@@ -116,6 +125,8 @@ class RealTarget:
             self.events.publish(node, "crashed", {"point": "membership"})
 
     async def probe_process(self, node: str) -> ProcessState:
+        if self.machines.nodes[node].is_finished:
+            raise RefusedError(f"{node} is a job that has finished")
         return await self.machines.state(node) if await self.supervisor.is_up(node) else "down"
 
     # -- clocks and disks
@@ -180,7 +191,12 @@ class RealTarget:
         if step == "inject" and (method.traits.stops or method.is_destructive):
             await self.supervisor.is_up(node)  # an earlier exit is not this fault's
             self.machines.nodes[node].expose("damaged-data" if method.is_destructive else "shutdown")
-        return await self.access.fault(name, step, node, arguments)
+        restarts, kind = self.supervisor.restarts, f"custom {name}"
+        restarts.note_fault(kind, node, is_active=True)
+        try:
+            return await self.access.fault(name, step, node, arguments)
+        finally:
+            restarts.note_fault(kind, node, is_active=method.traits.has_undo and step != "undo")
 
     # -- leaders and members
 

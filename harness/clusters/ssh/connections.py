@@ -149,6 +149,13 @@ class Pool:
             CommandError: it failed, or took too long.
             SetupError: there is no connection.
         """
+        code, out, error = self.execute(node, command, stdin)
+        if code:
+            raise CommandError(f"{command[:80]!r} on {node} failed: {error.decode(errors='replace').strip()}")
+        return out
+
+    def execute(self, node: str, command: str, stdin: bytes = b"") -> tuple[int, bytes, bytes]:
+        """Like `run`, but return the exit code, the standard output and the standard error."""
         with self._channels[node]:
             channel = self.open_channel(node, command)
             try:
@@ -164,9 +171,7 @@ class Pool:
                 ) from None
             finally:
                 channel.close()
-        if code:
-            raise CommandError(f"{command[:80]!r} on {node} failed: {error.decode(errors='replace').strip()}")
-        return out
+        return code, out, error
 
     def ask(self, node: str, command: str, stdin: str = "", *, sudo: str = "") -> bytes:
         """The same by a shell that stays, which takes one round trip; for text.

@@ -14,7 +14,7 @@ from pathlib import Path, PurePosixPath
 from splitbrain.harness.clusters.base import LOAD_BALANCER
 from splitbrain.harness.clusters.real import balancer, kept, scratch, shims
 from splitbrain.harness.clusters.real.http import Connection
-from splitbrain.harness.clusters.real.machines import ASSERTION_BYTES_MAX, Launch, Machines
+from splitbrain.harness.clusters.real.machines import ASSERTION_BYTES_MAX, Launch, Machines, beside_node
 from splitbrain.harness.clusters.real.process import CLOCK_SCRIPT, ahead_ms, state_of
 from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.clusters.ssh.connections import CommandError, pool_for
@@ -24,6 +24,7 @@ from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems.base import Service
+from splitbrain.harness.systems.node_commands import CommandResult
 from splitbrain.nemesis.linux import damage as damages
 from splitbrain.nemesis.linux import disk, power
 from splitbrain.nemesis.linux.backend import Backend
@@ -67,7 +68,9 @@ class SshMachines(Machines):
         self.shims = ShimFiles(self._scratch, self._names, self._publish)
         if self.shim_kinds:
             await asyncio.gather(*(self._put_shim_files(node) for node in self._names))
-        self.network = Network(site, self._addresses, self.backend, python="python3")
+        self.network = Network(
+            site, self._addresses, self.backend, python="python3", client_port=self.service.client_port
+        )
         await self.network.open()
         await asyncio.gather(*(launch(node) for node in self._names))
         for node in self._names:
@@ -172,6 +175,11 @@ class SshMachines(Machines):
             await site.pool.call(site.start, node, argv, environment)
         except CommandError as error:
             raise SetupError(f"cluster 'ssh': {node} was not started: {error}") from None
+
+    async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
+        argv = beside_node(self._argv("python3", node, self._data), command, timeout_s)
+        line, pool = shlex.join(["env", f"PYTHONPATH={self._site.directory}/code", *argv]), self._site.pool
+        return CommandResult.of(*await pool.call(pool.execute, node, line))
 
     def _environment(self, node: str) -> dict[str, str]:
         site = self._site

@@ -126,6 +126,7 @@ class VirtualCluster(RealCluster):
     async def set_network(self, rules: Ruleset) -> None:
         self._packets_met = Counter(self.machines.links.met)
         self.machines.links.set_rules(rules)
+        await super().set_network(rules)
 
     async def set_clock(self, node: str, rule: ClockRule) -> None:
         self.machines.hosts[node].clock.set_rule(rule)

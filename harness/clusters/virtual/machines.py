@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import itertools
 import os
 import resource
 import shutil
@@ -24,12 +25,14 @@ from splitbrain.harness.clusters.real.machines import (
     Launch,
     Machines,
     PipedProcess,
+    beside_node,
     empty_directory,
     read_local_assertions,
 )
 from splitbrain.harness.clusters.real.process import describe_exit
 from splitbrain.harness.clusters.tracing import UPTIME_US, current_cpu
 from splitbrain.harness.clusters.virtual import environment, streams
+from splitbrain.harness.clusters.virtual.commands import run_beside
 from splitbrain.harness.clusters.virtual.disks import VirtualDisk
 from splitbrain.harness.clusters.virtual.file_view import DATA, PRIVATE, FileView
 from splitbrain.harness.clusters.virtual.host import Host
@@ -46,6 +49,7 @@ from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.sim.kernel.network import SimNetwork
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems.base import Service
+from splitbrain.harness.systems.node_commands import CommandResult
 from splitbrain.nemesis.linux import backend
 from splitbrain.nemesis.linux.damage import inflict
 from splitbrain.nemesis.linux.tracer import preload_of
@@ -71,6 +75,7 @@ class VirtualMachines(Machines):
         self.hosts: dict[str, Host] = {}
         self._addresses = {name: f"10.0.0.{number}" for number, name in enumerate(plan.nodes, start=1)}
         self.site_listener: SiteListener | None = None
+        self._command_numbers = itertools.count()
         self._tracer = tracer
         self._disks: dict[str, VirtualDisk] = {}
         self._views: dict[str, FileView] = {}
@@ -180,6 +185,20 @@ class VirtualMachines(Machines):
     def _on_site(self, visit: Visit) -> asyncio.Future[None] | None:
         visit.is_recovering = not self.nodes[visit.node].incarnations[-1].was_ready
         return self.site_listener(visit) if self.site_listener else None
+
+    async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
+        view, name = self._views[node], f"command-{next(self._command_numbers)}"
+        argv, variables = environment.node_launch(
+            beside_node(self._argv(sys.executable, node, DATA), command, timeout_s), view
+        )
+        seed = int(Streams(self.plan.seed).stream(f"virtual/{name}").random() * 2**53)
+        errors = self._file_times.with_name(name)
+        guest = Host(self.hosts[node].interface, tracer=self._tracer, streams=Streams(seed), log=errors)
+        self._resources.callback(guest.terminate)
+        options = ["--file-times", str(self._file_times), *view.options(), "--directory", str(DATA)]
+        return await run_beside(
+            self.hosts[node], guest, guest.start(argv, variables, options, has_pipes=True), errors
+        )
 
     async def read_assertions(self, node: str) -> bytes:
         return read_local_assertions(

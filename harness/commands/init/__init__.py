@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import argparse
+import json
 import keyword
+import os
 import re
 import sys
+from collections.abc import Mapping
 from importlib import resources
 from pathlib import Path
 from string import Template
 
 from splitbrain._origin import requirement
 from splitbrain.checkers.verdict.text import shell_command
+from splitbrain.harness.commands.init.entry_service import EntryService, entry_service
 from splitbrain.harness.errors import EXIT_VALID, ConfigError, SetupError
 
+APPLICATION_NAME = "deployment"
 NAME_CHARS_MAX = 60  # it also names a nightly suite
 _NAME = re.compile(rf"[A-Za-z][A-Za-z0-9_-]{{0,{NAME_CHARS_MAX - 1}}}")
 #: NAME.py would be imported in the place of these, or NAME.toml be read by other tools.
@@ -22,7 +27,15 @@ _TAKEN = frozenset({"splitbrain", "msgspec", "networkx", "rich", "pytest", "plug
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """The options."""
-    parser.add_argument("name", metavar="NAME", help="the name of the database, such as mydb")
+    parser.add_argument("name", metavar="NAME", nargs="?", help="the name of the database, such as mydb")
+    parser.add_argument(
+        "--compose", type=Path, metavar="FILE",
+        help=f"write a test of the application in this Compose file instead; NAME defaults to {APPLICATION_NAME}",
+    )  # fmt: skip
+    parser.add_argument(
+        "--port", type=int, metavar="N",
+        help="with --compose: the container port that clients use (default: one that the file declares)",
+    )  # fmt: skip
     parser.add_argument(
         "--directory",
         type=Path,
@@ -34,6 +47,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def main(args: argparse.Namespace) -> int:
     """Write them; a file that is there is never written over."""
+    if args.compose is not None:
+        return _init_application(args)
+    if args.name is None or args.port is not None:
+        raise ConfigError("give a NAME alone for a database, or --compose FILE for an application")
     name, klass = _names(args.name)
     files = {
         f"{name}.py": "adapter.txt",
@@ -41,14 +58,9 @@ def main(args: argparse.Namespace) -> int:
         f"{name}.toml": "suites.txt",
         f".github/workflows/{name}-nightly.yml": "nightly.txt",
     }
-    there = [file for file in files if (args.directory / file).exists()]
-    if there:
-        raise ConfigError(f"{args.directory / there[0]} already exists; remove it, or choose another name")
     source = requirement()
     fields = {"name": name, "klass": klass, "file": f"{name}.py", "requirement": shell_command(source)}
-    for file, template in files.items():
-        text = resources.files(__name__).joinpath(template).read_text(encoding="utf-8")
-        _write(args.directory / file, Template(text).substitute(fields))
+    _write_all(args.directory, files, fields)
     if "file://" in source:
         sys.stdout.write(
             f"note: .github/workflows/{name}-nightly.yml installs {source!r}; in that file, replace the "
@@ -60,6 +72,43 @@ def main(args: argparse.Namespace) -> int:
         f"{shell_command('splitbrain', 'verify', f'{adapter}:{klass}')}\n"
     )
     return EXIT_VALID
+
+
+def _init_application(args: argparse.Namespace) -> int:
+    from splitbrain.harness.clusters.compose.project import deployment_of  # noqa: PLC0415 - slow to load
+
+    name, klass = _names(args.name or APPLICATION_NAME)
+    if args.port is not None and not 0 < args.port < 1 << 16:
+        raise ConfigError(f"port is {args.port}; give a number from 1 to 65535")
+    entry = entry_service(deployment_of(args.compose), args.port) or EntryService("", args.port or 0, "")
+    if not entry.port:
+        raise ConfigError(f"{args.compose} declares no port; give the one that clients use with --port")
+    fields = {
+        "name": name,
+        "klass": klass,
+        "file": f"{name}.py",
+        "compose_file": json.dumps(os.path.relpath(args.compose, args.directory), ensure_ascii=False),
+        "role": entry.role and json.dumps(entry.role),
+        "port": str(entry.port),
+        "path": json.dumps(entry.path),
+    }
+    _write_all(
+        args.directory, {f"{name}.py": "application.txt", f"{name}.toml": "application_settings.txt"}, fields
+    )
+    sys.stdout.write(
+        f"clients will use port {entry.port} of {entry.role or 'the services that listen on it'}\n"
+        f"next, run: {shell_command('splitbrain', 'run', '--config', str(args.directory / f'{name}.toml'))}\n"
+        f"that checks only recovery; to check data, complete `add` and `elements` in {args.directory / name}.py\n"
+    )
+    return EXIT_VALID
+
+
+def _write_all(directory: Path, templates: Mapping[str, str], fields: Mapping[str, str]) -> None:
+    if there := [file for file in templates if (directory / file).exists()]:
+        raise ConfigError(f"{directory / there[0]} already exists; remove it, or choose another name")
+    for file, template in templates.items():
+        text = resources.files(__name__).joinpath(template).read_text(encoding="utf-8")
+        _write(directory / file, Template(text).substitute(fields))
 
 
 def _names(given: str) -> tuple[str, str]:

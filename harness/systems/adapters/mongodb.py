@@ -181,6 +181,7 @@ class Sharded(MongoDB):
     """
 
     roles = ("config", "shards", "shards", "shards")
+    is_application = False
     failover_s = 2.0  # of a shard; a measurement would include the 30 s for which an old router waits for a silent node
     ready_timeout_s = 180.0
 

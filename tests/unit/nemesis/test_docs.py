@@ -77,7 +77,7 @@ def test_the_kinds_are_those_of_the_code():
 
 def test_the_fields_of_faults_are_those_of_the_code():
     told = {words(name)[0]: words(own) for name, own, _ in cells(PLANS, "`fault` | fields")}
-    shared = ("aim", "nodes", "direction", "is_between")
+    shared = ("aim", "nodes", "direction", "is_between", "peers")
     assert told == {
         one.__struct_config__.tag: list(fields(one, shared if issubclass(one, Aimed) else ()))
         for one in FAULT_TYPES

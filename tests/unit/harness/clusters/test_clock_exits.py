@@ -5,6 +5,7 @@ from unittest import mock
 
 import pytest
 
+from splitbrain.harness.clusters.deployment import ServiceSpec
 from splitbrain.harness.clusters.real import supervisor
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.systems import by_name
@@ -29,6 +30,7 @@ def test_the_exit_is_excused_only_by_a_clock_fault(
     monkeypatch.setattr(supervisor, "Disk", mock.create_autospec(supervisor.Disk))
     nodes, statuses = {name: RealNode(name, tmp_path / name) for name in ("n1", "n2")}, {}
     machines = mock.AsyncMock(nodes=nodes, service=by_name("cockroachdb").service, limits=mock.Mock(told=str))
+    machines.specs = {name: ServiceSpec(name) for name in nodes}
     machines.read_assertions.return_value = b""
     machines.exit_status.side_effect = lambda name: statuses.pop(name, None)
     processes = supervisor.Supervisor(machines, mock.Mock(), int)

@@ -1,0 +1,72 @@
+"""Gives the containers of a run's own project addresses that survive restarts.
+
+Docker assigns the lowest free address at each start, so two containers that are down together may swap theirs. Clients
+and proxies would then reach the wrong service by chance. Docker fixes an address only in a network with an explicit
+subnet, so each network is created again, with the subnet that it got.
+"""
+
+from __future__ import annotations
+
+import importlib
+import ipaddress
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from splitbrain.harness.errors import SetupError
+
+TRIES_MAX = 5
+
+
+def fix_addresses(client: Any, network: Any, containers: Sequence[Any]) -> None:
+    """Fix the addresses in a network, before any of these containers has started."""
+    if network.attrs["Driver"] != "bridge" or not _ipv4_pool(network):
+        return
+    endpoints = {
+        container: endpoint
+        for container in containers
+        if (endpoint := container.attrs["NetworkSettings"]["Networks"].get(network.name)) is not None
+    }
+    chosen = {container: endpoint.get("IPAMConfig") or {} for container, endpoint in endpoints.items()}
+    for container in endpoints:
+        network.disconnect(container)
+    network = _with_explicit_subnet(client, network)
+    free = _free_addresses(_ipv4_pool(network), {one.get("IPv4Address") for one in chosen.values()})
+    for container, endpoint in endpoints.items():
+        network.connect(
+            container,
+            # Compose 1 reconnects a container that lacks its short ID as an alias.
+            aliases=[*(endpoint.get("Aliases") or ()), container.id[:12]],
+            links=[link.partition(":")[::2] for link in endpoint.get("Links") or ()],
+            ipv4_address=chosen[container].get("IPv4Address") or next(free, None),
+            ipv6_address=chosen[container].get("IPv6Address"),
+            link_local_ips=chosen[container].get("LinkLocalIPs"),
+            driver_opt=endpoint.get("DriverOpts"),
+            mac_address=endpoint.get("MacAddress") or None,
+        )
+
+
+def _with_explicit_subnet(client: Any, network: Any) -> Any:
+    attrs = network.attrs
+    options = {
+        name.lower(): attrs[name] for name in ("Driver", "Options", "Internal", "Labels", "Attachable")
+    }
+    options["enable_ipv6"] = attrs["EnableIPv6"]
+    for _ in range(TRIES_MAX):
+        network.remove()
+        try:
+            return client.networks.create(network.name, ipam=network.attrs["IPAM"], **options)
+        except importlib.import_module("docker").errors.APIError:  # another project has just taken the subnet
+            network = client.networks.create(network.name, **options)
+    raise SetupError(f"no subnet could be reserved for the network {network.name}")
+
+
+def _ipv4_pool(network: Any) -> Mapping[str, Any]:
+    return next((pool for pool in network.attrs["IPAM"]["Config"] or () if "." in pool.get("Subnet", "")), {})
+
+
+def _free_addresses(pool: Mapping[str, Any], taken: set[str | None]) -> Iterator[str]:
+    """Yield the highest addresses first, since Docker gives the lowest to the clients' container."""
+    subnet = ipaddress.ip_network(pool.get("IPRange") or pool["Subnet"], strict=False)
+    reserved = {*taken, pool.get("Gateway"), *(pool.get("AuxiliaryAddresses") or {}).values()}
+    addresses = (str(subnet[index]) for index in range(subnet.num_addresses - 2, 1, -1))
+    return (address for address in addresses if address not in reserved)

@@ -1,0 +1,197 @@
+"""The description of a deployment: its services, and how they are started, watched and stopped.
+
+It is made from a file that Compose has resolved, and depends on no container engine.
+
+>>> shop = from_compose({"services": {
+...     "api": {"deploy": {"replicas": 2}, "depends_on": {"migrate": {"condition": "service_completed_successfully"}}},
+...     "migrate": {"depends_on": ["db"]},
+...     "db": {"restart": "on-failure:3"},
+... }})
+>>> list(shop.nodes), shop.start_order()
+(['api-1', 'api-2', 'db'], [['db'], ['migrate'], ['api']])
+"""
+
+from __future__ import annotations
+
+import graphlib
+import re
+from collections.abc import Collection, Mapping
+from typing import Any, Literal
+
+import msgspec
+
+from splitbrain.nemesis.target import CLIENTS
+
+Condition = Literal["service_started", "service_healthy", "service_completed_successfully"]
+
+STOP_GRACE_S = 10.0
+_UNITS_S = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
+_DURATION_PART = re.compile(rf"([\d.]+)({'|'.join(_UNITS_S)})")
+
+
+class RestartPolicy(msgspec.Struct, frozen=True):
+    """After which exits a service is restarted, and at most how often; 0 attempts means no limit."""
+
+    condition: Literal["never", "on-failure", "always"] = "never"
+    attempts_max: int = 0
+
+    @classmethod
+    def named(cls, name: str, attempts_max: int = 0) -> RestartPolicy:
+        """Return the policy with a name of Compose or Docker."""
+        if name == "on-failure":
+            return cls("on-failure", attempts_max)
+        return cls("always" if name in ("always", "unless-stopped", "any") else "never")
+
+    def restarts(self, *, has_failed: bool, attempts: int) -> bool:
+        """Return whether an exit is followed by a restart, after so many earlier ones."""
+        is_covered = self.condition == "always" or (self.condition == "on-failure" and has_failed)
+        return is_covered and not 0 < self.attempts_max <= attempts
+
+
+class HealthCheck(msgspec.Struct, frozen=True):
+    """A command that succeeds while a service is healthy; an empty one stands for that of the image."""
+
+    command: tuple[str, ...]
+    interval_s: float
+    start_period_s: float
+
+
+class ServiceSpec(msgspec.Struct, frozen=True):
+    """One service.
+
+    Attributes:
+        is_job: another service waits for its end.
+        ports: its TCP ports that are published, and then those that are only exposed.
+        is_published: one of them is.
+    """
+
+    name: str
+    replicas: int = 1
+    is_job: bool = False
+    depends_on: dict[str, Condition] = {}
+    health_check: HealthCheck | None = None
+    restart: RestartPolicy = RestartPolicy()
+    stop_grace_s: float = STOP_GRACE_S
+    ports: tuple[int, ...] = ()
+    is_published: bool = False
+
+    @property
+    def may_be_job(self) -> bool:
+        """Whether a successful exit may be the end of its work. A file need not say that a service is a job."""
+        return self.restart.condition != "always" and self.health_check is None and not self.ports
+
+
+class Deployment(msgspec.Struct, frozen=True):
+    """The services by name, sorted with numbers by value."""
+
+    services: dict[str, ServiceSpec]
+
+    @property
+    def nodes(self) -> dict[str, ServiceSpec]:
+        """The service of each node, in the order of the replicas. A job has no node."""
+        return {
+            node: one for one in self.services.values() if not one.is_job for node in self.nodes_of(one.name)
+        }
+
+    def nodes_of(self, service: str) -> list[str]:
+        """Return a name for each replica of a service."""
+        numbers, prefix = range(1, self.services[service].replicas + 1), f"{service}-"
+        if len(numbers) == 1 and service != CLIENTS:
+            return [service]
+        while any(f"{prefix}{number}" in self.services for number in numbers):
+            prefix += "0"
+        return [f"{prefix}{number}" for number in numbers]
+
+    def start_order(self) -> list[list[str]]:
+        """Return groups of services, each of which depends only on earlier groups."""
+        sorter = graphlib.TopologicalSorter({name: one.depends_on for name, one in self.services.items()})
+        sorter.prepare()
+        groups = []
+        while group := sorted(sorter.get_ready()):
+            groups.append(group)
+            sorter.done(*group)
+        return groups
+
+
+def from_compose(document: Mapping[str, Any], profiles: Collection[str] | None = None) -> Deployment:
+    """Read the output of `compose config`. With `profiles`, leave out the services that need another profile."""
+    entries = {
+        str(name): entry
+        for name, entry in (document.get("services") or {}).items()
+        if profiles is None or not entry.get("profiles") or not set(entry["profiles"]).isdisjoint(profiles)
+    }
+    needs = {name: _dependencies(entry, entries) for name, entry in entries.items()}
+    jobs = {name for one in needs.values() for name in one if one[name] == "service_completed_successfully"}
+    return Deployment(
+        {
+            name: _service(name, entries[name], needs[name], is_job=name in jobs)
+            for name in sorted(entries, key=_natural)
+        }
+    )
+
+
+def _dependencies(entry: Mapping[str, Any], services: Collection[str]) -> dict[str, Condition]:
+    """Return the declared dependencies, and those that links, shared volumes and shared namespaces imply."""
+    declared = entry.get("depends_on") or {}
+    shared = [
+        mode for key in ("network_mode", "pid", "ipc") if (mode := entry.get(key, "")).startswith("service:")
+    ]
+    references = (*declared, *entry.get("links", ()), *entry.get("volumes_from", ()), *shared)
+    names = (reference.removeprefix("service:").partition(":")[0] for reference in references)
+    options = declared if isinstance(declared, Mapping) else {}
+    return {
+        name: options.get(name, {}).get("condition", "service_started") for name in names if name in services
+    }
+
+
+def _service(
+    name: str, entry: Mapping[str, Any], needs: dict[str, Condition], *, is_job: bool
+) -> ServiceSpec:
+    deploy = entry.get("deploy") or {}
+    condition, _, attempts = str(entry.get("restart", "no")).partition(":")
+    if policy := deploy.get("restart_policy"):
+        condition, attempts = policy.get("condition", "any"), policy.get("max_attempts", "")
+    published = _tcp_ports(entry.get("ports") or ())
+    return ServiceSpec(
+        name,
+        replicas=int(deploy.get("replicas", entry.get("scale", 1))),
+        is_job=is_job,
+        depends_on=needs,
+        health_check=_health_check(entry.get("healthcheck") or {}),
+        restart=RestartPolicy.named(condition, int(attempts or 0)),
+        stop_grace_s=_seconds(entry.get("stop_grace_period"), STOP_GRACE_S),
+        ports=tuple(dict.fromkeys((*published, *_tcp_ports(entry.get("expose") or ())))),
+        is_published=bool(published),
+    )
+
+
+def _health_check(entry: Mapping[str, Any]) -> HealthCheck | None:
+    test = entry.get("test") or ["CMD"]
+    form, *words = ["CMD-SHELL", test] if isinstance(test, str) else test
+    if not entry or entry.get("disable") or form == "NONE":
+        return None
+    command = ("/bin/sh", "-c", *words) if form == "CMD-SHELL" else tuple(words)
+    return HealthCheck(
+        command, _seconds(entry.get("interval"), 30.0), _seconds(entry.get("start_period"), 0.0)
+    )
+
+
+def _tcp_ports(entries: Collection[Any]) -> list[int]:
+    """Return the container's side of each entry; of a range, its first port."""
+    texts = (
+        f"{one['target']}/{one.get('protocol', 'tcp')}" if isinstance(one, Mapping) else str(one)
+        for one in entries
+    )
+    return [int(found[1]) for text in texts if (found := re.search(r"(\d+)(-\d+)?(/tcp)?$", text))]
+
+
+def _seconds(text: str | None, default_s: float) -> float:
+    """Parse a duration such as `1m30s`."""
+    if text is None:
+        return default_s
+    return sum(float(number) * _UNITS_S[unit] for number, unit in _DURATION_PART.findall(str(text)))
+
+
+def _natural(name: str) -> list[int | str]:
+    """Return a sort key that puts n2 before n10."""
+    return [int(part) if place % 2 else part for place, part in enumerate(re.split("([0-9]+)", name))]

@@ -1,0 +1,44 @@
+"""Runs a local process that stands for a command of `Node.run`."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import subprocess
+from collections.abc import Sequence
+
+from splitbrain.harness.systems.node_commands import OUTPUT_BYTES_MAX, CommandResult
+from splitbrain.nemesis.linux import children, tree
+
+
+async def run_process(argv: Sequence[str]) -> CommandResult:
+    """Run a process to its end. It is killed with its children if it writes too much, or the caller is cancelled."""
+    process = await children.start(
+        *argv, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE
+    )
+
+    def kill() -> None:
+        if process.returncode is None:
+            tree.send(process.pid, signal.SIGKILL)
+
+    async def read(stream: asyncio.StreamReader | None) -> bytes:
+        assert stream is not None, "a pipe was requested"
+        data = await read_output(stream)
+        while await stream.read(OUTPUT_BYTES_MAX):
+            kill()
+        return data
+
+    try:
+        output, errors = await asyncio.gather(read(process.stdout), read(process.stderr))
+        return CommandResult.of(await process.wait(), output, errors)
+    finally:
+        kill()
+        await children.finish(process)
+
+
+async def read_output(stream: asyncio.StreamReader) -> bytes:
+    """Read to the end, or one byte more than `OUTPUT_BYTES_MAX`."""
+    try:
+        return await stream.readexactly(OUTPUT_BYTES_MAX + 1)
+    except asyncio.IncompleteReadError as end:
+        return end.partial

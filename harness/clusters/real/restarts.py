@@ -1,0 +1,88 @@
+"""Decides when a deployment would start a node again, and whether a fault elsewhere explains the node's exit."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable, Mapping
+
+from splitbrain.harness.clusters.deployment import ServiceSpec
+
+#: The delay doubles with each exit, as in Docker, until the node has run for `RESET_S`.
+DELAY_S_MIN, DELAY_S_MAX, RESET_S = 0.1, 5.0, 10.0
+STABLE_S = 3.0  # until then, a restarted node may be in a crash loop
+#: A node may notice a fault only when a timeout ends, and a dependency needs time to recover.
+AFTER_FAULT_S, AFTER_START_S = 35.0, 5.0
+
+
+class Restarts:
+    """The pending starts of one run.
+
+    Attributes:
+        due_s: when each node that waits for a start may have it.
+        counts: how often its policy has restarted each node.
+    """
+
+    def __init__(self, specs: Mapping[str, ServiceSpec], now_s: Callable[[], float]) -> None:
+        self.due_s: dict[str, float] = {}
+        self.counts: Counter[str] = Counter()
+        self._specs, self._now_s = specs, now_s
+        self._attempts: Counter[str] = Counter()  # since the nemesis last started the node
+        self._delays_s: dict[str, float] = {}
+        self._restarted_s: dict[str, float] = {}
+        self._ready_s = math.inf
+        self._fault_ends_s: dict[tuple[str, str], float] = {}  # by kind and node
+
+    @property
+    def has_seen_fault(self) -> bool:
+        """Whether any fault was injected."""
+        return bool(self._fault_ends_s)
+
+    def note_ready(self) -> None:
+        """Record that the deployment has started."""
+        self._ready_s = self._now_s()
+
+    def note_fault(self, kind: str, node: str = "", *, is_active: bool) -> None:
+        """Record the state of a fault. The kind `down` cannot explain an exit of the same node."""
+        if is_active:
+            self._fault_ends_s[kind, node] = math.inf
+        elif self._fault_ends_s.get((kind, node)) == math.inf:
+            self._fault_ends_s[kind, node] = self._now_s()
+
+    def is_explained(self, node: str) -> bool:
+        """Return whether something that the node may depend on is unavailable, or recently was."""
+        now_s = self._now_s()
+        return now_s < self._ready_s + AFTER_START_S or any(
+            now_s < end_s + AFTER_FAULT_S
+            for fault, end_s in self._fault_ends_s.items()
+            if fault != ("down", node)
+        )
+
+    def schedule(self, node: str, *, has_failed: bool) -> bool:
+        """Apply the policy of a node that has exited; return whether it will be restarted."""
+        if not self._specs[node].restart.restarts(has_failed=has_failed, attempts=self._attempts[node]):
+            return False
+        is_loop = self._uptime_s(node) < RESET_S
+        self._delays_s[node] = min(2 * self._delays_s[node], DELAY_S_MAX) if is_loop else DELAY_S_MIN
+        self.due_s[node] = self._now_s() + self._delays_s[node]
+        self._attempts[node] += 1
+        return True
+
+    def note_start(self, node: str) -> None:
+        """Record that a pending start has happened."""
+        del self.due_s[node]
+        if self._attempts[node]:
+            self._restarted_s[node] = self._now_s()
+            self.counts[node] += 1
+
+    def cancel(self, node: str) -> None:
+        """Leave a node down, because the nemesis has taken it over."""
+        self.due_s.pop(node, None)
+        del self._attempts[node]
+
+    def is_unstable(self, node: str) -> bool:
+        """Return whether a node waits for a start, or has only just been restarted."""
+        return node in self.due_s or self._uptime_s(node) < STABLE_S
+
+    def _uptime_s(self, node: str) -> float:
+        return self._now_s() - self._restarted_s.get(node, -math.inf)

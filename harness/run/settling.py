@@ -1,0 +1,129 @@
+"""Waits until the delayed effects of acknowledged operations are over, so that the final reads are final.
+
+A system has settled when its adapter's `is_settled` says so, or when its state has not changed for the settle time.
+The state is seen through trial runs of the final reads, which are not recorded. A final operation that may change the
+state, such as a drain, is never tried: without `is_settled`, the whole settle time is then waited for.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from splitbrain.harness.config import Config
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.components import Components
+from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.systems.base import Client
+from splitbrain.harness.systems.contract import IS_SETTLED, System, has_operation, operation_of
+
+SETTLE_S = 30.0  # outlasts common retry intervals
+BOUND_FACTOR = 4  # a system that keeps making progress gets so many settle times
+POLL_S = 0.5
+TRIALS = 10  # in one settle time
+ANSWERS_IN_A_ROW = 2  # work that moves between two places may be missed by one count
+
+
+def declared_settle_s(config: Config, adapter: System | None) -> float | None:
+    """Return the longest delay of an effect; None if neither the settings nor the adapter mention delayed effects."""
+    if config.settle_s is not None or adapter is None:
+        return config.settle_s
+    return SETTLE_S if adapter.settle_s is None and has_operation(adapter, IS_SETTLED) else adapter.settle_s
+
+
+class Settling:
+    """The wait before the final reads of one run.
+
+    Attributes:
+        time_s: the longest delay of an effect; 0 if there is nothing to wait for.
+        is_declared: the wait ended because `is_settled` returned true.
+    """
+
+    def __init__(self, plan: Plan, components: Components) -> None:
+        adapter = components.system.adapter
+        self._contract = components.contract
+        self._has_hook = adapter is not None and has_operation(adapter, IS_SETTLED)
+        self.is_declared = False
+        time_s = declared_settle_s(plan.config, adapter)
+        if time_s is None:  # a linearizable system has no delayed effects
+            time_s = SETTLE_S if plan.is_application and components.model is None else 0.0
+        self.time_s = time_s if plan.final else 0.0
+        self._obstacle = "the trial reads did not finish"
+
+    async def wait(self, final: Sequence[PlannedOp], connect: Callable[[], Client]) -> str:
+        """Return "" once the system has settled, or at the bound a message that says why it has not."""
+        can_try = all(op.is_read or operation_of(self._contract, op.f).reads for op in final)
+        if not can_try and not self._has_hook:
+            await asyncio.sleep(self.time_s)
+            return ""
+        bound_s = BOUND_FACTOR * max(self.time_s, 2 * POLL_S)
+        waits = [self._until_declared(connect)] if self._has_hook else []
+        waits += [self._until_unchanged(final, connect)] if can_try else []
+        tasks = [asyncio.create_task(wait) for wait in waits]
+        try:
+            done, _ = await asyncio.wait(tasks, timeout=bound_s, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+        for task in done:
+            task.result()
+        return (
+            ""
+            if done
+            else (
+                f"the system did not settle within {bound_s:g} s after all faults were healed ({self._obstacle}); "
+                "if it only needs more time, raise --settle or lower --rate"
+            )
+        )
+
+    async def _until_declared(self, connect: Callable[[], Client]) -> None:
+        streak = 0
+        while streak < ANSWERS_IN_A_ROW:
+            await asyncio.sleep(POLL_S)
+            (answer,) = await _results([PlannedOp(0, 0, IS_SETTLED)], connect)
+            streak = streak + 1 if answer is True else 0
+            self._obstacle = f"{IS_SETTLED}: {answer}"
+        self.is_declared = True
+
+    async def _until_unchanged(self, final: Sequence[PlannedOp], connect: Callable[[], Client]) -> None:
+        now_s = asyncio.get_running_loop().time
+        known: dict[int, object] = {}
+        changed_s = now_s()
+        while True:
+            began_s = now_s()
+            results = enumerate(await _results(final, connect))
+            seen = {index: _unordered(one) for index, one in results if not isinstance(one, _Failure)}
+            if known | seen != known:
+                known, changed_s, self._obstacle = known | seen, now_s(), "its state still changes"
+            elif began_s - changed_s >= self.time_s:
+                return
+            await asyncio.sleep(self.time_s / TRIALS)
+
+
+class _Failure(str):
+    """The error of an operation, in place of its result."""
+
+    __slots__ = ()
+
+
+async def _results(ops: Sequence[PlannedOp], connect: Callable[[], Client]) -> list[Any]:
+    """Perform operations with a new client, up to the first that fails."""
+    results: list[Any] = []
+    async with contextlib.AsyncExitStack() as stack:
+        client = connect()
+        stack.push_async_callback(client.close)
+        for op in ops:
+            outcome = await client.invoke(op.f, op.key, op.value)
+            if outcome.type != "ok":
+                return [*results, _Failure(outcome.error or outcome.type)]
+            results.append(outcome.value)
+    return results
+
+
+def _unordered(result: Any) -> object:
+    """Ignore the order of a list, which many queries leave open."""
+    return sorted(json.dumps(one, sort_keys=True) for one in result) if isinstance(result, list) else result

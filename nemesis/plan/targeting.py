@@ -1,0 +1,186 @@
+"""Aims a kind of fault at roles, or at the links between them.
+
+    kill:worker          only the nodes with this role, or this node
+    pause:api+worker     several roles
+    latency:api/db       only the links between two roles
+    reset:api/clients    the links between a role and the test's clients
+
+A spared node is never the target of a fault, but its links to the targets can fail.
+
+>>> layout = Layout({"n1": "api", "n2": "api", "n3": "db"})
+>>> layout.select("api"), layout.select("db+n1")
+(('n1', 'n2'), ('n3', 'n1'))
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import re
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from random import Random
+from typing import Any
+
+from msgspec.structs import replace
+
+from splitbrain.nemesis.draws import chance, deck, pick
+from splitbrain.nemesis.plan import grudges
+from splitbrain.nemesis.plan.faults import Degrading, Fault, FaultError, Hearing, Partition, wants_leader
+from splitbrain.nemesis.plan.kinds import KINDS, FaultKind
+from splitbrain.nemesis.plan.variants import DrawFaults, Nodes
+from splitbrain.nemesis.target import CLIENTS
+
+#: These take a role out of service.
+OUTAGES = ("partition", "kill", "pause", "stop")
+DEGRADATIONS = (
+    "latency", "jitter", "loss", "loss-bursts", "duplicate", "reorder", "corrupt", "rate", "reset",
+    "lost-response", "late-response",
+)  # fmt: skip
+LINK_KINDS = ("partition", *DEGRADATIONS)
+WHOLE_ROLE_PROBABILITY = 0.5
+_HEARINGS: tuple[Hearing, ...] = ("none", "none", "mute")
+_DRAWS = ("draw", "draw_flap", "draw_first", "draw_restarts", "draw_script", "draw_windows")
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Layout:
+    """The roles of a cluster's nodes.
+
+    Attributes:
+        roles: by node.
+        spared: the roles and nodes that are never the target of a fault.
+        is_application: each role depends on the others, so faults go from role to role and not by quorums.
+    """
+
+    roles: Mapping[str, str]
+    spared: Sequence[str] = ()
+    is_application: bool = False
+
+    def select(self, names: str) -> tuple[str, ...]:
+        """Return the nodes of roles, nodes or replicated services that are joined by `+`, or raise `FaultError`."""
+        selected = []
+        for name in names.split("+"):
+            found = [node for node, role in self.roles.items() if name in (node, role)]
+            found = found or [node for node in self.roles if re.fullmatch(rf"{re.escape(name)}-\d+", node)]
+            if not found:
+                known = ", ".join(dict.fromkeys((*self.roles.values(), *self.roles)))
+                raise FaultError(f"there is no role or node {name!r}; give one of {known}")
+            selected += found
+        return tuple(dict.fromkeys(selected))
+
+    def by_role(self, nodes: Nodes) -> list[tuple[str, ...]]:
+        """Group nodes by their roles."""
+        roles = dict.fromkeys(self.roles[node] for node in nodes)
+        return [tuple(node for node in nodes if self.roles[node] == role) for role in roles]
+
+
+def aimed(kind: FaultKind, layout: Layout, *, has_failover: bool = False) -> FaultKind:
+    """Return the kind as it is drawn for the roles in its name and the spared ones, or raise `FaultError`."""
+    has_selector = kind.name != kind.base_name
+    if not (has_selector or layout.spared or layout.is_application):
+        return kind
+    targets, peers = _ends(kind, layout)
+    is_built_in = kind.base_name in KINDS and kind.draw is KINDS[kind.base_name].draw
+    if peers and not (is_built_in and kind.base_name in LINK_KINDS):
+        raise FaultError(
+            f"fault {kind.name!r} names a link; name one role, or take one of {', '.join(LINK_KINDS)}"
+        )
+    kind = dataclasses.replace(kind, targets=targets if len(targets) < len(layout.roles) else ())
+    if is_built_in and kind.base_name in (*OUTAGES, *LINK_KINDS) and (has_selector or layout.is_application):
+        draw = _role_by_role(kind.draw, layout.by_role(targets), peers, has_leader=has_failover and not peers)
+        return dataclasses.replace(
+            kind, draw=draw, draw_flap=None, storm=None, nodes_min=1 if peers else kind.nodes_min
+        )
+    if not kind.targets:
+        return kind
+    if len(targets) < kind.nodes_min and kind.base_name not in DEGRADATIONS:
+        raise FaultError(
+            f"fault {kind.name!r} needs {kind.nodes_min} nodes, and may hit only {', '.join(targets)}; "
+            "aim it at more nodes, or remove it"
+        )
+    draws: dict[str, Any] = {
+        name: _among(getattr(kind, name), targets) for name in _DRAWS if getattr(kind, name)
+    }
+    if len(targets) < 3:
+        draws["draw_restarts"] = None
+    storm = kind.storm and kind.storm._replace(draw=_among(kind.storm.draw, targets))
+    return dataclasses.replace(kind, storm=storm, **draws)
+
+
+def without_nodes(fault: Fault, nodes: Collection[str]) -> Fault | None:
+    """Return the fault without these among its targets; None if it has no other."""
+    kept = tuple(node for node in fault.nodes if node not in nodes)
+    if kept == fault.nodes or wants_leader(fault):
+        return fault
+    return replace(fault, nodes=kept) if kept else None
+
+
+def _ends(kind: FaultKind, layout: Layout) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    """Return the nodes that a kind may hit, and the other ends of its links if it names them."""
+    _, has_selector, selector = kind.name.partition(":")
+    near, is_link, far = selector.partition("/")
+    if near == CLIENTS and is_link:
+        near, far = far, near
+    try:
+        chosen = layout.select(near) if has_selector else tuple(layout.roles)
+        peers = () if not is_link else (CLIENTS,) if far == CLIENTS else layout.select(far)
+    except FaultError as error:
+        raise FaultError(f"fault {kind.name!r}: {error}") from None
+    try:
+        spared = {node for name in layout.spared for node in layout.select(name)}
+    except FaultError as error:
+        raise FaultError(f"--spare: {error}") from None
+    targets = tuple(node for node in chosen if node not in spared)
+    if not targets:
+        raise FaultError(
+            f"fault {kind.name!r} has only spared targets; spare fewer nodes, or remove the fault"
+        )
+    if len({*targets, *peers}) == 1 and peers:
+        raise FaultError(f"fault {kind.name!r} names the link of a node to itself; name two roles")
+    return targets, peers
+
+
+def _among(draw: Callable[..., Any], targets: Nodes) -> Callable[..., Any]:
+    return lambda _nodes, *arguments: draw(targets, *arguments)
+
+
+def _role_by_role(
+    base: DrawFaults, groups: Sequence[tuple[str, ...]], peers: tuple[str, ...], *, has_leader: bool
+) -> DrawFaults:
+    """Hit one node or all nodes of each group in turn. With a leader, every other fault hits that."""
+
+    def draw(nodes: Nodes, random: Random) -> Iterator[Fault]:
+        turns = deck(random, groups)
+        # Only the parameters of these faults are used, and some kinds cannot be drawn for a single node.
+        for number, fault in enumerate(base(nodes if len(nodes) > 1 else (*nodes, CLIENTS), random)):
+            if has_leader and number % 2 == 0:
+                yield _at_leader(
+                    fault, pick(random, pick(random, groups)), is_first=not number, random=random
+                )
+                continue
+            group = next(turns)
+            is_whole = chance(random, WHOLE_ROLE_PROBABILITY) and not set(peers or nodes) <= set(group)
+            yield _at_nodes(fault, group if is_whole else (pick(random, group),), peers, random)
+
+    return draw
+
+
+def _at_leader(fault: Fault, fallback: str, *, is_first: bool, random: Random) -> Fault:
+    if isinstance(
+        fault, Partition
+    ):  # behind a proxy, a leader that is cut off completely acknowledges nothing
+        return Partition(topology="leader", nodes=(fallback,), keeps_clients=is_first or chance(random, 0.5))
+    return replace(fault, aim="leader", nodes=(fallback,))
+
+
+def _at_nodes(fault: Fault, nodes: tuple[str, ...], peers: tuple[str, ...], random: Random) -> Fault:
+    if isinstance(fault, Partition) and peers:
+        others = [peer for peer in peers if peer not in nodes] or list(peers)
+        sides = [node for node in nodes if node not in others], others
+        return Partition(topology="custom", grudge=dict(grudges.complete(sides)))
+    if isinstance(fault, Partition):
+        return Partition(
+            topology="halves" if nodes[1:] else "one", nodes=nodes, hearing=pick(random, _HEARINGS)
+        )
+    if isinstance(fault, Degrading) and peers:
+        return replace(fault, aim="named", nodes=nodes, peers=peers)
+    return replace(fault, aim="named", nodes=nodes)

@@ -1,0 +1,60 @@
+"""The description of a deployment, and the restarts that follow from it."""
+
+import pytest
+
+from splitbrain.harness.clusters.deployment import HealthCheck, RestartPolicy, from_compose
+from splitbrain.harness.clusters.real.restarts import AFTER_FAULT_S, Restarts
+from splitbrain.harness.commands.init.entry_service import entry_service
+
+
+def test_each_replica_is_a_node_with_a_name_of_its_own():
+    services = {"db10": {}, "db2": {}, "clients": {}, "a": {"scale": 2}, "a-1": {}, "off": {"scale": 0}}
+    deployment = from_compose({"services": services | {"debug": {"profiles": ["debug"]}}}, profiles=())
+    assert list(deployment.nodes) == ["a-01", "a-02", "a-1", "clients-1", "db2", "db10"]
+
+
+@pytest.mark.parametrize(
+    "entry",
+    [
+        {"ports": ["127.0.0.1:81:80/tcp", "53/udp"], "restart": "on-failure:2", "links": ["db:sql"]},
+        {
+            "ports": [{"target": 80, "published": "81"}, {"target": 53, "protocol": "udp"}],
+            "deploy": {"restart_policy": {"condition": "on-failure", "max_attempts": 2}},
+            "depends_on": {"db": {"condition": "service_started"}},
+        },
+    ],
+)
+def test_short_and_long_forms_mean_the_same(entry):
+    health = {"test": "curl http://localhost/up", "interval": "1m30s", "start_period": "500ms"}
+    deployment = from_compose({"services": {"web": entry | {"healthcheck": health}, "db": {"ports": [5432]}}})
+    web = deployment.services["web"]
+    assert (web.ports, web.restart, web.depends_on) == (
+        (80,),
+        RestartPolicy("on-failure", 2),
+        {"db": "service_started"},
+    )
+    assert web.health_check == HealthCheck(("/bin/sh", "-c", health["test"]), 90, 0.5)
+    assert entry_service(deployment) == ("web", 80, "/up")
+
+
+def test_restarts_back_off_and_end_with_the_policy():
+    restarts = Restarts(from_compose({"services": {"a": {"restart": "on-failure:2"}}}).nodes, float)
+    assert not restarts.schedule("a", has_failed=False)
+    for delay_s in (0.1, 0.2):
+        assert restarts.schedule("a", has_failed=True)
+        assert restarts.due_s == {"a": delay_s}
+        restarts.note_start("a")
+    assert not restarts.schedule("a", has_failed=True)
+
+
+def test_only_a_recent_fault_elsewhere_explains_an_exit():
+    now_s = 0
+    restarts = Restarts({}, lambda: now_s)
+    restarts.note_ready()
+    now_s = 10
+    assert not restarts.is_explained("worker")
+    for is_active in (True, False):
+        restarts.note_fault("down", "db", is_active=is_active)
+    assert (restarts.is_explained("worker"), restarts.is_explained("db")) == (True, False)
+    now_s += AFTER_FAULT_S
+    assert not restarts.is_explained("worker")
