@@ -105,7 +105,8 @@ def main(args: argparse.Namespace) -> int:
             until_s = _kept_until_s(file.header, console)
         # Clusters of real nodes want the machine for themselves, or time-outs tell more of it than of the system.
         jobs = pool.job_count(args.jobs, None if file.header.config.cluster_kind.is_parallel else 1)
-        workers: Workers = pool.local_workers(jobs)
+        # A queued seed starts even after --until, and on real time it takes minutes.
+        workers: Workers = pool.local_workers(jobs, queued=int(file.header.config.cluster_kind.is_parallel))
         if args.dask:
             from splitbrain.harness.campaign import dask  # noqa: PLC0415 - slow to load
 

@@ -1,6 +1,6 @@
 """Waits until the delayed effects of acknowledged operations are over, so that the final reads are final.
 
-A system has settled when its adapter's `is_settled` says so, or when its state has not changed for the settle time.
+A system has settled when its adapter's `is_settled` says so, or when its state has stopped changing.
 The state is seen through trial runs of the final reads, which are not recorded. A final operation that may change the
 state, such as a drain, is never tried: without `is_settled`, the whole settle time is then waited for.
 """
@@ -22,6 +22,7 @@ from splitbrain.harness.systems.contract import IS_SETTLED, System, has_operatio
 
 SETTLE_S = 30.0  # outlasts common retry intervals
 BOUND_FACTOR = 4  # a system that keeps making progress gets so many settle times
+STUCK_FACTOR = 3  # one that reports pending work is judged after so many without any change
 POLL_S = 0.5
 TRIALS = 10  # in one settle time
 ANSWERS_IN_A_ROW = 2  # work that moves between two places may be missed by one count
@@ -95,11 +96,15 @@ class Settling:
         changed_s = now_s()
         while True:
             began_s = now_s()
-            results = enumerate(await _results(final, connect))
-            seen = {index: _unordered(one) for index, one in results if not isinstance(one, _Failure)}
+            results = await _results(final, connect)
+            seen = {
+                index: _unordered(one) for index, one in enumerate(results) if not isinstance(one, _Failure)
+            }
             if known | seen != known:
                 known, changed_s, self._obstacle = known | seen, now_s(), "its state still changes"
-            elif began_s - changed_s >= self.time_s:
+            elif len(seen) < len(final):
+                self._obstacle = f"a read fails: {results[-1]}"
+            elif began_s - changed_s >= self.time_s * (STUCK_FACTOR if self._has_hook else 1):
                 return
             await asyncio.sleep(self.time_s / TRIALS)
 

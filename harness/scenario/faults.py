@@ -73,6 +73,8 @@ def _check_kind(asked: FaultKind) -> None:
         why = "changes a cluster's membership, which a scenario does not have"
     elif asked.draw_trigger is not None:
         why = "is triggered by cluster events, which a scenario does not report"
+    elif asked.base_name in ("stop", "rolling-restart"):
+        why = "sends a signal, which needs real servers"
     if why is not None:
         raise ConfigError(f"the fault {asked.name} {why}; use a scheduled fault, such as kill or partition")
 

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.config.credentials.masking import known, mask
+from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems.base import ClientOptions, Driver, Outcome, Service
@@ -68,6 +69,13 @@ class ExternalService(Service):
         self.look_timeout_s = system.look_timeout_s
         self.tells_digests = type(system).digests is not System.digests
         self.roles = tuple(system.roles)
+        settle_s: Any = system.settle_s
+        if settle_s is not None and not (
+            isinstance(settle_s, int | float) and SETTINGS["settle_s"].allows(settle_s)
+        ):
+            raise ConfigError(
+                f"the system {system.name} has the settle_s {settle_s!r:.60}; give {SETTINGS['settle_s'].allowed}"
+            )
         self.is_application = system.is_application
         self.client_roles = _role_names(system, "client_roles")
         self.supervised_roles = _role_names(system, "supervised_roles")

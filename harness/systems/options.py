@@ -15,7 +15,8 @@ from splitbrain.harness.systems.contract import System
 
 def options_of(system: System) -> dict[str, Any]:
     """Return the public strings, numbers and booleans of an adapter, without those that every `System` has."""
-    names = [name for name in dir(type(system)) if not name.startswith("_") and not hasattr(System, name)]
+    common = set(dir(System)) - {"settle_s"}  # older adapters may have an option of this name
+    names = [name for name in dir(type(system)) if not name.startswith("_") and name not in common]
     return {name: getattr(system, name) for name in names if type(getattr(type(system), name)) in TYPE_NAMES}
 
 

@@ -40,6 +40,7 @@ def run(cli, tmp_path):
         ("Declared", "stuck", (*OWN, "--settle", 1), "unknown"),
         pytest.param("Shop", "backoff", OWN, True, marks=LONG),
         pytest.param("Declared", "backoff", (*OWN, "--settle", 5), True, marks=LONG),
+        pytest.param("Declared", "backoff", (*SET, "--settle", 6), True, marks=LONG),
         pytest.param("Shop", "backoff", (*SET, "--settle", 1), False, marks=LONG),
         pytest.param("Declared", "stuck", (*SET, "--settle", 2), False, marks=LONG),
     ],
