@@ -24,7 +24,7 @@ import msgspec
 
 from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.record.node_events import NodeEvent
-from splitbrain.harness.run.pace import Pace
+from splitbrain.harness.run.pace import ApplicationPace, Pace
 from splitbrain.harness.run.roles import Roles
 from splitbrain.nemesis.live.nemesis import Nemesis, NemesisError
 from splitbrain.nemesis.live.proof import Begun, Evidence, Prover, Verdict, merge
@@ -33,7 +33,7 @@ from splitbrain.nemesis.plan.descriptions import describe
 from splitbrain.nemesis.plan.faults import Hold, name_of
 from splitbrain.nemesis.plan.impacts import Impact
 from splitbrain.nemesis.plan.schedule import FaultEvent
-from splitbrain.nemesis.plan.targeting import OUTAGES, without_nodes
+from splitbrain.nemesis.plan.targeting import without_nodes
 from splitbrain.nemesis.plan.timing import Timing
 from splitbrain.nemesis.sites import SiteTarget
 from splitbrain.nemesis.target import ClusterEvent, EventTarget, Target
@@ -148,7 +148,9 @@ class Injector:
     async def perform(self, sleep_until: SleepUntil, until_ms: float = 0.0) -> None:
         """Inject and heal as planned; on real nodes, what is behind its time may come until then."""
         if self._is_paced:
-            pace = Pace(self.start, self.stop, self._now_ms, self._silent_ms, self._look, self._timing)
+            # A plan that was written by hand has no restart time, and may need its faults to come during an outage.
+            kind = ApplicationPace if self._node_roles and self._timing and self._timing.restart_ms else Pace
+            pace = kind(self.start, self.stop, self._now_ms, self._silent_ms, self._look, self._timing)
             await pace.perform(tuple(self.faults), until_ms)
             return
         for at_ms, starts, record in self._steps():
@@ -351,11 +353,6 @@ class Injector:
     def _silent_ms(self) -> float:
         """How long clients have been waiting without any answer."""
         since_ns = self._recorder.unanswered_ns
-        if (
-            self._node_roles and since_ns is not None
-        ):  # an application is expected to be silent during an outage
-            outages = (one for one in self.faults if one.started_ns and name_of(one.event.fault) in OUTAGES)
-            since_ns = max([since_ns, *(one.stopped_ns or self._cluster.now_ns() for one in outages)])
         return 0.0 if since_ns is None else self._now_ms() - since_ns / NS_PER_MS
 
     def _now_ms(self) -> float:

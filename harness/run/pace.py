@@ -23,6 +23,7 @@ from collections.abc import Awaitable, Callable, Sequence
 
 from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.nemesis.plan.faults import Stop
+from splitbrain.nemesis.plan.targeting import OUTAGES
 from splitbrain.nemesis.plan.timing import Timing
 
 OUTAGE_MS = 1_500.0  # without an answer for so long, the system is given time
@@ -30,6 +31,8 @@ OUTAGE_SHARE = 0.1  # of the time of all faults: in a short run it is given time
 REST_MS = 1_000.0  # after the first answer
 PATIENCE_MS = 15_000.0
 PATIENCE = 4.0  # in recovery times, if that is longer
+APPLICATION_PATIENCE_MS = 60_000.0
+OUT_SHARE_MAX = 0.65  # well below the share at which a run has tested too little
 HELD_MS_MIN = 50.0
 PAUSE_MS_MIN = 100.0  # between two of a kind, where the plan has one
 POLL_S = 0.02
@@ -79,7 +82,7 @@ class Pace:
         self._planned_ms = max((record.event.stop_ms for record in records), default=0)
         self._end_ms = max(self._planned_ms, until_ms)
         self._clock = self._seen_ms = self._now_ms()
-        tasks = [asyncio.create_task(self._go(lane)) for lane in lanes(records)]
+        tasks = [asyncio.create_task(self._go(lane)) for lane in lanes(records, self._lane_name)]
         outage_ms = max(min(OUTAGE_MS, OUTAGE_SHARE * self._end_ms), self._recovery_ms)
         watch = asyncio.create_task(self._watch(outage_ms))
         try:
@@ -93,8 +96,7 @@ class Pace:
         planned_ms = healed_ms = 0.0  # when the one before was to heal, and did
         for record in lane:
             event = record.event
-            await self._until(healed_ms + min(PAUSE_MS_MIN, event.start_ms - planned_ms))
-            await self._turn(event.start_ms)
+            await self._wait_for(record, healed_ms, event.start_ms - planned_ms)
             record.is_late = self._now_ms() > max(self._end_ms - HELD_MS_MIN, event.start_ms + HELD_MS_MIN)
             if record.is_late:
                 continue
@@ -112,6 +114,14 @@ class Pace:
             await self._look(record)
             await self._stop(record)
             planned_ms, healed_ms = event.stop_ms, self._now_ms()
+
+    def _lane_name(self, record: FaultRecord) -> str:
+        return record.kind
+
+    async def _wait_for(self, record: FaultRecord, healed_ms: float, gap_ms: float) -> None:
+        """Wait until a fault is due, given the last heal in its lane and the planned gap after that."""
+        await self._until(healed_ms + min(PAUSE_MS_MIN, gap_ms))
+        await self._turn(record.event.start_ms)
 
     def _speed(self, from_ms: float, now_ms: float) -> float:
         """How much faster than planned the plan goes from a time of it on: to be on time again, and over in time."""
@@ -158,14 +168,51 @@ class Pace:
             await asyncio.sleep(wait_ms / 1000)
 
 
-def lanes(records: Sequence[FaultRecord]) -> list[list[FaultRecord]]:
+class ApplicationPace(Pace):
+    """The pace of an application, which is expected to be silent while one of its roles is out.
+
+    Outages that were planned one after another never overlap. Except for the first of each kind, a fault waits while
+    the application is silent, or has been for most of the run. What no longer fits into the run is left out.
+    """
+
+    _out_ms = 0.0  # the time without answers so far
+    _begun: frozenset[str] = frozenset()
+
+    def _lane_name(self, record: FaultRecord) -> str:
+        return "" if record.kind.partition(":")[0] in OUTAGES else record.kind
+
+    async def _wait_for(self, record: FaultRecord, healed_ms: float, gap_ms: float) -> None:
+        await self._until(min(self._end_ms, max(record.event.start_ms, healed_ms + gap_ms / 2)))
+        until_ms = min(
+            self._end_ms, self._now_ms() + max(APPLICATION_PATIENCE_MS, PATIENCE * self._recovery_ms)
+        )
+        while record.kind in self._begun and self._now_ms() < until_ms and self._needs_rest():  # noqa: ASYNC110
+            await asyncio.sleep(POLL_S)
+        self._begun |= {record.kind}
+
+    def _needs_rest(self) -> bool:
+        return self._silent_ms() > OUTAGE_MS or self._out_ms > OUT_SHARE_MAX * self._now_ms()
+
+    async def _watch(self, outage_ms: float) -> None:
+        del outage_ms
+        counted_ms = 0.0
+        while True:
+            if (silent_ms := self._silent_ms()) > OUTAGE_MS:
+                self._out_ms += min(silent_ms, self._now_ms() - counted_ms)
+                counted_ms = self._now_ms()
+            await asyncio.sleep(POLL_S)
+
+
+def lanes(
+    records: Sequence[FaultRecord], name_of: Callable[[FaultRecord], str] = lambda record: record.kind
+) -> list[list[FaultRecord]]:
     """The events of each kind in their order; those of a plan by hand that overlap go side by side."""
     found: list[list[FaultRecord]] = []
     for record in sorted(records, key=lambda one: one.event.start_ms):
         free = (
             lane
             for lane in found
-            if lane[-1].kind == record.kind and lane[-1].event.stop_ms <= record.event.start_ms
+            if name_of(lane[-1]) == name_of(record) and lane[-1].event.stop_ms <= record.event.start_ms
         )
         if (lane := next(free, None)) is not None:
             lane.append(record)
