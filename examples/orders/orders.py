@@ -31,7 +31,7 @@ class Shop(splitbrain.System):
         return not post(api, "/open")
 
 
-class ShippedOnce:  # the workload `set` already finds lost orders
+class ShippedOnce:  # a sample invariant; the workload `set` also finds lost and repeated orders
     def check(self, history):
         reads = {op.key: op.result for op in history.operations if op.f == "read" and op.status == "ok"}
         counts = Counter(number for numbers in reads.values() for number in numbers)
