@@ -144,7 +144,7 @@ class Pace:
             if (wait_ms < CLOSE_MS and not self._stands) or self._now_ms() >= self._end_ms:
                 return
             speed = self._speed(self._clock, self._seen_ms)
-            await asyncio.sleep(POLL_S if self._stands else wait_ms / speed / 1000)
+            await asyncio.sleep(POLL_S if self._stands else max(wait_ms / speed, CLOSE_MS) / 1000)
 
     async def _watch(self, outage_ms: float) -> None:
         """Sees outages, and stops the clock for them."""
