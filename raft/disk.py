@@ -1,4 +1,4 @@
-"""A directory on a real file system, as the write-ahead log wants it; one process at a time."""
+"""The write-ahead log's directory on a real file system, locked for one process."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pathlib import Path
 if sys.platform != "win32":  # there, only the simulator imports this module
     import fcntl
 
-#: Room is made where so many times its size are free.
+#: Space is preallocated only if this many times as much is free.
 _FREE_FACTOR = 64
 _OPEN_MAX = 8
 _NAME_ANOTHER = "name a directory that can be written"
@@ -33,7 +33,7 @@ class DirectoryInUse(Exception):
 
 
 def unusable(directory: str | Path, error: OSError) -> OSError:
-    """An error of a disk in one sentence: where, what, and what to do.
+    """Return an error that names the data directory, the cause and the remedy.
 
     >>> print(unusable("data/n1", OSError(errno.ENOSPC, "No space left on device")))
     data_dir data/n1 cannot be used: No space left on device; free some space, and start this server again
@@ -45,7 +45,7 @@ def unusable(directory: str | Path, error: OSError) -> OSError:
 class FileDisk:
     """Files in one directory, which is locked for as long as the object is open.
 
-    With `unsafe_no_sync` nothing is synced: a power cut loses what was promised. It is there to be measured.
+    With `unsafe_no_sync`, which is for benchmarks, nothing is synced, so a power loss destroys acknowledged writes.
     """
 
     def __init__(self, directory: str | Path, *, unsafe_no_sync: bool = False) -> None:
@@ -53,7 +53,7 @@ class FileDisk:
         self._syncs = not unsafe_no_sync
         self.directory.mkdir(parents=True, exist_ok=True)
         self._open: dict[str, int] = {}
-        self._ends: dict[str, int] = {}  # of what was appended to the open files; behind it there may be room
+        self._ends: dict[str, int] = {}  # the end of the data in each open file, before any preallocation
         self._lock = os.open(self.directory / "lock", os.O_CREAT | os.O_RDWR, 0o600)
         try:
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -67,20 +67,20 @@ class FileDisk:
         self.sync_names()
 
     def close(self) -> None:
-        """Closes all files and lets go of the directory."""
+        """Close all files, and unlock the directory."""
         for handle in self._open.values():
             os.close(handle)
         self._open.clear()
         os.close(self._lock)
 
     def owner(self) -> str | None:
-        """Which server the directory is of; None if none has claimed it, or what it wrote is damaged."""
+        """Return the name of the server that claimed the directory; None if the claim is missing or damaged."""
         line = os.pread(self._lock, os.fstat(self._lock).st_size, 0)
         name, _, _ = line.rpartition(b" ")
         return name.decode() if name and line == _claim_of(name) else None
 
     def claim(self, name: str) -> None:
-        """Writes down which server the directory is of, in the lock, which is no file of the log."""
+        """Record the owner of the directory in the lock file."""
         line = _claim_of(name.encode())
         os.ftruncate(self._lock, 0)
         self._write(self._lock, 0, line)
@@ -92,20 +92,20 @@ class FileDisk:
         return sorted(path.name for path in self.directory.iterdir() if path.name != "lock")
 
     def read(self, name: str) -> bytes:
-        """A whole file, made durable before it is believed: a process that was killed has left it in the cache only."""
+        """Sync a file, which a killed process may have left only in the page cache, and return its contents."""
         with (self.directory / name).open("rb") as file:
             if self._syncs:
                 os.fdatasync(file.fileno())
             return file.read()
 
     def append(self, name: str, data: bytes) -> None:
-        """Adds to the end of a file, or of what was appended to it since it has room."""
+        """Write after the file's data, into any preallocated space."""
         self._ends[name] = self._write(self._handle(name), self._ends[name], data)
 
     def reserve(self, name: str, size: int) -> bool:
-        """Makes a file so long, with zeros: room that is merely allocated is written down as used at the next sync.
+        """Extend a file with real zeros: space that is only allocated would need a metadata update at each sync.
 
-        Not where the disk is nearly full: then what there is belongs to what must be written.
+        Return False if the disk is nearly full, to leave its space for data.
         """
         handle = self._handle(name)
         now = os.fstat(handle).st_size
@@ -123,7 +123,7 @@ class FileDisk:
             os.fdatasync(handle)
 
     def sync_names(self) -> None:
-        """Makes durable which files there are."""
+        """Sync the directory, so that its file names are durable."""
         if not self._syncs:
             return
         handle = os.open(self.directory, os.O_RDONLY)
@@ -133,13 +133,13 @@ class FileDisk:
             os.close(handle)
 
     def rename(self, old: str, new: str) -> None:
-        """Gives a file another name."""
+        """Rename a file."""
         self._close(old)
         self._close(new)
         (self.directory / old).rename(self.directory / new)
 
     def truncate(self, name: str, size: int) -> None:
-        """Cuts a file off."""
+        """Truncate a file to this size."""
         os.ftruncate(self._handle(name), size)
         self._ends[name] = min(size, self._ends[name])
 
@@ -151,7 +151,7 @@ class FileDisk:
     def _handle(self, name: str) -> int:
         handle = self._open.get(name)
         if handle is None:
-            while len(self._open) >= _OPEN_MAX:  # nobody writes to the oldest any more
+            while len(self._open) >= _OPEN_MAX:  # the oldest file is no longer written
                 self._close(next(iter(self._open)))
             flags = os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC
             handle = self._open[name] = os.open(self.directory / name, flags, 0o600)
@@ -160,7 +160,7 @@ class FileDisk:
 
     @staticmethod
     def _write(handle: int, at: int, data: bytes) -> int:
-        """Writes at a place; returns the place after it."""
+        """Write all data at an offset, and return the offset after it."""
         view = memoryview(data)
         while view:
             count = os.pwrite(handle, view, at)

@@ -1,10 +1,10 @@
-"""A node's storage as a real server has it: the write-ahead log, and somebody else to write and sync it.
+"""The storage of a real server: the write-ahead log, and a worker that writes and syncs it.
 
-The loop goes on while the disk works. In production a thread does it; a simulated world brings a worker of its own.
+The event loop keeps running during disk I/O. In production the worker is a thread; the simulator supplies its own.
 
-To wake a thread and to be woken by it takes about as long as a quick disk takes to sync. So where a few entries wait,
-which is where few clients do, and syncs have been quick, the loop does it itself, after what is to be sent has been
-handed to the network. A disk that then takes its time holds the loop up once.
+A round trip to a thread takes about as long as a sync on a fast disk. So if the batch is small and recent syncs were
+fast, the event loop syncs it directly, after handing outgoing messages to the network. A disk that suddenly becomes
+slow then blocks the loop once.
 """
 
 from __future__ import annotations
@@ -29,21 +29,21 @@ class OpenDisk(Disk, Protocol):
     """A directory that is held open."""
 
     def close(self) -> None:
-        """Lets go of it."""
+        """Close the files and unlock the directory."""
 
 
 class Worker(Protocol):
-    """Who does the disk's work, one job at a time, while the loop goes on."""
+    """Runs disk jobs one at a time, without blocking the event loop."""
 
     def submit(self, job: Callable[[], None], then: Callable[[BaseException | None], None]) -> None:
-        """Does the job, then calls back in the loop with what it raised."""
+        """Run the job, and then call `then` in the event loop with the job's exception or None."""
 
     def close(self) -> None:
-        """Waits for the job under way."""
+        """Wait for the running job."""
 
 
 class DiskThread:
-    """A thread and a queue: half of what an executor and its futures cost. At most one job is in it."""
+    """A worker made of a thread and a queue, at half the cost of an executor. It holds at most one job."""
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
@@ -53,25 +53,25 @@ class DiskThread:
         self._thread.start()
 
     def submit(self, job: Callable[[], None], then: Callable[[BaseException | None], None]) -> None:
-        """Does the job in the thread."""
+        """Queue the job for the thread."""
         self._jobs.put((job, then))
 
     def _work(self) -> None:
         while (work := self._jobs.get()) is not None:
             job, then = work
-            _do(job, partial(self._tell, then))
+            _run_job(job, partial(self._report, then))
 
-    def _tell(self, then: Callable[[BaseException | None], None], error: BaseException | None) -> None:
+    def _report(self, then: Callable[[BaseException | None], None], error: BaseException | None) -> None:
         self._loop.call_soon_threadsafe(then, error)
 
     def close(self) -> None:
-        """Waits for the job under way."""
+        """Wait for the running job, and stop the thread."""
         self._jobs.put(None)
         self._thread.join()
 
 
 class FileStorage:
-    """The write-ahead log, written and synced by a worker, by the loop if it is `quick`, or at once and not synced."""
+    """Commits to the log through a worker; small batches in the event loop if `quick`, and all inline if `at_once`."""
 
     def __init__(
         self,
@@ -85,7 +85,7 @@ class FileStorage:
         self.wal = wal
         self._at_once = at_once
         self._quick = quick
-        self._usual_s = 10 * _QUICK_S  # four of five syncs take less; it is not trusted to be quick yet
+        self._usual_s = 10 * _QUICK_S  # estimates the 80th percentile of sync times, from above
         self.syncs = 0
         self.sync_seconds = 0.0
         self._failed = failed
@@ -93,7 +93,7 @@ class FileStorage:
         self._worker = worker
 
     def load(self) -> Saved | None:
-        """What was durable at the last stop."""
+        """Return the state that was durable at the last stop."""
         return self.wal.load()
 
     def write(self, records: Sequence[Record]) -> None:
@@ -122,27 +122,27 @@ class FileStorage:
             self.sync_seconds += time.monotonic() - began
             done()
 
-        if self._quick and self._usual_s < _QUICK_S and _is_little(batch):
-            asyncio.get_running_loop().call_soon(_do, job, then)
+        if self._quick and self._usual_s < _QUICK_S and _is_small(batch):
+            asyncio.get_running_loop().call_soon(_run_job, job, then)
         else:
             self._worker.submit(job, then)
 
     def close(self) -> None:
-        """Waits for the sync under way."""
+        """Wait for the running sync."""
         self._worker.close()
 
 
-def _do(job: Callable[[], None], then: Callable[[BaseException | None], None]) -> None:
-    """Does a job, and tells what it raised."""
+def _run_job(job: Callable[[], None], then: Callable[[BaseException | None], None]) -> None:
+    """Run a job, and pass its exception or None to `then`."""
     error: BaseException | None = None
     try:
         job()
-    except BaseException as raised:  # noqa: BLE001 - whatever it is, it goes to who asked
+    except BaseException as raised:  # noqa: BLE001 - the callback handles it
         error = raised
     then(error)
 
 
-def _is_little(records: Sequence[Record]) -> bool:
-    """Whether a batch is small: nobody else waits, or not for long."""
+def _is_small(records: Sequence[Record]) -> bool:
+    """Whether a batch is small enough to be written in the event loop."""
     entries = sum(len(record.entries) for record in records if isinstance(record, SaveEntries))
     return entries <= _FEW_ENTRIES and not any(isinstance(record, SaveSnapshot) for record in records)

@@ -1,20 +1,18 @@
-"""Connections between servers: what one sends and what it is sent, as frames of messages.
+"""The connections between servers, which carry frames of Raft messages.
 
 Theory of operation
-    Each server dials each other one and only sends on that connection; it only receives on those dialled by
-    others. A connection begins with a `Hello`: the cluster's name and the sender's, so that servers of two
-    clusters that were given each other's addresses by mistake do not mix. All messages that one turn of the
-    node has for a peer travel in one frame and one system call; none waits for another's answer, so as much is
-    under way as the core's window allows.
+    Each server dials every other one. It only sends on the connections that it dialled, and only receives on those that
+    it accepted. A connection starts with a `Hello` that names the cluster and the sender, so that two misconfigured
+    clusters do not mix. All messages for a peer from one turn of the node go in one frame and one system call. Messages
+    are pipelined, up to the window of the core.
 
-    With TLS both sides show a certificate (`raft.security`), and nobody speaks for others: a message comes from the
-    member that the connection was greeted by, which is the one that the certificate names.
+    With TLS both sides present a certificate (`raft.security`). The sender of each message must be the member that the
+    `Hello` and the certificate name.
 
-    A connection on which nothing has been acknowledged for a while is given up and dialled anew: after a partition
-    TCP would go on waiting, for longer the longer the partition was.
+    A connection whose data stays unacknowledged is closed and dialled again, because after a partition TCP's
+    retransmission backoff would delay recovery.
 
-    What waits to be sent to a peer that is slow or away is bounded, and beyond that dropped: messages may be
-    lost, the protocol knows how to repeat itself.
+    The queue for a slow or unreachable peer is bounded, and further messages are dropped. Raft tolerates lost messages.
 """
 
 from __future__ import annotations
@@ -40,10 +38,10 @@ _FRAME_BYTES_MAX = 64 << 20
 _HELLO_BYTES_MAX = 64 << 10
 _UNFINISHED_BYTES_MAX = 128 << 20  # of the frames that all peers are still sending
 _FRAME_BYTES_USUAL_MAX = 8 << 20  # more than that to send becomes several frames
-_QUEUE_MESSAGES_MAX = 4_096  # and so of a frame
+_QUEUE_MESSAGES_MAX = 4_096  # also the limit of one frame
 _DIAL_AGAIN_S_MIN = 0.02
 _DIAL_AGAIN_S_MAX = 1.0
-_WELCOME_S_MIN = 0.1  # who ends a connection sooner does not want it
+_WELCOME_S_MIN = 0.1  # a connection that closes sooner counts as rejected
 _DIAL_S_MAX = 2.0
 _GUESTS_MAX = 64
 _UNACKNOWLEDGED_MS_MAX = 2_000
@@ -64,7 +62,7 @@ _decode_hello = msgspec.msgpack.Decoder(Hello).decode
 
 
 class Peer(asyncio.Protocol):
-    """The outgoing side: one other server. Dials it, again and again, for as long as its task runs."""
+    """The outgoing connection to one server, which is redialled with backoff until `task` is cancelled."""
 
     def __init__(
         self,
@@ -78,9 +76,9 @@ class Peer(asyncio.Protocol):
         self.name = name
         self.address = address
         self.sent = self.dropped = 0
-        self._complaint = ""
-        self._identified = identified  # by its certificate
-        self._wrong: str | None = None  # with the one that it has shown
+        self._last_tls_error = ""
+        self._identified = identified  # whether its certificate must name it
+        self._identity_error: str | None = None  # set if its certificate does not
         self._hello = frame(_encode(hello))
         self._tls = tls
         self._queue: list[bytes] = []
@@ -97,13 +95,13 @@ class Peer(asyncio.Protocol):
         return self._transport is not None
 
     def dial_now(self) -> None:
-        """The peer has just been heard of: waiting any longer before the next attempt would be idle."""
+        """Skip the backoff, because the peer is known to be up."""
         self._seen.set()
 
     def send(self, message: Message) -> None:
         """Queues a message; it leaves with the next `flush`."""
         if self._transport is None or len(self._queue) >= _QUEUE_MESSAGES_MAX:
-            self.dropped += 1  # to nobody: it would be old news by the time anybody listens
+            self.dropped += 1  # it would be stale by the time it could be sent
             return
         self._queue.append(_encode(message))
 
@@ -125,10 +123,10 @@ class Peer(asyncio.Protocol):
                     await self._loop.create_connection(
                         lambda: self, self.address.host, self.address.port, ssl=self._tls
                     )
-                if self._wrong is not None:
-                    raise ssl.SSLCertVerificationError(self._wrong)
+                if self._identity_error is not None:
+                    raise ssl.SSLCertVerificationError(self._identity_error)
             except (OSError, TimeoutError) as error:
-                self._complain(error)
+                self._log_tls_error(error)
             else:
                 began_s = self._loop.time()
                 try:
@@ -136,7 +134,7 @@ class Peer(asyncio.Protocol):
                 finally:
                     self._close()
                 if self._loop.time() - began_s > _WELCOME_S_MIN:
-                    wait_s, self._complaint = _DIAL_AGAIN_S_MIN, ""
+                    wait_s, self._last_tls_error = _DIAL_AGAIN_S_MIN, ""
                     continue
             self._seen.clear()
             with contextlib.suppress(TimeoutError):
@@ -144,11 +142,11 @@ class Peer(asyncio.Protocol):
                     await self._seen.wait()
             wait_s = min(2 * wait_s, _DIAL_AGAIN_S_MAX)
 
-    def _complain(self, error: Exception) -> None:
-        """Says what is wrong with a certificate, once; that nobody listens is nothing unusual."""
-        if isinstance(error, ssl.SSLError) and str(error) != self._complaint:
-            self._complaint = str(error)
-            logs.event("peer refused", level=logging.WARNING, peer=self.name, reason=self._complaint)
+    def _log_tls_error(self, error: Exception) -> None:
+        """Log each new TLS error once. Other connection errors are routine."""
+        if isinstance(error, ssl.SSLError) and str(error) != self._last_tls_error:
+            self._last_tls_error = str(error)
+            logs.event("peer refused", level=logging.WARNING, peer=self.name, reason=self._last_tls_error)
 
     def _close(self) -> None:
         transport, self._transport = self._transport, None
@@ -156,13 +154,13 @@ class Peer(asyncio.Protocol):
         if transport is not None:
             transport.close()
 
-    # -- what the transport says -------------------------------------------------------------------
+    # -- transport callbacks -----------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """The peer has answered."""
+        """Verify the peer's identity, and send the `Hello`."""
         if self._identified:
-            self._wrong = wrong_identity(transport.get_extra_info("peercert"), self.name)
-            if self._wrong is not None:
+            self._identity_error = wrong_identity(transport.get_extra_info("peercert"), self.name)
+            if self._identity_error is not None:
                 transport.close()
                 return
         self._transport = cast("asyncio.Transport", transport)
@@ -173,24 +171,24 @@ class Peer(asyncio.Protocol):
         self._transport.write(self._hello)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """It is gone, or we are."""
+        """Drop the queued messages, and wake the task that redials."""
         del exc
         self._transport = None
         self._queue.clear()
         self._lost.set()
 
     def pause_writing(self) -> None:
-        """The peer takes less than we send."""
+        """Stop flushing while the transport's buffer is full."""
         self._paused = True
 
     def resume_writing(self) -> None:
-        """It has caught up."""
+        """Flush the messages that were queued during the pause."""
         self._paused = False
         self.flush()
 
 
 def _frames(messages: list[bytes]) -> bytes:
-    """Encoded messages as few frames, each a list of them."""
+    """Pack encoded messages into a few frames, each of which holds a list."""
     if sum(map(len, messages)) <= _FRAME_BYTES_USUAL_MAX:
         return frame(
             b"".join((b"\xdd", len(messages).to_bytes(4), *messages))
@@ -211,30 +209,29 @@ def _messages(body: bytes) -> list[Message]:
 
 
 class Guests:
-    """The connections that others have dialled, of which there are never too many.
+    """The bounded set of incoming connections.
 
-    A server has one. If it dials again, the one before is worth nothing, although nobody may have told us: behind a
-    partition it would stay for ever. When there are too many the oldest goes, also of those who have not said yet who
-    they are.
+    A peer's new connection replaces its old one, which after a partition could stay half-open forever. Identified and
+    unidentified connections each have a limit, beyond which the oldest is closed.
     """
 
     def __init__(self, guests_max: int = _GUESTS_MAX) -> None:
         self._max = guests_max  # of each kind
-        self._strangers: dict[Inbound, None] = {}
+        self._unidentified: dict[Inbound, None] = {}
         self._named: dict[str, Inbound] = {}
 
     def __len__(self) -> int:
-        return len(self._strangers) + len(self._named)
+        return len(self._unidentified) + len(self._named)
 
     def came(self, inbound: Inbound) -> None:
-        """Somebody has dialled."""
-        self._strangers[inbound] = None
-        if len(self._strangers) > self._max:
-            next(iter(self._strangers)).end()
+        """Register a new, unidentified connection."""
+        self._unidentified[inbound] = None
+        if len(self._unidentified) > self._max:
+            next(iter(self._unidentified)).end()
 
     def greeted(self, inbound: Inbound, name: str) -> None:
-        """It has said who it is."""
-        self._strangers.pop(inbound, None)
+        """Register a connection under the name in its `Hello`."""
+        self._unidentified.pop(inbound, None)
         former = self._named.pop(name, None)
         self._named[name] = inbound
         if former is not None:
@@ -251,8 +248,8 @@ class Guests:
             large.pop(0).end()
 
     def went(self, inbound: Inbound, name: str | None) -> None:
-        """It is gone."""
-        self._strangers.pop(inbound, None)
+        """Unregister a closed connection."""
+        self._unidentified.pop(inbound, None)
         if name is not None and self._named.get(name) is inbound:
             del self._named[name]
 
@@ -275,18 +272,18 @@ class Inbound(asyncio.Protocol):
         self._cluster = cluster
         self._on_greeted = greeted
         self._take = take
-        self._identified = identified  # by their certificates
-        self._name: str | None = None  # whose connection it is, once that is known
+        self._identified = identified  # whether the peer's certificate must name it
+        self._name: str | None = None  # the peer's name, after its `Hello`
         self._unframer = Unframer(_FRAME_BYTES_MAX, first_bytes_max=_HELLO_BYTES_MAX)
         self._transport: asyncio.BaseTransport
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Somebody has dialled."""
+        """Register the connection."""
         self._transport = transport
         self._guests.came(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """It is gone."""
+        """Unregister the connection."""
         del exc
         self._guests.went(self, self._name)
 
@@ -301,11 +298,11 @@ class Inbound(asyncio.Protocol):
         self._transport.close()
 
     def data_received(self, data: bytes) -> None:
-        """Bytes of frames; a connection that sends anything else is ended."""
+        """Decode and deliver complete frames; close the connection if one is malformed."""
         try:
             for body in self._unframer.feed(data):
                 if self._name is not None:
-                    self._take(self._own(_messages(body)))
+                    self._take(self._validated(_messages(body)))
                 else:
                     self._greet(_decode_hello(body))
         except (BadFrame, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -325,8 +322,8 @@ class Inbound(asyncio.Protocol):
         self._name = hello.name
         self._on_greeted(hello.name)
 
-    def _own(self, messages: list[Message]) -> list[Message]:
-        """The messages, if they are all of the one who sends them, and for this server."""
+    def _validated(self, messages: list[Message]) -> list[Message]:
+        """Return the messages, or raise `BadFrame` if one has another sender or recipient."""
         for message in messages:
             if message.src != self._name:
                 raise BadFrame(f"{self._name} speaks for {message.src}")

@@ -1,13 +1,13 @@
-"""Who may talk to a server: TLS between servers, TLS and a bearer token for clients.
+"""Authentication: TLS between servers, and TLS and a bearer token for clients.
 
 Rules of this module
-    1. Between servers TLS is mutual or absent: each side shows a certificate of the authority that the other
-       trusts, and the side that dials checks that the certificate is for the address it dialled. Unless
-       `peer_identity` is "any", the certificate must also name the member that the other side says it is, as a DNS
-       name or the common name: otherwise whoever has a certificate of that authority could speak for every member.
-    2. Clients see the server's certificate; they have to show one of their own where an authority for clients
-       is named, and the token where there is one. Both are checked before anything else is looked at.
-    3. Whatever is wrong with a file is found at the start, and said in a sentence.
+    1. TLS between servers is mutual or off. Each side presents a certificate from the authority that the other trusts,
+       and the dialling side verifies the address. Unless `peer_identity` is "any", the certificate must also name the
+       member, as a DNS name or the common name. Otherwise any certificate from that authority could impersonate every
+       member.
+    2. Clients must present a certificate if a client authority is configured, and the token if there is one. Both are
+       checked before the request is processed.
+    3. An unusable file is reported at startup.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from splitbrain.raft.settings import SettingsError, TlsFiles
 
 @dataclass(frozen=True, slots=True)
 class Contexts:
-    """What sockets need; None where there is no TLS."""
+    """The TLS contexts of a server; None where TLS is off."""
 
     accept_peers: ssl.SSLContext | None
     dial_peers: ssl.SSLContext | None
@@ -46,7 +46,7 @@ def contexts(peers: TlsFiles, clients: TlsFiles) -> Contexts:
 
 
 def reload(current: Contexts, peers: TlsFiles, clients: TlsFiles) -> None:
-    """Reads certificates anew, for connections that are made from now on."""
+    """Reload the certificates for new connections."""
     for context, files in (
         (current.accept_peers, peers),
         (current.dial_peers, peers),
@@ -58,7 +58,7 @@ def reload(current: Contexts, peers: TlsFiles, clients: TlsFiles) -> None:
 
 
 def token_matches(token: str, authorization: str) -> bool:
-    """Whether the header of a call carries the token; takes as long for a wrong one as for the right one.
+    """Whether an Authorization header carries the token, compared in constant time.
 
     >>> token_matches("secret", "Bearer secret"), token_matches("secret", "bearer  secre")
     (True, False)
@@ -68,7 +68,7 @@ def token_matches(token: str, authorization: str) -> bool:
 
 
 def names_in(certificate: dict[str, Any]) -> set[str]:
-    """Whom a certificate, as `ssl` tells of it, is for.
+    """Return the DNS names and common names of a certificate that `ssl` has decoded.
 
     >>> sorted(names_in({"subject": ((("commonName", "n1"),),), "subjectAltName": (("DNS", "n1.example"),)}))
     ['n1', 'n1.example']
@@ -79,7 +79,7 @@ def names_in(certificate: dict[str, Any]) -> set[str]:
 
 
 def wrong_identity(certificate: dict[str, Any] | None, name: str) -> str | None:
-    """What is wrong with a member that shows this certificate, if anything."""
+    """Return an error message if the certificate does not name this member, else None."""
     names = names_in(certificate or {})
     if name in names:
         return None

@@ -1,7 +1,7 @@
-"""Where a node's records are kept; what they are, and amount to, is in `raft.core.records`.
+"""In-memory storage for a node's records, which `raft.core.records` defines.
 
 A storage may lose, in a crash, any suffix of what was written after the last finished sync, and nothing else.
-Whoever simulates a worse disk keeps the record list here and damages it before `load`.
+To simulate a worse disk, damage the list of records before `load`.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class MemoryStorage:
         self.pending: list[Record] = []
 
     def load(self) -> Saved:
-        """The durable records, folded."""
+        """Replay the durable records."""
         return replay(self.durable)
 
     def write(self, records: Sequence[Record]) -> None:
@@ -53,7 +53,7 @@ class MemoryStorage:
         self.pending.extend(records)
 
     def sync(self, done: Callable[[], None]) -> None:
-        """Makes them durable."""
+        """Make the queued records durable."""
         self.durable.extend(self.pending)
         self.pending.clear()
         done()

@@ -1,30 +1,27 @@
 """A node's disk as files: a segmented write-ahead log, and snapshots beside it.
 
 Theory of operation
-    All records that wait for the same sync are written as one frame: length, checksum, records. A frame is
-    written only after the frame before it is durable. That makes recovery a matter of logic rather than of
-    luck: a broken last frame is a write that a crash tore, nothing in it was promised to anybody, and it is
-    cut off; a broken frame with an intact one behind it was durable once, so the disk has lost what was
-    promised, and the node refuses to start rather than forget it (the reason is in "Protocol-Aware Recovery",
-    FAST 2018).
+    All records that wait for the same sync form one frame: length, checksum, records. A frame is written only after the
+    previous one is durable, so recovery can tell two cases apart. A broken last frame is a torn write: none of it was
+    acknowledged, and it is truncated. A broken frame before an intact one was once durable: the disk has lost
+    acknowledged data, and the node refuses to start (see "Protocol-Aware Recovery", FAST 2018).
 
-    A log is a sequence of segments, `wal-<number>`. A segment that has grown enough is followed by the next
-    one. A snapshot goes to a file of its own, written aside, synced and renamed; then a new segment begins
-    with a checkpoint, the whole state that is not in the snapshot, and what is older is removed once that is
-    durable.
+    The log is a sequence of segments, `wal-<number>`; a new one starts when the last is full. A snapshot is written to
+    a temporary file, synced and renamed. A new segment then starts with a checkpoint, which holds all state that is not
+    in the snapshot. Older files are removed once the checkpoint is durable.
 
-    A segment has room ahead of what is written, where the disk can make it: the length of the file is then on the
-    disk already, and a sync need not write it down, which takes a file system longer than the data itself. Room
-    reads as zeros, which no frame begins with, and is given back before the next segment begins.
+    A segment is preallocated where the disk allows it (its *room*). A sync then need not update the file's length,
+    which costs more than the data. Preallocated space reads as zeros, which cannot start a frame, and is truncated
+    before the next segment starts.
 
-    What `load` gives is durable: a node answers for it from then on. A process that was killed, unlike a machine that
-    lost its power, leaves writes that were never synced in the page cache, so a disk syncs what it is asked to read.
+    Everything that `load` returns must be durable, because the node acts on it. A killed process, unlike a power loss,
+    leaves unsynced writes in the page cache, so `Disk.read` syncs the file first.
 
-    `Wal` does its work when it is told to `commit`, and may be told so in a thread: it touches nothing else.
+    `Wal.commit` touches no other state of the node, so it may run in a thread.
 
 Rules of this module
-    1. Whatever fails (no space, an error of the device) leaves as an exception, and the process ends: after a
-       failed sync nobody knows what is on the disk, and trying again would only hide it.
+    1. Any I/O error propagates and ends the process. After a failed sync the contents of the disk are unknown, and a
+       retry would only hide that.
     2. File names are durable only after their directory is synced.
     3. Whatever recovery discards is logged as a warning, with the file, the position and the number of bytes.
 """
@@ -57,7 +54,7 @@ from splitbrain.raft.framing import HEADER_BYTES, frame, header_of, unframe
 _SEGMENT_MAGIC = b"raft-wal 1\n"
 _CHECKPOINT_MAGIC = b"raft-chk 1\n"
 _SNAPSHOT_MAGIC = b"raft-snapshot 1\n"
-# A copy that somebody has made beside them is neither.
+# These are matched in full, so that an operator's backup copies in the directory are ignored.
 _SEGMENT_NAME = re.compile("wal-[0-9a-f]{16}")
 _SNAPSHOT_NAME = re.compile("snapshot-[0-9a-f]{16}-[0-9a-f]{16}")
 _UNDECODABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
@@ -66,45 +63,45 @@ _REMEDY = "Restore the directory, or remove this node from the cluster and add i
 
 
 class CorruptLog(Exception):
-    """What was durable cannot be read back. The message says where, and what to do."""
+    """Durable data cannot be read back. The message gives the location and the remedy."""
 
 
 class Disk(Protocol):
-    """The few things a log needs of a directory; a simulated one may tear, lose and lie."""
+    """The file operations that the log needs. A simulated disk may tear, lose or corrupt writes."""
 
     def names(self) -> list[str]:
-        """All files."""
+        """Return the names of all files."""
 
     def read(self, name: str) -> bytes:
-        """A whole file, all of it durable, whatever a process before this one left in the page cache."""
+        """Sync a file, which an earlier process may have left in the page cache, and return its contents."""
 
     def append(self, name: str, data: bytes) -> None:
         """Adds to the end of a file, which need not exist."""
 
     def reserve(self, name: str, size: int) -> bool:
-        """Makes a file this long ahead of what will be appended to it; False where a disk knows of no room.
+        """Preallocate a file to this size; return False if the disk cannot.
 
-        Appending goes on where it was; behind it there are zeros.
+        Appends continue at the end of the data, and the rest reads as zeros.
         """
 
     def sync(self, name: str) -> None:
         """Makes the contents of a file durable."""
 
     def sync_names(self) -> None:
-        """Makes durable which files there are."""
+        """Sync the directory, so that its file names are durable."""
 
     def rename(self, old: str, new: str) -> None:
-        """Gives a file another name, replacing what had it."""
+        """Rename a file, replacing any file of the new name."""
 
     def truncate(self, name: str, size: int) -> None:
-        """Cuts a file off."""
+        """Truncate a file to this size."""
 
     def remove(self, name: str) -> None:
         """Removes a file."""
 
 
 class _SnapshotMark(msgspec.Struct, frozen=True, array_like=True, tag=5):
-    """Stands in the log for a snapshot, whose data is in its own file."""
+    """A log record that refers to a snapshot file."""
 
     index: int
     term: int
@@ -122,18 +119,18 @@ class Wal:
     def __init__(self, disk: Disk, *, segment_bytes: int = 16 << 20, room_bytes: int = 256 << 10) -> None:
         self.disk = disk
         self.segment_bytes = segment_bytes
-        self.room_bytes = room_bytes  # made ahead at a time
+        self.room_bytes = room_bytes  # preallocated at a time
         self._hard_state = HardState()
-        self._entries: list[Entry] = []  # what a checkpoint has to repeat
+        self._entries: list[Entry] = []  # kept for the next checkpoint
         self._snapshot: Snapshot | None = None
         self._segment = 0
         self._size = 0
-        self._room = 0  # how long the segment's file is, if that is more
+        self._room = 0  # the preallocated length of the segment, or 0
 
     # -- reading -----------------------------------------------------------------------------------
 
     def load(self) -> Saved | None:
-        """Reads everything back, and cuts off what a crash tore; None for an empty disk."""
+        """Recover the saved state and truncate a torn write; return None for an empty disk."""
         segments = self._segments()
         if not segments:
             self._begin_segment(1, b"")
@@ -171,7 +168,7 @@ class Wal:
         return used
 
     def _drop_unfinished(self, name: str) -> None:
-        """Removes a segment whose checkpoint was never finished, so that nothing was promised after it."""
+        """Remove a segment with a torn checkpoint, unless acknowledged records follow it."""
         data = self.disk.read(name)
         if _intact_frame_after(data, len(_CHECKPOINT_MAGIC)) is not None:
             raise CorruptLog(f"the checkpoint of {name} is damaged, and records follow it. {_REMEDY}")
@@ -211,7 +208,7 @@ class Wal:
         return self._read_snapshot(stored) if isinstance(stored, _SnapshotMark) else stored
 
     def _cut_tail(self, name: str, data: bytes, at: int, *, last: bool) -> None:
-        """Removes the frame that a crash tore, if that is what it is, and room that was never written to."""
+        """Truncate a torn last frame and unused preallocation; raise `CorruptLog` for any other damage."""
         if not last or (data.startswith(_CHECKPOINT_MAGIC) and at == len(_CHECKPOINT_MAGIC)):
             torn = False  # a checkpoint was durable before anything it replaces was removed
         else:
@@ -242,7 +239,7 @@ class Wal:
     # -- writing -----------------------------------------------------------------------------------
 
     def commit(self, records: Sequence[Record]) -> None:
-        """Makes records durable, in order: returns when they are."""
+        """Append records, and return once they are durable."""
         if any(isinstance(record, SaveSnapshot) for record in records):
             self._commit_with_snapshot(records)
             return
@@ -278,7 +275,7 @@ class Wal:
         )
 
     def _commit_with_snapshot(self, records: Sequence[Record]) -> None:
-        """Saves the snapshot aside, begins a segment that needs nothing older, removes what is."""
+        """Write the snapshot file, start a segment with a checkpoint, and remove the older files."""
         self._remember(records)
         snapshot = self._snapshot
         assert snapshot is not None
@@ -296,7 +293,7 @@ class Wal:
 
     def _begin_segment(self, number: int, body: bytes) -> None:
         """Begins a segment, with a checkpoint if there is one in `body`."""
-        if self._room > self._size:  # in a segment that is not the last, zeros are what the disk has lost
+        if self._room > self._size:  # recovery takes zeros in any but the last segment for damage
             self.disk.truncate(_segment_name(self._segment), self._size)
             self.disk.sync(_segment_name(self._segment))
         name = _segment_name(number)
@@ -307,7 +304,7 @@ class Wal:
         self._segment, self._size, self._room = number, len(data), 0
 
     def _remove_older(self, snapshot_name: str) -> None:
-        """Removes what the newest checkpoint makes needless, oldest first, so that no gap can arise."""
+        """Remove the files that the newest checkpoint replaces, oldest first, so that a crash leaves no gap."""
         for name in sorted(self.disk.names()):
             old_segment = _is_segment(name) and name < _segment_name(self._segment)
             old_snapshot = _SNAPSHOT_NAME.fullmatch(name) is not None and name != snapshot_name
@@ -332,7 +329,7 @@ def _log_discarded(what: str, name: str, at: int, size: int) -> None:
 
 
 def _intact_frame_after(data: bytes, at: int) -> int | None:
-    """Where an intact frame begins behind a broken one, if there is any; nowhere among zeros."""
+    """Return the offset of the first intact frame after a broken one, or None. Trailing zeros are skipped."""
     end = min(len(data) - HEADER_BYTES, len(data.rstrip(b"\0")))
     # The fourth byte of a frame is the highest of its length, which the file must hold. JSON text has no such byte.
     high_byte = re.compile(b"[\\x00-\\x%02x]" % min(len(data) >> 24, 255))

@@ -1,12 +1,12 @@
 r"""Registers checked while they are recorded, in memory that does not grow with the history.
 
 Rules of this module
-    1. Input: reads and writes, where every value is written once per key and nobody writes the initial one; it is the
-       generator that promises this. Any other operation makes the answer ``unknown``, with the reason.
-    2. A no is final, and comes at the completion that makes it certain, once its moment is over: calls of that moment
-       may still follow it. A yes speaks of what was seen so far.
-    3. What is held per key: the values that may still be read, about as many as clients, and each write that never
-       returned and that nobody saw.
+    1. The input is reads and writes. The generator guarantees that each value is written once per key, and that the
+       initial value is never written. Any other operation makes the verdict ``unknown``.
+    2. A violation is final. It is reported once the timestamp of the deciding completion has passed, since calls with
+       the same timestamp may still follow. A pass covers only the events so far.
+    3. For each key, memory holds the values that may still be read (about one per client), and the indeterminate writes
+       that have not been observed.
 
 Theory of operation
     The zones of `checkers.compiled.zones` (Gibbons and Korach 1997): a value's block is its write and its reads, f its
@@ -16,7 +16,7 @@ Theory of operation
     *Forgetting.* Let T be the earliest call that is still open: whatever completes from now on was called at T or
     later. Let f_A < T and s_A < T, and let there be a block B with f_B < T and f_A < s_B. Then one more read of A's
     value would have s_A >= T > f_B: a clash. So A may be forgotten if reading a value that is not held is a
-    violation, which it is anyway (nobody wrote it). And no other block C will need A: if C has completions, and
+    violation, as it is anyway if it was never written. No other block C will need A: if C has completions, and
     f_C < s_A, then A closes C (f_A < T, f_C < s_A), so C is forgotten too, or clashes with A already; if f_C > s_A, or
     C has no completion yet and f_C is still to come, C never clashes with A.
 
@@ -85,15 +85,15 @@ class _Ended:
 
 @dataclass(slots=True)
 class Online:
-    """A check that goes on while operations come in.
+    """An incremental linearizability check of registers.
 
     Attributes:
-        initial: what every key holds before.
+        initial: the initial value of every key.
         silent_nil: whether an ok read of null says nothing (see docs/models.md).
         model: name of the model, for the verdict.
         timed: whether lines of one time are concurrent; else the order of lines counts alone.
-        evidence: what is wrong, once it is.
-        unfit: why nothing can be said, once it cannot.
+        evidence: the description of the violation, once there is one.
+        unfit: the reason why the history cannot be checked online, once there is one.
     """
 
     initial: Any = None
@@ -113,7 +113,7 @@ class Online:
     _latest: dict[tuple[int, Hashable], tuple[Hashable]] = field(default_factory=dict, init=False)
 
     def add(self, op: Op) -> None:
-        """The next line of the history; nothing is done with it once the answer is known."""
+        """Take the next event; it is ignored once the verdict is final."""
         moment = 2 * (op.time_ns if self.timed else self._lines)
         self._lines += 1
         if type(op.process) is not int or self.evidence or self.unfit:
@@ -132,7 +132,7 @@ class Online:
         return sum(len(key.blocks) for key in self._keys.values())
 
     def verdict(self) -> Verdict:
-        """What is known so far, if the moment of the last line is over."""
+        """Return the verdict so far, assuming that no further event has the last timestamp."""
         self._settle()
         return Verdict(
             valid="unknown" if self.unfit else "invalid" if self.evidence else "valid",
@@ -193,7 +193,7 @@ class Online:
         return op.f in READS and op.value is None and self.silent_nil
 
     def _settle(self) -> None:
-        """What the completions of a moment that is over say."""
+        """Apply the completions whose timestamp has passed."""
         while self._ended and not self.evidence and not self.unfit:
             earliest = min((opened[0] for opened in self._open.values()), default=NEVER)
             earliest = min(earliest, self._ended[0].moment, *(one.call for one in self._ended[1:]))
@@ -225,7 +225,7 @@ class Online:
                     f"either never written or overwritten before the {op.f} was called"
                 )
                 self._anomaly = "stale read or value never written"  # overwritten values are forgotten
-            return  # a write whose block was forgotten: somebody saw its value before it returned
+            return  # a write that was read, and then forgotten, before it returned
         block.first_ret = min(block.first_ret, ended.moment + 1)
         block.last_call = max(block.last_call, ended.call)
         if ended.follows and ended.follows[0] not in (value, *block.follows):

@@ -1,35 +1,35 @@
-"""Registers whose system tells revisions: the order that these say is checked directly, in nearly linear time.
+"""Checks registers whose responses carry revisions, in nearly linear time: the revisions give the order.
 
 Rules of this module
-    1. Input: the operations of one key, where each acknowledged change tells its revision (`Op.revision`). Whatever
-       does not fit is None (undecided), for the general search.
-    2. A yes comes with its order, which the caller verifies against the model; so guesses (which lost cas made a
-       change that somebody saw) can only cost an answer.
-    3. A no is one of `RevisionRegister`: revisions grow with the changes. A model that does not look at revisions
-       may accept what they contradict; its user is told. A no names the operations that contradict each other.
+    1. The input is the operations of one key, in which each acknowledged change has an `Op.revision`. Other histories
+       give None, and go to the general search.
+    2. A positive result has a linearization, which the caller verifies. So a wrong guess, such as which indeterminate
+       cas made an observed change, can only leave the key undecided.
+    3. A negative result holds for `RevisionRegister`, whose revisions increase, and names the conflicting operations. A
+       model that ignores revisions may still accept the history; the verdict then has a note.
 
 Theory of operation
-    Changes in the order of their revisions, each followed by the reads that saw its revision, are *slots*, with the
-    start as the first. As revisions grow, every right order goes through the slots like this; within one, reads
-    commute. So the *fixed* operations, those that told a revision, are right iff
+    A *slot* is a change followed by the reads that saw its revision; the initial value has the first slot. Every
+    linearization passes through the slots in the order of revisions, and reads within a slot commute. So the *fixed*
+    operations, those with a revision, are linearizable iff
         no two acknowledged changes have one revision,
         reads saw the value of their slot, refused cas did not, and a cas expected the value of the slot before,
         none returned before one of an earlier slot was called, or a read before the change that it saw.
 
-    *A slot without a writer*: its revision was seen, so a lost write made it, of the value that was seen, called
-    before anything of the slot or later returned. That deadline only grows with the revision, so of one value the
-    first slot gets the write called first, and so on: if any assignment works then this one, and none has earlier
-    calls up to any slot. A lost cas may need a value before it, so where there are some, a no is undecided.
+    *A slot without a writer* was made by an indeterminate write of the observed value, called before any operation of
+    this or a later slot returned. That deadline grows with the revision, so for each value the first slot gets the
+    write that was called first, and so on. If any assignment works, this one does, since none has earlier calls up to
+    any slot. An indeterminate cas also constrains the previous value, so with one of those a failure leaves the key
+    undecided.
 
-    *A lost write that nobody saw* is left out: it is a change more, which only makes a difference if something
-    expected its value. Where a cas, or a read without a revision, finds no place and such a write could have made
-    one, this is undecided.
+    *An indeterminate write that was never observed* is left out. It matters only if an operation needs its value: if a
+    cas, or a read without a revision, fits nowhere and such a write could help, the key is undecided.
 
-    *Reads without a revision* (of an absent key, mostly), and refused cas without: slot i is possible for one called
-    at c and returning at r iff nothing later than i returned before c, and nothing earlier, nor the change of i, was
-    called after r: both bounds grow with i, so that is a range. Two of them must not be in slots against their real
-    time. In the order of calls each gets the first slot that its value, its range and those that returned before its
-    call allow. By induction no solution has it in an earlier one, so it is right iff none leaves its range.
+    *Loose* operations are reads and failed cas without a revision, mostly of an absent key. One that is called at c and
+    returns at r fits slot i iff nothing after i returned before c, and neither the change of i nor anything before it
+    was called after r. Both bounds grow with i, so the slots form a range. Loose operations must also respect real time
+    among themselves. In the order of calls, each gets the first slot that its value, its range and its predecessors
+    allow. By induction no solution places it earlier, so there is a solution iff none leaves its range.
 """
 
 from __future__ import annotations
@@ -52,12 +52,12 @@ _SHOWN = 48
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """What was found of a key.
+    """The result for one key.
 
     Attributes:
-        order: for a yes, a linearization.
-        clash: for a no, the operations that contradict each other, one or two of them.
-        why: for a no, the contradiction in a sentence.
+        order: a linearization, if there is one.
+        clash: otherwise, one or two conflicting operations.
+        why: a description of the conflict.
     """
 
     order: tuple[Operation, ...] = ()
@@ -72,7 +72,7 @@ class Found:
 
 @dataclass(slots=True)
 class _Slot:
-    """A change and those that saw it."""
+    """A change, and the reads that saw its revision."""
 
     revision: int
     value: Hashable
@@ -95,7 +95,7 @@ class _UndecidedError(Exception):
 
 
 def tells(operations: Sequence[Operation]) -> bool:
-    """Whether any of the operations told its revision."""
+    """Whether any operation has a revision."""
     return any(operation.revision is not None for operation in operations)
 
 
@@ -115,14 +115,14 @@ def decide(operations: Sequence[Operation], model: Model) -> Found | None:
     try:
         check.read(operations)
         check.make_slots()
-        check.give_writers()
-        check.look_at_values()
-        check.look_at_times()
+        check.assign_writers()
+        check.check_values()
+        check.check_times()
         return Found(order=check.place_loose())
     except _UndecidedError:
         return None
     except _Clash as clash:
-        return clash.found if check.sure else None
+        return clash.found if check.is_exact else None
 
 
 def _ret(operation: Operation) -> int:
@@ -146,14 +146,14 @@ class _Check:
 
     def __init__(self, model: Register | RevisionRegister) -> None:
         self.model = model
-        #: Whether a no is one: nothing was guessed.
-        self.sure = True
+        #: Whether nothing was guessed, so that a conflict proves a violation.
+        self.is_exact = True
         self.codes: dict[int, RegisterCode] = {}
         self.writers: dict[int, Operation] = {}
         self.reads: dict[int, list[Operation]] = {}
         self.loose: list[Operation] = []
         self.infos: dict[Hashable, list[Operation]] = {}
-        self.given: dict[int, int] = {}  # revisions of lost writes
+        self.given: dict[int, int] = {}  # the revisions assigned to indeterminate writes
         self.spare: Counter[Hashable] = Counter()
         start = model.start
         self.slots = [_Slot(0, start)]
@@ -165,7 +165,7 @@ class _Check:
         return _text(operation, self.code(operation))
 
     def read(self, operations: Sequence[Operation]) -> None:
-        """Sorts the operations into those that change, see and are loose."""
+        """Sort the operations into changes, reads, loose operations and indeterminate writes."""
         model = self.model
         code_of = model.code if isinstance(model, RevisionRegister) else model.register_code
         for operation in operations:
@@ -178,8 +178,8 @@ class _Check:
                 if changes:
                     self.infos.setdefault(code[-1], []).append(operation)
             elif revision is None:
-                self._untold(operation, changes=changes)
-            elif revision < changes:  # nothing is below that of the start, which is 0
+                self._add_loose(operation, changes=changes)
+            elif revision < changes:  # the initial value has revision 0
                 raise _UndecidedError
             elif not changes:
                 self.reads.setdefault(revision, []).append(operation)
@@ -190,15 +190,15 @@ class _Check:
                     raise _Clash(why, other, operation)
         self.spare.update({value: len(infos) for value, infos in self.infos.items()})
 
-    def _untold(self, operation: Operation, *, changes: bool) -> None:
+    def _add_loose(self, operation: Operation, *, changes: bool) -> None:
         if changes and operation.f != "delete":
             raise _UndecidedError
         if changes:
-            self.sure = False  # it is taken for one that found nothing to delete
+            self.is_exact = False  # assumed to have found nothing to delete
         self.loose.append(operation)
 
     def make_slots(self) -> None:
-        """The start, and one for each revision that was made or seen."""
+        """Create a slot for each revision that was written or observed."""
         first = self.slots[0]
         if first.value is not None and self.reads:
             self._find_start(first)
@@ -212,24 +212,24 @@ class _Check:
             self.slots.append(_Slot(revision, value, writer, reads))
 
     def _find_start(self, first: _Slot) -> None:
-        """A value at the start may have any revision: that of the earliest read which saw it."""
+        """Give the initial value the lowest observed revision, if the reads of that revision saw it."""
         lowest = min(self.reads)
         if lowest in self.writers or lowest > min(self.writers, default=NEVER):
             return
         if self._seen(self.reads[lowest]) == first.value:
             first.revision = lowest
-            self.sure = first.value not in self.infos and self.sure
+            self.is_exact = first.value not in self.infos and self.is_exact
 
     def _seen(self, reads: Sequence[Operation]) -> Hashable:
-        """The value of a revision of which no acknowledged change tells."""
+        """Return the value that reads saw at a revision without an acknowledged change."""
         for read in reads:
             code = self.code(read)
             if code[0] == "read" and len(code) > 1 and code[1] is not None:
                 return code[1]
         raise _UndecidedError
 
-    def give_writers(self) -> None:
-        """Lost writes for the revisions that nobody else made."""
+    def assign_writers(self) -> None:
+        """Assign indeterminate writes to the slots without a writer."""
         wanted: dict[Hashable, list[int]] = {}
         for at, slot in enumerate(self.slots):
             if at and slot.writer is None:
@@ -250,12 +250,12 @@ class _Check:
                 raise _Clash(why, read)
             self.spare[value] = len(infos) - len(places)
             if any(self.code(info)[0] == "cas" for info in infos):
-                self.sure = False
+                self.is_exact = False
             for at in places:
-                self._give(self.slots[at], self.slots[at - 1].value, infos)
+                self._assign(self.slots[at], self.slots[at - 1].value, infos)
 
-    def _give(self, slot: _Slot, before: Hashable, infos: list[Operation]) -> None:
-        """The first that fits; whether it was called in time is seen with all others' times."""
+    def _assign(self, slot: _Slot, before: Hashable, infos: list[Operation]) -> None:
+        """Assign the first write that fits the previous value; `check_times` checks its call later."""
         fitting = (info for info in infos if self.code(info)[0] == "write" or self.code(info)[1] == before)
         slot.writer = next(fitting, None)
         if slot.writer is None:
@@ -264,18 +264,18 @@ class _Check:
         self.given[slot.writer.invoke_index] = slot.revision
 
     def _first_returns(self) -> list[Operation | None]:
-        """Of each slot and all later ones, the fixed operation that returns first."""
+        """For each slot, return the fixed operation that returns first in it or in any later slot."""
         firsts: list[Operation | None] = [None] * (len(self.slots) + 1)
         for at in range(len(self.slots) - 1, -1, -1):
             here = [*self.slots[at].fixed, *(one for one in [firsts[at + 1]] if one is not None)]
             firsts[at] = min(here, key=_ret, default=None)
         return firsts
 
-    def look_at_values(self) -> None:
-        """Whether all saw what was there."""
+    def check_values(self) -> None:
+        """Check each read against its slot, and each cas against the previous slot."""
         for at, slot in enumerate(self.slots):
             for read in slot.reads:
-                self._look(read, slot)
+                self._check_read(read, slot)
             code = ("write",) if slot.writer is None else self.code(slot.writer)
             if slot.writer is not None and code[0] == "cas" and code[1] != self.slots[at - 1].value:
                 before = self.slots[at - 1]
@@ -294,7 +294,7 @@ class _Check:
             else f"written at revision {slot.revision} by {self.text(slot.writer)}"
         )
 
-    def _look(self, read: Operation, slot: _Slot) -> None:
+    def _check_read(self, read: Operation, slot: _Slot) -> None:
         code = self.code(read)
         if len(code) == 1 or (code[1] == slot.value) is (code[0] == "read"):
             return
@@ -303,8 +303,8 @@ class _Check:
         seen = f": {self.text(others[0])}" if others else ""
         raise _Clash(f"{self.text(read)} saw revision {slot.revision}, {where}{seen}", *others, read)
 
-    def look_at_times(self) -> None:
-        """Whether none returned before one of an earlier slot was called, nor before the change it saw."""
+    def check_times(self) -> None:
+        """Check that no operation returned before its slot's change, or anything in an earlier slot, was called."""
         latest: Operation | None = None
         for slot in self.slots:
             for operation in slot.fixed:
@@ -325,7 +325,7 @@ class _Check:
         )
 
     def place_loose(self) -> tuple[Operation, ...]:
-        """Puts those without a revision into slots; the order of all."""
+        """Place the loose operations into slots, and return the whole linearization."""
         slots = self.slots
         places = _Places(slots)
         latest_calls: list[int] = []
@@ -375,7 +375,7 @@ class _Check:
 
 
 class _Places:
-    """Where a read without a revision is possible, by the values of the slots alone."""
+    """Finds the slots whose values fit a loose operation."""
 
     def __init__(self, slots: Sequence[_Slot]) -> None:
         self._count = len(slots)

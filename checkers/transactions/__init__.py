@@ -1,15 +1,14 @@
-"""Transactions of a history, their micro-operations, and the verdict that anomalies among them add up to.
+"""The transactions of a history, their micro-operations, and the anomalies found among them.
 
 Rules of this module
     1. A transaction is a call whose value is a list of micro-operations ``[f, key, value]``, with ``f`` one of ``r``,
        ``append`` and ``w`` (Jepsen's ``:r`` and so on too). Any ``f`` of the operation is taken (``txn`` in ours).
-    2. Single operations count as transactions of one: ``append`` and ``read`` (or ``r``), ``write`` (or ``w``) of a
-       key. Dependency graphs of such histories are a check of linearizability that takes linear time. What they write
-       is the argument: an answer need not repeat it.
-    3. What a lost transaction has read is not known; what it has written is known from its invocation.
-    4. Keys are compared as values are (`checkers.history.values`): ``1`` and ``1.0`` are one key, ``true`` and
-       ``"1"`` others.
-       Where the operation has a key, as those of groups have, it is one of that.
+    2. A single ``append``, ``read`` (or ``r``) or ``write`` (or ``w``) counts as a transaction of one step. The
+       dependency graph of such a history checks linearizability in linear time. The written value is the argument,
+       which the response need not repeat.
+    3. The reads of an indeterminate transaction are unknown; its writes are taken from its invocation.
+    4. Keys are compared like values (`checkers.history.values`): ``1`` and ``1.0`` are one key, while ``true`` and
+       ``"1"`` are others. If the operation itself has a key, that qualifies the keys of its steps.
     5. Each value is written to a key once, since a value says which write is seen. A client may write it again after a
        definite failure (`without_retried`).
 """
@@ -29,7 +28,7 @@ from splitbrain.checkers.verdict.drawing import Figure
 
 Micro = tuple[str, Any, Any]  # f, key, value
 
-#: Operations that are transactions of one, and micro-operations.
+#: The canonical name of each micro-operation, which may also occur as an operation of its own.
 SINGLE = {"r": "r", "read": "r", "w": "w", "write": "w", "append": "append"}
 EVIDENCE_LINES = 20
 #: The end of the cause of a verdict on a history that breaks rule 5; `checkers.workloads.repeated_values` takes those.
@@ -39,7 +38,7 @@ _CHARS = 40
 
 
 class OtherKey(msgspec.Struct, frozen=True):
-    """A key that is neither a number nor a word: compared as a value, and told as JSON."""
+    """A key that is neither an integer nor a string. It is compared as a value, and printed as JSON."""
 
     value: Hashable
 
@@ -48,7 +47,7 @@ class OtherKey(msgspec.Struct, frozen=True):
 
 
 class Transaction(msgspec.Struct, frozen=True, gc=False):
-    """A call and what it did: for an ``ok`` as it was answered, else as it was asked."""
+    """A call and its steps: those of the completion if it is ``ok``, else those of the invocation."""
 
     call: Call
     ops: tuple[Micro, ...]
@@ -61,13 +60,13 @@ class Transaction(msgspec.Struct, frozen=True, gc=False):
 
 @dataclass(frozen=True, slots=True)
 class Anomaly:
-    """Something that some consistency model rules out.
+    """An instance of a phenomenon that some consistency model forbids.
 
     Attributes:
-        name: as `checkers.transactions.isolation` has it.
-        at: `Op.index` of the completion by which it shows.
-        lines: for people; the first is a sentence, the others go below it.
-        figure: the same as a picture, if it is a cycle.
+        name: its name in `checkers.transactions.isolation`.
+        at: `Op.index` of the completion that reveals it.
+        lines: a summary, followed by the details.
+        figure: a drawing, if it is a cycle.
     """
 
     name: str
@@ -78,17 +77,17 @@ class Anomaly:
 
 @dataclass(slots=True)
 class Anomalies:
-    """Anomalies by name, of each at most some examples, and how many there are."""
+    """The count and a few examples of each kind of anomaly."""
 
     examples: dict[str, list[Anomaly]] = field(default_factory=dict)
     counts: dict[str, int] = field(default_factory=dict)
 
     def add(self, name: str, at: int, *lines: str) -> None:
-        """Note an anomaly."""
+        """Record an anomaly that has no figure."""
         self.note(Anomaly(name, at, lines))
 
     def note(self, anomaly: Anomaly) -> None:
-        """The same of one that is made."""
+        """Count an anomaly, and keep it if its kind needs more examples."""
         self.counts[anomaly.name] = self.counts.get(anomaly.name, 0) + 1
         kept = self.examples.setdefault(anomaly.name, [])
         if len(kept) < _EXAMPLES:
@@ -99,16 +98,16 @@ def transactions_of(history: History) -> list[Transaction]:
     """All transactions, in the order of their invocations.
 
     Raises:
-        HistoryError: an operation that is no transaction.
+        HistoryError: an operation is not a transaction.
     """
     return [Transaction(call, ops_of(call, history)) for call in calls_of(history)]
 
 
 def ops_of(call: Call, history: History) -> tuple[Micro, ...]:
-    """What a call did, or was asked to do.
+    """Return the micro-operations of a call; for an ``ok`` call, with the values that it read.
 
     Raises:
-        HistoryError: it is no transaction.
+        HistoryError: the call is not a transaction.
     """
     if call.f in SINGLE:
         f = SINGLE[call.f]
@@ -139,17 +138,17 @@ def _no_transaction(call: Call, value: Any, history: History) -> HistoryError:
     )
 
 
-def without_retried(everyone: Sequence[Transaction]) -> list[Transaction]:
-    """The same without writes that certainly failed and were asked again, so that the value is of the last attempt."""
+def without_retried(transactions: Sequence[Transaction]) -> list[Transaction]:
+    """Remove failed writes that were retried, so that each value belongs to one attempt."""
     taken = {
         (key, hashable(value))
-        for one in everyone
+        for one in transactions
         if one.call.status != "fail"
         for f, key, value in one.ops
         if f != "r"
     }
     left = []
-    for one in everyone:
+    for one in transactions:
         if one.call.status == "fail":
             ops = []
             for f, key, value in one.ops:
@@ -158,13 +157,13 @@ def without_retried(everyone: Sequence[Transaction]) -> list[Transaction]:
                     ops.append((f, key, value))
                 if f != "r":
                     taken.add(wrote)
-            one = Transaction(one.call, tuple(ops))  # noqa: PLW2901 - the same one, shorter
+            one = Transaction(one.call, tuple(ops))  # noqa: PLW2901 - replaced by its shortened copy
         left.append(one)
     return left
 
 
 def shown(transaction: Transaction) -> str:
-    """A transaction in one line: where, whose, and what it did."""
+    """Format a transaction as one line: its indexes, its process and its steps."""
     ops = ", ".join(_shown_op(op, known=transaction.committed) for op in transaction.ops)
     node = f" on {transaction.call.complete.node}" if transaction.call.complete.node else ""
     state = "" if transaction.committed else f" ({transaction.call.status})"
@@ -179,7 +178,7 @@ def _shown_op(op: Micro, *, known: bool) -> str:
 
 
 def show_value(value: Any) -> str:
-    """A value for people; of a long list its end, of a long text its beginning."""
+    """Format a value for a message. A long list keeps its end, and a long string its beginning."""
     if isinstance(value, str):
         return value if len(value) <= _CHARS else value[: _CHARS - 3] + "..."
     if type(value) in (list, tuple) and len(value) > 8:

@@ -46,7 +46,7 @@ _ANOMALY = "causality-violation"
 
 def is_consistent(versions: Versions) -> bool:
     """Whether the columns alone show causal consistency, by rule 1; if not, `with_causality` decides and explains."""
-    if versions.lists or 1 in versions.odd:
+    if versions.lists or 1 in versions.anomalous:
         return False
     check = CausalCheck(versions)
     return len(versions.there) * check.sessions <= CLOCK_ENTRIES_MAX and check.is_consistent()
@@ -65,7 +65,7 @@ def with_causality(verdict: Verdict, history: History) -> Verdict:
     if violation is None:
         return verdict
     members, reasons = violation
-    described = [f"  {shown(order.everyone[node])}" for node in dict.fromkeys(members)]
+    described = [f"  {shown(order.transactions[node])}" for node in dict.fromkeys(members)]
     return replace(
         verdict,
         valid="invalid",
@@ -74,7 +74,7 @@ def with_causality(verdict: Verdict, history: History) -> Verdict:
             *(f"  {line}" for line in reasons),
             *described,
         )[:EVIDENCE_LINES],
-        at=(max(order.everyone[node].call.complete.index for node in members),),
+        at=(max(order.transactions[node].call.complete.index for node in members),),
         anomalies={**verdict.anomalies, _ANOMALY: 1},
         anomaly_names=(_ANOMALY,),
         violated=(MODEL,),
@@ -83,17 +83,17 @@ def with_causality(verdict: Verdict, history: History) -> Verdict:
 
 
 class _CausalOrder:
-    def __init__(self, everyone: Sequence[Transaction]) -> None:
-        self.everyone = everyone
+    def __init__(self, transactions: Sequence[Transaction]) -> None:
+        self.transactions = transactions
         self.writers: dict[tuple[Any, Hashable], int] = {
             (key, hashable(value)): node
-            for node, transaction in enumerate(everyone)
+            for node, transaction in enumerate(transactions)
             if transaction.call.status != "fail"
             for f, key, value in transaction.ops
             if f != "r"
         }
-        self.is_of_lists = any(f == "append" for transaction in everyone for f, _, _ in transaction.ops)
-        committed = [node for node, transaction in enumerate(everyone) if transaction.committed]
+        self.is_of_lists = any(f == "append" for transaction in transactions for f, _, _ in transaction.ops)
+        committed = [node for node, transaction in enumerate(transactions) if transaction.committed]
         read_from = [
             (writer, node) for node in committed for _, _, writers in self._reads(node) for writer in writers
         ]
@@ -110,7 +110,7 @@ class _CausalOrder:
     def _link_sessions(self) -> None:
         last: dict[int, int] = {}
         for node in self.nodes:
-            transaction = self.everyone[node]
+            transaction = self.transactions[node]
             process = transaction.call.process
             name = process if transaction.committed else (process, node)
             session = self.session_of[node] = self.sessions.setdefault(name, len(self.sessions))
@@ -124,7 +124,7 @@ class _CausalOrder:
     def _reads(self, node: int) -> Iterator[tuple[Any, Any, list[int]]]:
         """Yield the key and value of each read that shows other transactions, and the writers that it shows."""
         written = set()
-        for f, key, value in self.everyone[node].ops:
+        for f, key, value in self.transactions[node].ops:
             if f == "w":
                 written.add(key)
             elif f == "r" and key not in written:
@@ -141,7 +141,7 @@ class _CausalOrder:
             ]
         constraints: dict[tuple[int, int], tuple[int, Any]] = {}
         for node, clock in self._clocks(order):
-            for key, value, writers in self._reads(node) if self.everyone[node].committed else ():
+            for key, value, writers in self._reads(node) if self.transactions[node].committed else ():
                 for cause in self._last_writers(key, clock):
                     if cause in writers:
                         continue
@@ -195,4 +195,4 @@ class _CausalOrder:
         )
 
     def _span(self, node: int) -> str:
-        return self.everyone[node].call.span
+        return self.transactions[node].call.span

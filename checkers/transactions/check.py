@@ -1,10 +1,9 @@
-"""The check of transactions as a whole: from a history to a verdict, for lists and for registers.
+"""The transaction checker's entry points, shared by lists and registers.
 
 Theory of operation
-    What is wrong with single reads is found first. Then it is decided whether any order of versions fits the models
-    that were asked for. Where none does, the transactions that show it are looked at again, to say which of the weaker
-    models they break too. Where one does, the strongest model is tried as well: what is found then is allowed, and told
-    in a note.
+    Anomalies of single reads are found first. Then a search decides whether any version order satisfies the requested
+    models. If none does, the offending transactions are rechecked to find the weakest models that they violate. If one
+    does, the strongest model is checked too, and its anomalies are reported in a note as permitted.
 """
 
 from __future__ import annotations
@@ -84,11 +83,11 @@ _NAMES = {
     Kind.SERIAL: "G2-item",
 }
 _STRONGEST = Level(Kind.SERIAL, 2)
-_EXPLAINED_MAX = 20  # violations that are told in words
+_EXPLAINED_MAX = 20  # further violations are only counted
 
 
 def level_of(model: str) -> Level:
-    """Which circles a model forbids.
+    """Return the level that describes which cycles a model forbids.
 
     >>> level_of("strong-session-snapshot-isolation")
     Level(kind=<Kind.SNAPSHOT: 6>, extra=1)
@@ -101,37 +100,39 @@ def level_of(model: str) -> Level:
 
 
 class Data(Protocol):
-    """What lists and registers differ in; see `checkers.transactions.list_append.Lists`."""
+    """The part of the check that depends on the data type; see `checkers.transactions.list_append.Lists`."""
 
     write: str
 
-    def __init__(self, everyone: Sequence[Transaction], versions: Versions, findings: Anomalies) -> None: ...
+    def __init__(
+        self, transactions: Sequence[Transaction], versions: Versions, findings: Anomalies
+    ) -> None: ...
 
-    def look(self, place: int) -> None:
-        """Note what is wrong with what a transaction read."""
+    def check_reads(self, place: int) -> None:
+        """Record the anomalies in the reads of the transaction with this number."""
 
-    def look_at_keys(self) -> None:
-        """Note what is wrong with a key as a whole."""
+    def check_keys(self) -> None:
+        """Record the anomalies that concern a whole key."""
 
     def reason(self, edge: Edge, earlier: str, later: str) -> str:
-        """Why one transaction comes before another."""
+        """Explain a dependency, given the names of its two transactions."""
 
 
 def check_transactions(
     history: History, model: str, checker: str, data: type[Data], allow: str = "", seconds: float = math.inf
 ) -> Verdict:
-    """Whether a history of transactions fits consistency models.
+    """Check a history of transactions against one or more consistency models.
 
     Args:
-        history: of transactions.
+        history: the history to check.
         model: one of `checkers.transactions.isolation`; several are joined by ``+``.
-        checker: its name.
-        data: what the transactions read and write.
-        allow: anomalies that are no violation, joined by ``+``.
+        checker: the name of the checker, for the verdict.
+        data: the data type, lists or registers.
+        allow: anomalies to permit, joined by ``+``.
         seconds: CPU time after which the search for an order of versions gives up.
 
     Raises:
-        HistoryError: the history is none of such transactions.
+        HistoryError: an operation is not a transaction of that type.
         ValueError: there is no such model.
     """
     names = models_in(model)
@@ -155,12 +156,12 @@ def check_transactions(
             return replace(
                 read, checker=checker, model=" and ".join(names) if causal.MODEL in names else model
             )
-        everyone, versions = read
+        transactions, versions = read
         # Without real time, a serial order is slow to find.
         if has_real_time or not all(map(is_weak, levels)):
-            versions.perform()
+            versions.guess_order()
         searches = names != [causal.MODEL] or versions.lists
-        verdict = _Check(everyone, versions, bases, checker, data, {}).verdict(
+        verdict = _Check(transactions, versions, bases, checker, data, {}).verdict(
             notes=has_real_time, allowed=allowed, seconds=seconds, searches=searches
         )
         if causal.MODEL not in names:
@@ -183,9 +184,9 @@ def check_models(
     seconds: float = math.inf,
     searches: bool = True,
 ) -> list[Verdict]:
-    """The verdict of `check_transactions` for each of some models; the history is read once.
+    """Return the verdict of `check_transactions` for each model, reading the history only once.
 
-    Without `notes` nothing is said of what a model allows. Without `searches` only single reads are checked.
+    Without `notes`, permitted anomalies are not reported. Without `searches`, only single reads are checked.
     """
     for model in models:
         for one in models_in(model):
@@ -194,12 +195,12 @@ def check_models(
         read = _read(history, data.write)
         if isinstance(read, Verdict):
             return [replace(read, checker=checker, model=model) for model in models]
-        everyone, versions = read
-        versions.perform()
+        transactions, versions = read
+        versions.guess_order()
         known: _Known = {}
         return [
             _Check(
-                everyone,
+                transactions,
                 versions.copy() if place < len(models) else versions,
                 models_in(model),
                 checker,
@@ -226,30 +227,30 @@ def _read(history: History, write: str) -> tuple[Sequence[Transaction], Versions
 
 
 def _read_objects(history: History, write: str) -> tuple[Sequence[Transaction], Columns] | Verdict:
-    everyone = transactions_of(history)
-    if write == "append" and not any(f == "w" for one in everyone for f, _, _ in one.ops):
-        for one in everyone:
+    transactions = transactions_of(history)
+    if write == "append" and not any(f == "w" for one in transactions for f, _, _ in one.ops):
+        for one in transactions:
             if one.committed and any(
                 f == "r" and not isinstance(v, list | tuple | None) for f, _, v in one.ops
             ):
                 raise unknown_form(one.call, "reads that return a list or null")
-    columns = columns_of(everyone, write, history.initial)
-    if isinstance(columns, str):  # perhaps for a value that was written again
-        everyone = without_retried(everyone)
-        columns = columns_of(everyone, write, history.initial)
+    columns = columns_of(transactions, write, history.initial)
+    if isinstance(columns, str):  # a retry may have repeated a value
+        transactions = without_retried(transactions)
+        columns = columns_of(transactions, write, history.initial)
     if isinstance(columns, str):
-        return Verdict(valid="unknown", operations=len(everyone), cause=columns)
-    return everyone, columns
+        return Verdict(valid="unknown", operations=len(transactions), cause=columns)
+    return transactions, columns
 
 
-#: How some transactions alone break a level, or None.
+#: A cache of `broken_at`, by transactions and level.
 _Known = dict[tuple[tuple[int, ...], Level], Violation | None]
 
 
 class _Check:
     def __init__(
         self,
-        everyone: Sequence[Transaction],
+        transactions: Sequence[Transaction],
         versions: Versions,
         models: Sequence[str],
         checker: str,
@@ -257,12 +258,12 @@ class _Check:
         known: _Known,
     ) -> None:
         self.known = known
-        self.everyone = everyone
+        self.transactions = transactions
         self.versions = versions
         self.models = models
         self.checker = checker
         self.findings = Anomalies()
-        self.data = data(everyone, versions, self.findings)
+        self.data = data(transactions, versions, self.findings)
         self.meter = Meter(STEPS_MAX)
 
     def verdict(
@@ -273,13 +274,13 @@ class _Check:
         seconds: float = math.inf,
         searches: bool = True,
     ) -> Verdict:
-        """The whole check."""
+        """Check single reads, and then cycles."""
         self.meter.deadline_s = time.process_time() + seconds
-        wrong = indexes_of(self.versions.odd, 1)
+        wrong = indexes_of(self.versions.anomalous, 1)
         for place in wrong:
-            self.data.look(place)
+            self.data.check_reads(place)
         if wrong:
-            self.data.look_at_keys()
+            self.data.check_keys()
         ruled_out = frozenset[str]().union(*map(forbids, self.models)) - allowed
         try:
             return self._verdict_by_cycles(ruled_out, allowed, notes=notes, searches=searches)
@@ -344,7 +345,7 @@ class _Check:
         return replace(verdict, valid="unknown", cause=cause)
 
     def _look_for_allowed(self) -> None:
-        """Note what only stronger models forbid, as far as it is found soon."""
+        """Record the anomalies that only stronger models forbid, within a tenth of the step limit."""
         try:
             self._explain(
                 violations(self.versions, _STRONGEST, Meter(STEPS_MAX // 10, self.meter.deadline_s)),
@@ -354,13 +355,13 @@ class _Check:
             return
 
     def _explain(self, found: Sequence[Violation], ruled_out: frozenset[str]) -> None:
-        """Note the weakest levels that each violation breaks, and its own unless one of them is ruled out."""
+        """Record the weakest levels that each violation breaks. If all of those are permitted, also record its own."""
         for number, violation in enumerate(found):
             if number >= _EXPLAINED_MAX:
                 name = self._name(violation)
                 self.findings.counts[name] = self.findings.counts.get(name, 0) + 1
                 continue
-            from splitbrain.checkers.transactions.cycle_report import told  # noqa: PLC0415 - imports the drawing code
+            from splitbrain.checkers.transactions.cycle_report import cycle_anomaly  # noqa: PLC0415 - imports the drawing code
 
             weakest = list(self._weakest(violation))
             if ruled_out and not any(self._name(broken) in ruled_out for broken in weakest):
@@ -368,12 +369,14 @@ class _Check:
             keys = self.versions.columns.keys
             for broken in weakest:
                 name = self._name(broken)
-                self.findings.note(told(name, broken.proof, self.everyone, self.data.reason, keys))
+                self.findings.note(
+                    cycle_anomaly(name, broken.proof, self.transactions, self.data.reason, keys)
+                )
 
     def _weakest(self, violation: Violation) -> Iterable[Violation]:
-        """The same transactions at the weakest levels that they break."""
+        """Recheck the transactions of a violation, and return their violations of the weakest levels."""
         if len(violation.members) > PART_MAX // 2:
-            return [replace(violation, level=_level_of_circle(violation))]
+            return [replace(violation, level=_level_of_cycle(violation))]
         found: list[Violation] = []
         for extra in range(violation.level.extra + 1):
             for kind in Kind:
@@ -423,7 +426,7 @@ class _Check:
             "checker": self.checker,
             "model": names,
             "algorithm": "dependency graph",
-            "operations": len(self.everyone),
+            "operations": len(self.transactions),
             "keys": keys,
             "notes": tuple(notes),
             "anomalies": dict(sorted(self.findings.counts.items())),
@@ -454,7 +457,7 @@ class _Check:
             return (
                 "the search for a valid order of the writes ran out of time; raise the limit with --seconds"
             )
-        spans = [self.everyone[place].call.span for place in undecided.members[:3]]
+        spans = [self.transactions[place].call.span for place in undecided.members[:3]]
         more = ", ..." if len(undecided.members) > 3 else ""
         subject = (
             f"{len(undecided.members)} transactions ({', '.join(spans)}{more})" if spans else "the history"
@@ -465,10 +468,10 @@ class _Check:
         )
 
 
-def _level_of_circle(violation: Violation) -> Level:
-    """The weakest level that forbids a circle, by the kinds of its steps; for one that rests on no others.
+def _level_of_cycle(violation: Violation) -> Level:
+    """Return the weakest level that forbids the violation's cycle, judging by the kinds of its edges.
 
-    It is never stronger than the level that the violation is of.
+    The result is never stronger than the violation's own level, which a proof of several cycles keeps.
     """
     if len(violation.proof) > 1:
         return violation.level
@@ -477,7 +480,7 @@ def _level_of_circle(violation: Violation) -> Level:
 
 
 def _by_steps(violation: Violation) -> Level:
-    kinds = [edge.kind for edge in violation.proof[0].circle]
+    kinds = [edge.kind for edge in violation.proof[0].cycle]
     extra = 2 if REALTIME in kinds else int(PROCESS in kinds)
     missed = kinds.count(RW)
     if missed < 2:
@@ -487,7 +490,7 @@ def _by_steps(violation: Violation) -> Level:
 
 
 def _implies(weaker: Level, level: Level) -> bool:
-    """Whether who breaks the one breaks the other, in a way that is not worth telling."""
+    """Whether a violation of `weaker` implies one of `level`, which then need not be reported."""
     if weaker.extra > level.extra or weaker.kind > level.kind:
         return False
     if weaker.kind == Kind.MONOTONIC:

@@ -1,8 +1,8 @@
-"""Transactions as columns of integers, and the versions that they had of each key.
+"""Transactions as columns of integers, with the versions that they read and wrote.
 
 Rules of this module
-    1. What stands in the columns is as `checkers.compiled.passes` has it.
-    2. What a transaction of unknown outcome has read is not known, and is left out.
+    1. `checkers.compiled.passes` defines the encoding.
+    2. The reads of a transaction that did not commit are left out.
 """
 
 from __future__ import annotations
@@ -39,14 +39,14 @@ class Columns(msgspec.Struct):
     """Transactions, in the order of their calls.
 
     Attributes:
-        status, call, ret, process: of each; ``ret`` is `NEVER` where it precedes nothing, and processes are
-            numbered from 0.
-        op_start: where the operations of each begin; one more at the end.
+        status, call, ret, process: one entry for each transaction. ``ret`` is `NEVER` if it is indeterminate, and
+            processes are numbered from 0.
+        op_start: the offset of each transaction's first operation, followed by the total.
         op_kind, op_key: `READ` or `WRITE`, and the number of the key.
-        op_at: of a write its version; of the read of a register the version, `INITIAL` or `NO_WRITER`; of the read of
-            a list where it begins among the `elements`, and ``op_size`` is how many there are.
-        by, of, last: of each version the writer, the key, and whether it is the last that the writer wrote to it.
-        keys: their names.
+        op_at: for a write, its version. For a register read, the version, `INITIAL` or `NO_WRITER`. For a list read,
+            its offset in `elements`; ``op_size`` is then its length.
+        by, of, last: for each version, its writer, its key, and whether it is that writer's last write of the key.
+        keys: the keys, by number.
     """
 
     status: Column
@@ -73,44 +73,44 @@ class Columns(msgspec.Struct):
             self._numbers = {name: n for n, name in enumerate(self.keys)}
         return self._numbers[key]
 
-    def value(self, everyone: Sequence[Transaction], version: int) -> Any:
-        """What was written to make a version; versions have numbers in the order in which they were written."""
+    def value(self, transactions: Sequence[Transaction], version: int) -> Any:
+        """Return the value of a version. Versions are numbered by transaction, and then by step."""
         writer = self.by[version]
-        wrote = [value for f, _, value in everyone[writer].ops if f != "r"]
+        wrote = [value for f, _, value in transactions[writer].ops if f != "r"]
         return wrote[version - bisect_left(self.by, writer)]
 
-    def version(self, everyone: Sequence[Transaction], number: int, value: Any) -> int | None:
-        """The version that a value (in the form in which values are compared) makes of a key; None for none."""
+    def version(self, transactions: Sequence[Transaction], number: int, value: Any) -> int | None:
+        """Return the version of a key that has this canonical value, or None."""
         if not self._versions:
             for version, of in enumerate(self.of):
                 self._versions.setdefault(of, []).append(version)
         if number not in self._by_value:
             versions = reversed(self._versions.get(number, ()))
-            self._by_value[number] = {hashable(self.value(everyone, one)): one for one in versions}
+            self._by_value[number] = {hashable(self.value(transactions, one)): one for one in versions}
         return self._by_value[number].get(value)
 
 
 def columns_of(  # noqa: C901
-    everyone: Sequence[Transaction], write: str, initial: Any = None
+    transactions: Sequence[Transaction], write: str, initial: Any = None
 ) -> Columns | str:
-    """The columns of transactions that read, and write by `write`; a sentence where that cannot be done.
+    """Encode transactions as columns, or return the reason why they cannot be checked.
 
     Args:
-        everyone: the transactions.
+        transactions: the transactions.
         write: ``append`` for lists, ``w`` for registers.
-        initial: the value with which registers begin.
+        initial: the initial value of registers.
     """
     processes: dict[int, int] = {}
     columns = Columns(
-        array("q", (_STATUS[one.call.status] for one in everyone)),
-        array("q", (one.call.call for one in everyone)),
-        array("q", (NEVER if one.call.ret is None else one.call.ret for one in everyone)),
-        array("q", (processes.setdefault(one.call.process, len(processes)) for one in everyone)),
+        array("q", (_STATUS[one.call.status] for one in transactions)),
+        array("q", (one.call.call for one in transactions)),
+        array("q", (NEVER if one.call.ret is None else one.call.ret for one in transactions)),
+        array("q", (processes.setdefault(one.call.process, len(processes)) for one in transactions)),
     )
     keys: dict[Any, int] = {}
     versions: dict[tuple[int, Any], int] = {}
     first = None if write == "append" else hashable(initial)
-    for t, one in enumerate(everyone):
+    for t, one in enumerate(transactions):
         last: dict[int, int] = {}
         for f, key, value in one.ops:
             if f == "r" and not one.committed:
@@ -134,7 +134,7 @@ def columns_of(  # noqa: C901
         for place in last.values():
             columns.last[place] = 1
     columns.keys = list(keys)
-    for one in everyone:
+    for one in transactions:
         _operations(columns, one, keys, versions, first, lists=write == "append")
     return columns
 

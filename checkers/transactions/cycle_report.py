@@ -1,4 +1,4 @@
-"""Circles of transactions in words and as a picture: who they are of, and why each must come before the next."""
+"""Explains a dependency cycle in text and as a figure: its transactions, and why each precedes the next."""
 
 from __future__ import annotations
 
@@ -21,20 +21,20 @@ _MEMBERS_MAX = 12
 _OTHERS_MAX = 3
 
 
-def told(
-    name: str, proof: Sequence[Step], everyone: Sequence[Transaction], reason: Reason, keys: Sequence[Any]
+def cycle_anomaly(
+    name: str, proof: Sequence[Step], transactions: Sequence[Transaction], reason: Reason, keys: Sequence[Any]
 ) -> Anomaly:
-    """An anomaly with a line for each step of its circle, and for what the order of versions in it rests on.
+    """Build an anomaly with a line for each edge of its cycle, and for the version order that it assumes.
 
     Args:
-        name: of the anomaly.
-        proof: circles, of which the last one is the anomaly; see `checkers.transactions.parts`.
-        everyone: all transactions.
-        reason: tells a dependency.
+        name: the name of the anomaly.
+        proof: cycles, of which the last one is the anomaly; see `checkers.transactions.parts`.
+        transactions: all transactions.
+        reason: explains a dependency.
         keys: the keys, by the numbers that edges use.
     """
-    main = _turned(proof[-1].circle)
-    others = (edge for step in reversed(proof[:-1]) for edge in step.circle)
+    main = _rotated(proof[-1].cycle)
+    others = (edge for step in reversed(proof[:-1]) for edge in step.cycle)
     members = list(dict.fromkeys(edge.first for edge in (*main, *others)))
     names = {place: f"T{number}" for number, place in enumerate(members, 1)}
     lines = [f"cycle {_arrows(main, names)}"]
@@ -42,85 +42,89 @@ def told(
         lines[0] = f"cycle {_arrows(main[:_MEMBERS_MAX], names).rpartition(' ')[0]} ... ({len(main)} steps)"
     if len(proof) > 1:
         lines[0] += " (the reads do not reveal the order of the writes, but every order gives a cycle)"
-    lines += [f"{names[place]} = {shown(everyone[place])}" for place in members[:_MEMBERS_MAX]]
+    lines += [f"{names[place]} = {shown(transactions[place])}" for place in members[:_MEMBERS_MAX]]
     known: set[Edge] = set()
     for edge in main[:_MEMBERS_MAX]:
         known.add(edge)
         condition = " (in the assumed order of writes)" if len(proof) > 1 and edge.kind in (WW, RW) else ""
-        why = _why(edge, names, everyone, reason)
+        why = _explain_edge(edge, names, transactions, reason)
         lines.append(f"{names[edge.first]} precedes {names[edge.second]}: {why}{condition}")
     settled = [step for step in proof[:-1] if step.choice is not None]
     for step in settled[::-1][:_OTHERS_MAX]:
-        lines += _settled(step, names, known, everyone, reason, key=_contested_key(step, everyone, keys))
+        lines += _explain_choice(
+            step, names, known, transactions, reason, key=_contested_key(step, transactions, keys)
+        )
     if len(settled) > _OTHERS_MAX:
         lines.append(
             f"the order of {counted(len(settled) - _OTHERS_MAX, 'more pair')} of writes is derived in "
             "the same way (not shown)"
         )
-    at = max(everyone[place].call.complete.index for place in members)
-    return Anomaly(name, at, tuple(lines), _figure(name, main, names, everyone, reason))
+    at = max(transactions[place].call.complete.index for place in members)
+    return Anomaly(name, at, tuple(lines), _figure(name, main, names, transactions, reason))
 
 
-def _turned(circle: Sequence[Edge]) -> Sequence[Edge]:
-    """The circle from an anti-dependency on, of the earliest transaction that can begin it."""
-    starts = [n for n, edge in enumerate(circle) if edge.kind == RW] or range(len(circle))
-    start = min(starts, key=lambda n: circle[n].first)
-    return [*circle[start:], *circle[:start]]
+def _rotated(cycle: Sequence[Edge]) -> Sequence[Edge]:
+    """Rotate a cycle to start at its earliest anti-dependency, or else at its earliest transaction."""
+    starts = [n for n, edge in enumerate(cycle) if edge.kind == RW] or range(len(cycle))
+    start = min(starts, key=lambda n: cycle[n].first)
+    return [*cycle[start:], *cycle[:start]]
 
 
 def _arrows(cycle: Sequence[Edge], names: dict[int, str]) -> str:
     return "".join(f"{names[edge.first]} -[{edge.name}]-> " for edge in cycle) + names[cycle[0].first]
 
 
-def _contested_key(step: Step, everyone: Sequence[Transaction], keys: Sequence[Any]) -> Any:
+def _contested_key(step: Step, transactions: Sequence[Transaction], keys: Sequence[Any]) -> Any:
     """Return a key that both transactions of the step's choice wrote, preferably one that its cycle depends on."""
     assert step.choice is not None
-    first, second = ([key for f, key, _ in everyone[place].ops if f != "r"] for place in step.choice)
+    first, second = ([key for f, key, _ in transactions[place].ops if f != "r"] for place in step.choice)
     in_cycle = [
-        keys[edge.why] for edge in step.circle if edge.kind in (WW, RW) and edge.second == step.choice[1]
+        keys[edge.why] for edge in step.cycle if edge.kind in (WW, RW) and edge.second == step.choice[1]
     ]
     return next(key for key in (*in_cycle, *first) if key in first and key in second)
 
 
-def _settled(
+def _explain_choice(
     step: Step,
     names: dict[int, str],
     known: set[Edge],
-    everyone: Sequence[Transaction],
+    transactions: Sequence[Transaction],
     reason: Reason,
     *,
     key: Any,
 ) -> list[str]:
-    """Why one of two transactions wrote first: the other way round there is a circle as well."""
+    """Explain why one of two transactions wrote first: the opposite order also gives a cycle."""
     assert step.choice is not None
     later, earlier = (names[place] for place in step.choice)
     lines = [
         (
             f"this example assumes that {earlier} wrote key {key} before {later} did. The opposite order "
-            f"gives an alternative cycle: {_arrows(step.circle, names)}"
+            f"gives an alternative cycle: {_arrows(step.cycle, names)}"
         )
     ]
-    for edge in step.circle:
+    for edge in step.cycle:
         if edge not in known and edge.kind not in (WW, RW):
             known.add(edge)
-            why = _why(edge, names, everyone, reason)
+            why = _explain_edge(edge, names, transactions, reason)
             lines.append(
                 f"in the alternative cycle, {names[edge.first]} precedes {names[edge.second]}: {why}"
             )
     return lines
 
 
-def _why(edge: Edge, names: dict[int, str], everyone: Sequence[Transaction], reason: Reason) -> str:
-    first, second = everyone[edge.first], everyone[edge.second]
+def _explain_edge(
+    edge: Edge, names: dict[int, str], transactions: Sequence[Transaction], reason: Reason
+) -> str:
+    first, second = transactions[edge.first], transactions[edge.second]
     if edge.kind == REALTIME:
-        return _in_time(first.call, second.call, names[edge.first], names[edge.second])
+        return _explain_real_time(first.call, second.call, names[edge.first], names[edge.second])
     if edge.kind in (WW, WR, RW):
         return reason(edge, names[edge.first], names[edge.second])
     return f"process {first.call.process} ran them in this order"
 
 
-def _in_time(first: Call, second: Call, earlier: str, later: str) -> str:
-    """That one ended before the other began, by times if these tell: a history may have none, or of several clocks."""
+def _explain_real_time(first: Call, second: Call, earlier: str, later: str) -> str:
+    """Explain a real-time edge by timestamps, or by indexes if timestamps are missing or disagree."""
     ended, began = first.complete, second.invoke
     if ended.time_ns < began.time_ns:
         digits = 3 if began.time_ns // 1_000_000 > ended.time_ns // 1_000_000 else 9
@@ -129,13 +133,17 @@ def _in_time(first: Call, second: Call, earlier: str, later: str) -> str:
 
 
 def _figure(
-    name: str, circle: Sequence[Edge], names: dict[int, str], everyone: Sequence[Transaction], reason: Reason
+    name: str,
+    cycle: Sequence[Edge],
+    names: dict[int, str],
+    transactions: Sequence[Transaction],
+    reason: Reason,
 ) -> Figure:
     """Draw the transactions of a cycle over time, under their names in the text, with an arrow for each step."""
-    members = sorted({place for edge in circle for place in (edge.first, edge.second)})
+    members = sorted({place for edge in cycle for place in (edge.first, edge.second)})
     boxes = []
     for place in members:
-        one = everyone[place]
+        one = transactions[place]
         text = shown(one).partition(": ")[2]
         call = one.call
         boxes.append(
@@ -143,13 +151,13 @@ def _figure(
         )
     arrows = [
         Arrow(
-            everyone[edge.first].call.invoke.index,
-            everyone[edge.second].call.invoke.index,
+            transactions[edge.first].call.invoke.index,
+            transactions[edge.second].call.invoke.index,
             _ARROWS[edge.kind],
-            _why(edge, names, everyone, reason),
+            _explain_edge(edge, names, transactions, reason),
             in_circle=True,
         )
-        for edge in circle
+        for edge in cycle
     ]
     return Figure(
         f"{name}: each of these transactions must come before the next",

@@ -21,7 +21,7 @@ from splitbrain.checkers.transactions.graph import KIND_NAMES
 
 
 class Edge(msgspec.Struct, frozen=True):
-    """One step of a cycle: transaction `first` before `second`, for a kind of reason, about `why`."""
+    """A dependency: transaction `first` precedes `second`. For ww, wr and rw, `why` is the number of the key."""
 
     first: int
     second: int
@@ -30,5 +30,5 @@ class Edge(msgspec.Struct, frozen=True):
 
     @property
     def name(self) -> str:
-        """What Adya calls it."""
+        """The short name of its kind, such as ``ww``."""
         return KIND_NAMES[self.kind]

@@ -25,13 +25,13 @@ KIND_NAMES = {WW: "ww", WR: "wr", RW: "rw", PROCESS: "process", REALTIME: "realt
 
 
 def sorted_by(out: dict[int, list[int]]) -> list[int]:
-    """The nodes so that each comes after those that lead to it; without those on circles and behind them."""
+    """Sort the nodes topologically, leaving out those that are on a cycle or reachable from one."""
     degree = dict.fromkeys(out, 0)
     for others in out.values():
         for other in others:
             degree[other] += 1
     order = [node for node, count in degree.items() if not count]
-    for node in order:  # grows while it is gone through
+    for node in order:  # grows during the loop
         for other in out[node]:
             degree[other] -= 1
             if not degree[other]:

@@ -8,7 +8,7 @@ Theory of operation
 
     read-uncommitted             no cycle of writes (G0)
     read-committed               no aborted, intermediate or circular information (G1a, G1b, G1c)
-    monotonic-atomic-view        and who has seen one write of a transaction misses none from then on (OTV)
+    monotonic-atomic-view        and after reading one write of a transaction, a reader misses none of them (OTV)
     read-atomic                  and a transaction sees its own writes (internal), and of another one all or nothing
                                  (fractured-read)
     cursor-stability             read-committed without lost updates
@@ -73,7 +73,7 @@ MODELS: Mapping[str, frozenset[str]] = {
     **{f"strong-{name}": _with(found, ("-process", "-realtime")) for name, found in _PLAIN.items()},
     "strong-serializable": _with(_SER, ("-process", "-realtime")) | {"PL-SS-cycle-exists"},
 }
-"""What each model rules out, the weaker ones first."""
+"""The anomalies that each model forbids, weaker models first."""
 
 ANOMALIES = MODELS["strong-serializable"]
 

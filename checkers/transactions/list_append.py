@@ -4,25 +4,24 @@ Theory of operation
     Every element is appended once, so a list that was read tells the order of all the versions before it: the
     longest list read of each key is the key's version order (Kingsbury and Alvaro, "Elle", VLDB 2020). From it:
 
-    ww   who appended an element    before  who appended the next one
-    wr   who appended the last one of a list  before  who read that list
-    rw   who read a list            before  who appended the element that comes next
+    ww   the appender of an element             precedes  the appender of the next one
+    wr   the appender of a list's last element  precedes  the reader of that list
+    rw   the reader of a list                   precedes  the appender of the next element
 
-    An element that was appended for certain and is in no list that was read comes after the longest list. Elle leaves
-    this out; it finds acknowledged writes that are gone. Where several transactions appended such elements to a key,
-    their order is open, and all orders are tried (`checkers.transactions.violations`). A transaction of
-    unknown outcome has
-    happened, as a whole, if anything of it was read.
+    A committed element that no read contains follows the longest list. Elle omits this rule, which finds lost
+    acknowledged writes. If several transactions appended such elements to a key, all their orders are tried
+    (`checkers.transactions.violations`). An indeterminate transaction took effect, as a whole, if any of its elements
+    was read.
 
-    Beside circles, single reads can be wrong: of elements of failed transactions (G1a), of lists between two appends
-    of one transaction (G1b), of lists that no order explains (incompatible-order; also one with two elements of one
-    transaction the other way round), with an element twice (duplicate-elements) or of nobody (unexpected-element),
-    against what the transaction itself did before (internal) or only does later (future-read). A committed append
-    behind an aborted one is a dirty-update.
+    A single read is anomalous if it shows an element of a failed transaction (G1a), a state between two appends of one
+    transaction (G1b), an order that contradicts another read or the appender's own order (incompatible-order), an
+    element twice (duplicate-elements), or one that was never appended (unexpected-element). It must also agree with the
+    transaction's earlier steps (internal), and not show its later ones (future-read). A committed append after an
+    aborted one is a dirty-update.
 
 Rules of this module
-    1. Exact, provided that elements are unique in a key: what is reported cannot have happened in a system of the
-       model, and what is valid can. Where the history itself appends an element twice, the answer is ``unknown``.
+    1. The check is sound and complete if the elements of a key are unique. If the history appends an element twice, the
+       verdict is ``unknown``.
 """
 
 from __future__ import annotations
@@ -53,26 +52,26 @@ def check_list_append(
 
 
 class Lists:
-    """What is particular of lists: how single reads can be wrong, and why one transaction comes before another."""
+    """Finds the anomalies of single reads of lists, and explains their dependencies."""
 
     write = "append"
 
-    def __init__(self, everyone: Sequence[Transaction], versions: Versions, findings: Anomalies) -> None:
-        self.everyone = everyone
+    def __init__(self, transactions: Sequence[Transaction], versions: Versions, findings: Anomalies) -> None:
+        self.transactions = transactions
         self.versions = versions
         self.findings = findings
         self._longest: dict[int, tuple[int, list[Any]]] = {}
 
     # -- single reads -----------------------------------------------------------------------------------------
 
-    def look(self, place: int) -> None:
-        """Note what is wrong with what a transaction read, or with how its appends stand."""
-        one = self.everyone[place]
+    def check_reads(self, place: int) -> None:
+        """Record the anomalies in a transaction's reads, and in the order of its appends."""
+        one = self.transactions[place]
         self._own_order(place)
         if not one.committed:
             return
         known: dict[Any, list[Any]] = {}  # the whole list, once it has been read
-        mine: dict[Any, list[Any]] = {}  # what was appended before anything was read
+        mine: dict[Any, list[Any]] = {}  # appends before the key's first read
         for at, (f, key, value) in enumerate(one.ops):
             if f == "append":
                 (known if key in known else mine).setdefault(key, []).append(value)
@@ -89,15 +88,15 @@ class Lists:
             self._external(place, key, [hashable(element) for element in there], later)
 
     def _internal(self, one: Transaction, key: Any, there: list[Any], expected: list[Any], how: str) -> None:
-        told = (
+        message = (
             f"a transaction read key {key} as {show_value(there)}, but after its own earlier operations the list "
             f"{how}{show_value(expected)}"
         )
-        self._note("internal", one, told)
+        self._note("internal", one, message)
 
     def _external(self, place: int, key: Any, elements: list[Any], later: set[Any]) -> None:
-        """Look at a list and at who appended its elements."""
-        one = self.everyone[place]
+        """Check a list that was read against the writers of its elements; `later` are the reader's later appends."""
+        one = self.transactions[place]
         number = self._number(key)
         if len(set(elements)) != len(elements):
             again = next(e for n, e in enumerate(elements) if e in elements[:n])
@@ -123,11 +122,11 @@ class Lists:
                     "appended that element",
                 )
             elif by.call.status == "fail":
-                told = (
+                message = (
                     f"a transaction read {show_value(element)} from key {key}, but the transaction that "
                     "appended it failed"
                 )
-                self._note("G1a", one, told, by)
+                self._note("G1a", one, message, by)
         self._incompatible(place, key, number, elements)
         while elements and self._writer(number, elements[-1]) is one:
             elements = elements[:-1]
@@ -135,23 +134,23 @@ class Lists:
         if by is not None:
             final = hashable(_appended(by, key)[-1])
             if final != elements[-1]:
-                told = (
+                message = (
                     f"a read of key {key} ends with {show_value(elements[-1])}, but the transaction that appended it "
                     f"went on to append {show_value(final)}"
                 )
-                self._note("G1b", one, told, by)
+                self._note("G1b", one, message, by)
 
     def _incompatible(self, place: int, key: Any, number: int, elements: list[Any]) -> None:
         longest, order = self.longest(number)
         if order[: len(elements)] != elements:
-            one, other = self.everyone[place], self.everyone[longest]
+            one, other = self.transactions[place], self.transactions[longest]
             at = max(one.call.complete.index, other.call.complete.index)
-            told = f"no order of the appends to key {key} explains both reads"
-            self.findings.add("incompatible-order", at, told, shown(one), shown(other))
+            message = f"no order of the appends to key {key} explains both reads"
+            self.findings.add("incompatible-order", at, message, shown(one), shown(other))
 
     def _own_order(self, place: int) -> None:
-        """Whether what a transaction appended stands in the longest list in its own order, and whole up to there."""
-        v, one = self.versions, self.everyone[place]
+        """Check that the longest list has a prefix of the transaction's appends, in their order."""
+        v, one = self.versions, self.transactions[place]
         for key in dict.fromkeys(of for f, of, _ in one.ops if f == "append"):
             number = self._number(key)
             row = v.row[v.row_start[number] : v.row_start[number + 1]]
@@ -167,20 +166,24 @@ class Lists:
                     break
 
     def _displaced(self, key: Any, number: int, one: Transaction, version: int, where: str) -> None:
-        longest = self.everyone[self.longest(number)[0]]
+        longest = self.transactions[self.longest(number)[0]]
         reason = (
             "it was appended later"
             if where.startswith("before")
             else "the same transaction appended that element earlier"
         )
-        told = f"in a read of key {key}, {show_value(self.value(version))} appears {where}, although {reason}"
-        self.findings.add("incompatible-order", longest.call.complete.index, told, shown(one), shown(longest))
+        message = (
+            f"in a read of key {key}, {show_value(self.value(version))} appears {where}, although {reason}"
+        )
+        self.findings.add(
+            "incompatible-order", longest.call.complete.index, message, shown(one), shown(longest)
+        )
 
-    def look_at_keys(self) -> None:
-        """Note committed appends that stand behind aborted ones, once for each key."""
+    def check_keys(self) -> None:
+        """Record the first committed append that follows an aborted one, for each key."""
         for number, key in enumerate(self.versions.columns.keys):
             place = self.versions.longest[number]
-            if place < 0 or not self.versions.odd[place]:
+            if place < 0 or not self.versions.anomalous[place]:
                 continue
             aborted: Any = None
             for element in self.longest(number)[1]:
@@ -188,52 +191,52 @@ class Lists:
                 if by is not None and by.call.status == "fail":
                     aborted = element
                 elif by is not None and aborted is not None:
-                    told = (
+                    message = (
                         f"in key {key}, the element {show_value(element)} follows {show_value(aborted)}, "
                         "which a failed transaction appended"
                     )
-                    self._note("dirty-update", self.everyone[place], told, by)
+                    self._note("dirty-update", self.transactions[place], message, by)
                     break
 
-    def _note(self, name: str, one: Transaction, sentence: str, other: Transaction | None = None) -> None:
-        lines = [sentence, shown(one), *([shown(other)] if other is not None else [])]
+    def _note(self, name: str, one: Transaction, message: str, other: Transaction | None = None) -> None:
+        lines = [message, shown(one), *([shown(other)] if other is not None else [])]
         self.findings.add(name, one.call.complete.index, *lines)
 
-    # -- who appended what --------------------------------------------------------------------------------------
+    # -- writers of elements ------------------------------------------------------------------------------------
 
     def _number(self, key: Any) -> int:
         return self.versions.columns.number(key)
 
     def value(self, version: int) -> Any:
-        """The element that makes a version."""
-        return self.versions.columns.value(self.everyone, version)
+        """Return the element whose append created a version."""
+        return self.versions.columns.value(self.transactions, version)
 
     def _writer(self, number: int, element: Any) -> Transaction | None:
-        version = self.versions.columns.version(self.everyone, number, element)
-        return None if version is None else self.everyone[self.versions.by[version]]
+        version = self.versions.columns.version(self.transactions, number, element)
+        return None if version is None else self.transactions[self.versions.by[version]]
 
     def longest(self, number: int) -> tuple[int, list[Any]]:
-        """Who read the longest list of a key, and that list."""
+        """Return the reader of a key's longest list, and that list."""
         if number not in self._longest:
             place = self.versions.longest[number]
             key = self.versions.columns.keys[number]
-            self._longest[number] = place, max(_reads(self.everyone[place], key), key=len)
+            self._longest[number] = place, max(_reads(self.transactions[place], key), key=len)
         return self._longest[number]
 
-    # -- words ------------------------------------------------------------------------------------------------
+    # -- explanations -----------------------------------------------------------------------------------------
 
     def reason(self, edge: Edge, earlier: str, later: str) -> str:
-        """Why one transaction comes before another, by elements of which it is true."""
-        first, second = self.everyone[edge.first], self.everyone[edge.second]
+        """Explain a dependency by the elements that prove it, given the names of its two transactions."""
+        first, second = self.transactions[edge.first], self.transactions[edge.second]
         key = self.versions.columns.keys[edge.why]
-        wrote, writes = _by_form(first, key), _by_form(second, key)
+        wrote, writes = _appended_by_canonical_form(first, key), _appended_by_canonical_form(second, key)
         if edge.kind == WW:
             one, other = self._neighbours(edge, wrote, writes)
-            told = (
+            message = (
                 f"{earlier} appended {show_value(one)} to key {key}, and {later} appended "
                 f"{show_value(other)} after it"
             )
-            return f"{told}{self._how_known(edge, one, other)}"
+            return f"{message}{self._how_known(edge, one, other)}"
         if edge.kind == WR:
             seen = set().union(*_reads(second, key))
             last = next(value for element, value in reversed(wrote.items()) if element in seen)
@@ -252,17 +255,17 @@ class Lists:
         )
 
     def _how_known(self, edge: Edge, earlier: Any, later: Any) -> str:
-        """Whose read tells that an element came later; "" where the two transactions show it themselves."""
+        """Name the read that shows the order of two elements; "" if it is in one of the edge's transactions."""
         if self.versions.longest[edge.why] < 0:
             return ""
         place, order = self.longest(edge.why)
-        span = self.everyone[place].call.span
+        span = self.transactions[place].call.span
         if later not in order:
             return f" (evidence: transaction {span} saw {show_value(earlier)} without {show_value(later)})"
         return "" if place in (edge.first, edge.second) else f" (transaction {span} read them in this order)"
 
     def _neighbours(self, edge: Edge, wrote: Mapping[Any, Any], writes: Mapping[Any, Any]) -> tuple[Any, Any]:
-        """Two elements of which the second stands behind the first, as near as there are."""
+        """Return the closest pair of an element of `wrote` and a later one of `writes`."""
         order = self.longest(edge.why)[1] if self.versions.longest[edge.why] >= 0 else []
         last = None
         best: tuple[int, Any, Any] | None = None
@@ -279,15 +282,13 @@ class Lists:
 
 
 def _appended(one: Transaction, key: Any) -> list[Any]:
-    """What it appended to a key."""
     return [value for f, of, value in one.ops if f == "append" and of == key]
 
 
-def _by_form(one: Transaction, key: Any) -> dict[Any, Any]:
-    """What it appended to a key, by the form in which elements are compared."""
+def _appended_by_canonical_form(one: Transaction, key: Any) -> dict[Any, Any]:
     return {hashable(value): value for value in _appended(one, key)}
 
 
 def _reads(one: Transaction, key: Any) -> list[list[Any]]:
-    """What it read of a key."""
+    """Return the lists that a transaction read from a key, in canonical form."""
     return [[hashable(value) for value in seen or ()] for f, of, seen in one.ops if f == "r" and of == key]

@@ -1,18 +1,17 @@
-"""A few transactions, and whether any order of the versions that they wrote fits a consistency model: exactly.
+"""An exact search for a version order under which a small set of transactions satisfies a consistency model.
 
 Theory of operation
-    What a history leaves open is which of two transactions that wrote the same key wrote the later version. Each such
-    pair is a choice; everything else follows from it (`Part.link`). A model forbids circles of some kinds
-    (`Kind`), so the question is whether the choices can be made without closing one.
+    If two transactions wrote the same key, the history may not show which wrote first. Each such pair is a *choice*,
+    from which dependencies follow (`Part.link`). A model forbids certain cycles (`Kind`), so the search must make all
+    choices without closing one.
 
-    What can be reached from where is kept as a set of bits for each transaction. A choice of which one side would
-    close a forbidden circle is made for the other side, until nothing follows any more; then one choice is tried, and
-    if it fails the other side of it. Where both sides fail the part does not fit, and the circles of the sides that
-    failed are the proof.
+    Reachability is kept as a bit set for each transaction. If one side of a choice would close a forbidden cycle, the
+    other side is forced; this is propagated to a fixed point. The search then branches on an open choice. If both sides
+    fail, the transactions violate the model, and the cycles of the failed sides are the proof.
 
 Rules of this module
-    1. Exact, or the bound is reached and `Undecided` is raised: nothing is passed over.
-    2. The bound counts steps. Seconds count only where the caller gives a deadline.
+    1. The result is exact, or `Undecided` is raised at the limit.
+    2. The limit counts steps. Time is limited only if the caller gives a deadline.
 """
 
 from __future__ import annotations
@@ -32,24 +31,24 @@ Pair = tuple[int, int]
 #: In the search for a cycle: the node at which it is closed, and the length of an edge that rests on a choice.
 _CLOSED, _CHOICE_WEIGHT = (-1, 0), 1000
 _CLOCK_STEPS = 10_000
-_DEPTH_MAX = 300  # choices tried within each other
+_DEPTH_MAX = 300  # nested branches
 
 
 class Kind(IntEnum):
-    """Which circles a model forbids, the fewest first; each forbids those of `COMMITTED` too."""
+    """The cycles that a model forbids, weakest first. Each kind after `COMMITTED` also forbids its cycles."""
 
-    UNCOMMITTED = 0  # of ww
-    COMMITTED = 1  # of ww and wr
-    MONOTONIC = 2  # one rw, and one step back that is no ww and came before it
-    ATOMIC = 3  # the same whichever came first
+    UNCOMMITTED = 0  # only ww edges
+    COMMITTED = 1  # only ww and wr edges
+    MONOTONIC = 2  # one rw edge, and an edge back that is not ww and precedes the read
+    ATOMIC = 3  # the same, in either order
     CURSOR = 4  # one rw and one ww, both of the same key
     VIEW = 5  # exactly one rw
     SNAPSHOT = 6  # no two rw in a row
     SERIAL = 7  # all
 
 
-_IN_PART = (Kind.MONOTONIC, Kind.ATOMIC)  # they forbid to see a transaction in part
-PAIRS = (*_IN_PART, Kind.CURSOR)  # what they forbid are circles of two
+_ATOMIC_KINDS = (Kind.MONOTONIC, Kind.ATOMIC)  # these forbid seeing only part of a transaction
+PAIRS = (*_ATOMIC_KINDS, Kind.CURSOR)  # these add only cycles of length two
 
 
 class Undecided(Exception):
@@ -76,7 +75,7 @@ class Meter(msgspec.Struct):
             self.check_clock()
 
     def check_clock(self) -> None:
-        """Look at the time, and again after some steps.
+        """Check the deadline, and schedule the next check.
 
         Raises:
             Undecided: the deadline has passed.
@@ -87,15 +86,15 @@ class Meter(msgspec.Struct):
 
 
 class Part(msgspec.Struct):
-    """Transactions 0 .. size - 1, and what is known of them.
+    """A set of transactions, numbered from 0, with their known dependencies and open choices.
 
     Attributes:
-        size: how many there are.
-        edges: what holds in any case.
+        size: the number of transactions.
+        edges: the dependencies that hold under every version order.
         choices: for each pair (a, b), a < b, whose order is open, the keys that both wrote.
-        readers: for (transaction, key), who read the version that it wrote, where other versions may follow it.
-        seen: for (reader, writer, key), what the reader had seen when it read this version; only of those it must not
-            miss later versions. None where the order of reads does not count.
+        readers: for (writer, key), the readers of that version, if its position in the version order is open.
+        seen: for (reader, writer, key), the transactions that the reader had observed before that read. Only their
+            later versions give anti-dependencies. None if the model ignores the order of reads.
     """
 
     size: int
@@ -105,7 +104,7 @@ class Part(msgspec.Struct):
     seen: dict[tuple[int, int, int], set[int]] | None = None
 
     def link(self, first: int, second: int) -> Iterator[Edge]:
-        """What follows if the first of two transactions wrote the earlier versions."""
+        """Yield the dependencies that follow if `first` wrote their common keys before `second`."""
         for key in self.choices[min(first, second), max(first, second)]:
             yield Edge(first, second, WW, key)
             for reader in self.readers.get((first, key), ()):
@@ -114,10 +113,10 @@ class Part(msgspec.Struct):
 
 
 class Step(msgspec.Struct, frozen=True):
-    """A circle, and the choice that it forbids: ``first`` cannot have written before ``second``; None for no choice."""
+    """A cycle, and the order of two writers that it refutes; `choice` is None if the cycle needs no choice."""
 
     choice: Pair | None
-    circle: tuple[Edge, ...]
+    cycle: tuple[Edge, ...]
 
 
 class _Settled(msgspec.Struct):
@@ -137,11 +136,11 @@ class _Settled(msgspec.Struct):
 
 
 class Answer(msgspec.Struct):
-    """Whether a part fits.
+    """The result of `fits`.
 
     Attributes:
-        order: if it does, the transactions in an order by which their versions may have come.
-        proof: if not, circles, of which the last one needs no choice but those that the others have settled.
+        order: on success, the transactions in a possible order of their writes.
+        proof: on failure, cycles. The last one assumes only choices that the others have forced.
     """
 
     order: list[int] | None = None
@@ -149,13 +148,13 @@ class Answer(msgspec.Struct):
 
 
 def fits(part: Part, kind: Kind, meter: Meter) -> Answer:
-    """Whether any order of versions keeps the part without the circles that the kind forbids.
+    """Search for a version order that avoids the cycles that `kind` forbids.
 
     Raises:
         Undecided: the bound is reached.
     """
     answer = _search(_State(part, kind, meter, explains=False), begins=True)
-    # The circles take longer to find than the answer, and are seldom asked for.
+    # Building a proof is slow, so only a failed search is repeated with one.
     return (
         answer if answer.order is not None else _search(_State(part, kind, meter, explains=True), begins=True)
     )
@@ -166,14 +165,14 @@ def _search(state: _State, *, begins: bool = False, depth: int = 0) -> Answer:
         raise Undecided
     for edge in state.part.edges if begins else ():
         if state.closes([edge]):
-            return Answer(proof=[Step(None, state.circle([edge]))] if state.explains else [])
+            return Answer(proof=[Step(None, state.cycle([edge]))] if state.explains else [])
         state.add([edge])
     failed = state.settle()
     if failed is not None:
         return Answer(proof=state.proof(failed) if state.explains else [])
     if not state.left:
         return Answer(order=state.order())
-    order = _in_one_go(state) if not state.explains else None
+    order = _greedy_order(state) if not state.explains else None
     if order is not None:
         return Answer(order=order)
     pair = next(iter(state.left))
@@ -183,15 +182,15 @@ def _search(state: _State, *, begins: bool = False, depth: int = 0) -> Answer:
     if answer.order is not None:
         return answer
     if state.explains:
-        # The other side; that this one fails is shown by the last circle, with what it rests on.
-        for step in (*answer.proof[:-1], Step(pair, answer.proof[-1].circle)):
+        # The proof of the failed branch forces the opposite choice.
+        for step in (*answer.proof[:-1], Step(pair, answer.proof[-1].cycle)):
             state.record(step)
     state.choose(pair[::-1])
     return _search(state, depth=depth + 1)
 
 
-def _in_one_go(state: _State) -> list[int] | None:
-    """An order that fits, if all choices that are left can be made as the transactions stand now."""
+def _greedy_order(state: _State) -> list[int] | None:
+    """Make all open choices by the current topological order; return None if that closes a forbidden cycle."""
     whole = state.copy()
     places = {n: place for place, n in enumerate(state.order())}
     for one, other in state.left:
@@ -203,7 +202,7 @@ def _in_one_go(state: _State) -> list[int] | None:
 
 
 class _State:
-    """Choices made so far, and what can be reached by what follows from them."""
+    """The choices made so far, and the transitive closure of their dependencies."""
 
     def __init__(self, part: Part, kind: Kind, meter: Meter, *, explains: bool) -> None:
         self.explains = explains
@@ -217,16 +216,16 @@ class _State:
         split = kind == Kind.SNAPSHOT  # each transaction is two nodes, where it begins and where it commits
         self.after = [0] * (2 * part.size if split else part.size)
         self.before = [0] * len(self.after)
-        self.anti = [0] * part.size  # for each transaction those that wrote over what it read
-        self.direct = [0] * part.size  # those that must see what it did, without a step between
-        self.over: set[tuple[int, int, int]] = set()  # (first, second, key), of ww
-        self.missed: set[tuple[int, int, int]] = set()  # the same of rw
+        self.anti = [0] * part.size  # for each transaction, a bit set of its rw successors
+        self.direct = [0] * part.size  # the same for wr, process and real-time edges
+        self.over: set[tuple[int, int, int]] = set()  # (first, second, key) of each ww edge
+        self.missed: set[tuple[int, int, int]] = set()  # the same for rw edges
         if split:
             for n in range(part.size):
                 self._reach(2 * n, 2 * n + 1)
 
     def copy(self) -> _State:
-        """The same, to go on from in another way."""
+        """Return an independent copy, for a branch of the search."""
         other = object.__new__(_State)
         other.part, other.kind, other.meter, other.fixed = self.part, self.kind, self.meter, self.fixed
         other.explains = self.explains
@@ -237,10 +236,10 @@ class _State:
         self.meter.step(len(self.after) + len(self.edges))
         return other
 
-    # -- what can be reached ----------------------------------------------------------------------------------
+    # -- reachability -----------------------------------------------------------------------------------------
 
     def _reach(self, first: int, second: int) -> None:
-        """There is a way from the first node to the second."""
+        """Add an edge to the transitive closure."""
         if self.after[first] >> second & 1:
             return
         ahead = self.after[second] | 1 << second
@@ -252,7 +251,7 @@ class _State:
         self.meter.step(behind.bit_count() + ahead.bit_count())
 
     def add(self, edges: Iterable[Edge]) -> None:
-        """Take edges that close no forbidden circle."""
+        """Add edges, which must not close a forbidden cycle."""
         for edge in edges:
             self.edges.append(edge)
             first, second = edge.first, edge.second
@@ -274,7 +273,7 @@ class _State:
                 self._reach(first, second)
 
     def closes(self, edges: Sequence[Edge]) -> bool:
-        """Whether edges that all lead to the same transaction close a forbidden circle with those that are there."""
+        """Whether adding these edges, which share their target, would close a forbidden cycle."""
         self.meter.step(len(edges))
         return any(self._closes(edge) for edge in edges)
 
@@ -290,16 +289,16 @@ class _State:
                 back
                 or (kind == Kind.VIEW and self._meets(first, second))
                 or (kind == Kind.CURSOR and edge.kind == WW and (second, first, edge.why) in self.missed)
-                or (kind in _IN_PART and edge.kind != WW and self.anti[second] >> first & 1)
+                or (kind in _ATOMIC_KINDS and edge.kind != WW and self.anti[second] >> first & 1)
             )
-        if kind in _IN_PART:
+        if kind in _ATOMIC_KINDS:
             return bool(self.direct[second] >> first & 1)
         if kind == Kind.CURSOR:
             return (second, first, edge.why) in self.over
         return bool(kind >= Kind.VIEW and back)
 
     def _meets(self, first: int, second: int) -> bool:
-        """Whether a step from the first to the second makes a circle of one anti-dependency that is there."""
+        """Whether an edge from `first` to `second` would close a cycle with exactly one anti-dependency."""
         behind = self.before[first] | 1 << first
         ahead = self.after[second] | 1 << second
         self.meter.step(ahead.bit_count())
@@ -308,12 +307,12 @@ class _State:
     # -- choices ----------------------------------------------------------------------------------------------
 
     def choose(self, pair: Pair) -> None:
-        """The first of the pair wrote before the second."""
+        """Decide that the first transaction of the pair wrote before the second."""
         del self.left[min(pair), max(pair)]
         self.add(self.part.link(*pair))
 
     def settle(self) -> Pair | None:
-        """Make all choices that follow; a pair neither side of which is possible, if there is one."""
+        """Propagate all forced choices. Return a pair whose two orders are both impossible, or None."""
         changed = True
         while changed:
             changed = False
@@ -336,7 +335,7 @@ class _State:
         self.choose(pair)
 
     def order(self) -> list[int]:
-        """The transactions so that each comes after all that it must."""
+        """Return the transactions in a topological order."""
         step = 2 if self.kind == Kind.SNAPSHOT else 1
         return sorted(range(self.part.size), key=lambda n: (self.before[step * n].bit_count(), n))
 
@@ -351,42 +350,42 @@ class _State:
     def _step(self, settled: _Settled) -> Step:
         if settled.step is None:
             closing = list(self.part.link(*settled.choice))
-            settled.step = Step(settled.choice, self.circle(closing, settled.edges[: settled.count]))
+            settled.step = Step(settled.choice, self.cycle(closing, settled.edges[: settled.count]))
         return settled.step
 
-    def circle(self, edges: Sequence[Edge], others: Sequence[Edge] | None = None) -> tuple[Edge, ...]:
+    def cycle(self, edges: Sequence[Edge], others: Sequence[Edge] | None = None) -> tuple[Edge, ...]:
         """The simplest forbidden cycle through one of the edges, which close one with `others` (by default, all)."""
         others = self.edges if others is None else others
         known: dict[int, list[Edge]] = {}
         for edge in (*others, *edges):
             known.setdefault(edge.first, []).append(edge)
-        found = [circle for edge in edges if (circle := _circle(known, edge, self.kind, self.fixed))]
+        found = [cycle for edge in edges if (cycle := _cycle(known, edge, self.kind, self.fixed))]
         self.meter.step(len(others))
-        return min(found, key=lambda one: (_chosen(one, self.fixed), len(one)))
+        return min(found, key=lambda one: (_count_assumed_edges(one, self.fixed), len(one)))
 
     def proof(self, failed: Pair) -> list[Step]:
-        """The circles that show that neither side of a choice is possible, after all that they rest on."""
-        sides = [Step(pair, self.circle(list(self.part.link(*pair)))) for pair in (failed, failed[::-1])]
-        sides.sort(key=lambda step: (_chosen(step.circle, self.fixed), len(step.circle)))
+        """Return the cycles that refute both orders of a pair, preceded by those that they depend on."""
+        sides = [Step(pair, self.cycle(list(self.part.link(*pair)))) for pair in (failed, failed[::-1])]
+        sides.sort(key=lambda step: (_count_assumed_edges(step.cycle, self.fixed), len(step.cycle)))
         kept = [sides[1]]
-        wanted = _rests_on(sides[1], self.part, self.fixed)
+        wanted = _choices_behind(sides[1], self.part, self.fixed)
         assert sides[0].choice is not None
         for settled in reversed([*self.settled, _Settled(sides[0].choice, step=sides[0])]):
             if settled.choice[::-1] in wanted:
                 step = self._step(settled)
-                wanted |= _rests_on(step, self.part, self.fixed) - {settled.choice}
+                wanted |= _choices_behind(step, self.part, self.fixed) - {settled.choice}
                 kept.append(step)
         return kept[::-1]
 
 
-def _chosen(circle: Sequence[Edge], fixed: frozenset[Edge]) -> int:
-    return sum(edge not in fixed for edge in circle)
+def _count_assumed_edges(cycle: Sequence[Edge], fixed: frozenset[Edge]) -> int:
+    return sum(edge not in fixed for edge in cycle)
 
 
-def _rests_on(step: Step, part: Part, fixed: frozenset[Edge]) -> set[Pair]:
-    """The choices from which edges of the circle follow."""
+def _choices_behind(step: Step, part: Part, fixed: frozenset[Edge]) -> set[Pair]:
+    """Return the choices from which the edges of a step's cycle follow."""
     found = set()
-    for edge in step.circle:
+    for edge in step.cycle:
         if edge in fixed:
             continue
         if edge.kind == WW:
@@ -400,10 +399,8 @@ def _rests_on(step: Step, part: Part, fixed: frozenset[Edge]) -> set[Pair]:
     return found
 
 
-def _circle(
-    known: dict[int, list[Edge]], start: Edge, kind: Kind, fixed: frozenset[Edge]
-) -> tuple[Edge, ...]:
-    """The plainest forbidden circle that begins with an edge: with the fewest choices, and then the shortest."""
+def _cycle(known: dict[int, list[Edge]], start: Edge, kind: Kind, fixed: frozenset[Edge]) -> tuple[Edge, ...]:
+    """Return the forbidden cycle through `start` with the fewest choices, and then the fewest edges."""
     if kind in PAIRS:
         for edge in known.get(start.second, ()):
             if edge.second == start.first and _is_pair(start, edge, kind):
@@ -439,11 +436,11 @@ def _is_pair(one: Edge, other: Edge, kind: Kind) -> bool:
         one, other = other, one
     if one.kind != RW or other.kind == RW:
         return False
-    return other.kind != WW if kind in _IN_PART else other.kind == WW and one.why == other.why
+    return other.kind != WW if kind in _ATOMIC_KINDS else other.kind == WW and one.why == other.why
 
 
 def _follow(kind: Kind, anti: int, edge: Edge) -> int:
-    """What there was of anti-dependencies after the edge, -1 where the kind allows such a circle."""
+    """Return the state after an edge: 1 if no rw edge may follow, else 0; -1 if `kind` allows such a cycle."""
     if edge.kind != RW:
         return anti if kind == Kind.VIEW else 0
     if kind == Kind.SERIAL:

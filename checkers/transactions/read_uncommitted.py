@@ -1,12 +1,12 @@
-"""What counts under read-uncommitted: only what acknowledged transactions wrote, and in which order.
+"""The versions that count under read-uncommitted: only the writes of committed transactions.
 
 Theory of operation
-    Reads may be dirty here, so they prove nothing but the order of versions. Of each list that was read count the
-    elements of transactions that were acknowledged: those of others may have been rolled back since. Reads of a key
-    that contradict each other tell nothing about it, for one of them is of something that was rolled back.
+    Reads may be dirty at this level, so they prove only the order of versions. In a list that was read, only the
+    elements of committed transactions count, since others may have been rolled back. Contradictory reads of a key prove
+    nothing, because one of them may show a state that was rolled back.
 
-    With registers any order of versions will do. What cannot be, in any model, are versions each of which was written
-    by somebody who had read another one of them before.
+    Registers may have any version order. Every model still forbids a cycle of versions in which each writer had first
+    read the previous version.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from splitbrain.checkers.transactions.versions import Versions
 def acknowledged(versions: Versions) -> Versions:
     """The versions of lists that acknowledged transactions made, without any reads."""
     c = versions.columns
-    doubtful = _keys_read_by(versions, [t for t, odd in enumerate(versions.odd) if odd])
+    doubtful = _keys_read_by(versions, [t for t, anomalous in enumerate(versions.anomalous) if anomalous])
     shown = _longest(versions, doubtful)
     count = len(versions.of)
     place, row_start, row = [0] * count, [0], []
@@ -103,8 +103,8 @@ def _longest(versions: Versions, keys: set[int]) -> dict[int, list[int] | None]:
     return found
 
 
-def written_over_each_other(versions: Versions, members: Iterable[int]) -> list[tuple[list[int], list[Step]]]:
-    """Transactions of which each read a version of a register that another one wrote, and then wrote the next."""
+def version_cycles(versions: Versions, members: Iterable[int]) -> list[tuple[list[int], list[Step]]]:
+    """Find a cycle of transactions in which each read the previous one's version of a register, and overwrote it."""
     c = versions.columns
     after: dict[int, list[int]] = {}
     for t in members:

@@ -1,13 +1,12 @@
 """Transactions that read and write registers: dependencies from unique values (the idea of Elle).
 
 Theory of operation
-    Every value is written once to a key, so who read it depends on who wrote it (wr). The order of the versions of a
-    key is not in the reads, as it is with lists; it follows from what else the transactions did, with this key and
-    with others, and where it does not follow all orders are tried (`checkers.transactions.violations`). A history is
-    invalid only if none of them fits the model.
+    Each value is written to a key once, so a reader depends on its writer (wr). Unlike lists, registers do not reveal
+    their version order. It is inferred from the other dependencies, and where it stays open, all orders are tried
+    (`checkers.transactions.violations`). A history is invalid only if none of them satisfies the model.
 
-    Single reads can be wrong as in `checkers.transactions.list_append`. Where each version of a key was written by
-    somebody who had read another of them, they are cyclic-versions.
+    Single reads have the anomalies of `checkers.transactions.list_append`. If the writer of each of several versions of
+    a key had first read another of them, the anomaly is cyclic-versions.
 
 Rules of this module
     1. Exact, provided that values are unique in a key and never the initial one (null, or what the history says);
@@ -40,39 +39,39 @@ def check_rw_register(
 
 
 class Registers:
-    """What is particular of registers: how single reads can be wrong, and why a transaction comes before another."""
+    """Finds the anomalies of single reads of registers, and explains their dependencies."""
 
     write = "w"
 
-    def __init__(self, everyone: Sequence[Transaction], versions: Versions, findings: Anomalies) -> None:
-        self.everyone = everyone
+    def __init__(self, transactions: Sequence[Transaction], versions: Versions, findings: Anomalies) -> None:
+        self.transactions = transactions
         self.versions = versions
         self.findings = findings
 
     # -- single reads -----------------------------------------------------------------------------------------
 
-    def look(self, place: int) -> None:
-        """Note what is wrong with what a transaction read."""
-        c, one = self.versions.columns, self.everyone[place]
-        had: dict[int, int] = {}
+    def check_reads(self, place: int) -> None:
+        """Record the anomalies in the reads of the transaction with this number."""
+        c, one = self.versions.columns, self.transactions[place]
+        latest: dict[int, int] = {}
         wrote: set[int] = set()
         reads = [value for f, _, value in one.ops if f == "r"]
         for op in range(c.op_start[place], c.op_start[place + 1]):
             number, version = c.op_key[op], c.op_at[op]
             if c.op_kind[op] != READ:
-                had[number] = version
+                latest[number] = version
                 wrote.add(version)
                 continue
             value, key = reads.pop(0), c.keys[number]
-            if number in had and had[number] != version:
-                due = had[number]
+            if number in latest and latest[number] != version:
+                due = latest[number]
                 expected = "a value never written" if due == NO_WRITER else show_value(self.value(due))
-                told = (
+                message = (
                     f"a transaction read key {key} as {show_value(value)}, but its own earlier operations "
                     f"imply {expected}"
                 )
-                self._note("internal", one, told)
-            had[number] = version
+                self._note("internal", one, message)
+            latest[number] = version
             if version not in wrote:
                 self._external(one, key, value, version)
 
@@ -86,7 +85,7 @@ class Registers:
                 f"a transaction read {show_value(value)} from key {key}, but no transaction wrote that value",
             )
             return
-        writer = self.everyone[self.versions.by[version]]
+        writer = self.transactions[self.versions.by[version]]
         if writer is one:
             self._note(
                 "future-read", one, f"a transaction read {show_value(value)} from key {key} before writing it"
@@ -100,29 +99,29 @@ class Registers:
                 writer,
             )
         elif not self.versions.columns.last[version]:
-            told = (
+            message = (
                 f"a transaction read {show_value(value)} from key {key}, an intermediate value that "
                 "its writer overwrote in the same transaction"
             )
-            self._note("G1b", one, told, writer)
+            self._note("G1b", one, message, writer)
 
-    def look_at_keys(self) -> None:
-        """Nothing is wrong with a key as a whole."""
+    def check_keys(self) -> None:
+        """Do nothing: registers have no anomaly that concerns a whole key."""
 
-    def _note(self, name: str, one: Transaction, sentence: str, other: Transaction | None = None) -> None:
-        lines = [sentence, shown(one), *([shown(other)] if other is not None else [])]
+    def _note(self, name: str, one: Transaction, message: str, other: Transaction | None = None) -> None:
+        lines = [message, shown(one), *([shown(other)] if other is not None else [])]
         self.findings.add(name, one.call.complete.index, *lines)
 
     def value(self, version: int) -> Any:
-        """The value that makes a version."""
+        """Return the value of a version."""
         if version == INITIAL or version >= len(self.versions.columns.by):
             return self.versions.initial
-        return self.versions.columns.value(self.everyone, version)
+        return self.versions.columns.value(self.transactions, version)
 
-    # -- words ------------------------------------------------------------------------------------------------
+    # -- explanations -----------------------------------------------------------------------------------------
 
     def reason(self, edge: Edge, earlier: str, later: str) -> str:
-        """Why one transaction comes before another."""
+        """Explain a dependency, given the names of its two transactions."""
         v = self.versions
         key = v.columns.keys[edge.why]
         if edge.kind == WR:
@@ -143,4 +142,6 @@ class Registers:
 
     def _written(self, place: int, number: int) -> str:
         key = self.versions.columns.keys[number]
-        return show_value([value for f, of, value in self.everyone[place].ops if f == "w" and of == key][-1])
+        return show_value(
+            [value for f, of, value in self.transactions[place].ops if f == "w" and of == key][-1]
+        )

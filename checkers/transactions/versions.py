@@ -1,10 +1,10 @@
-"""The versions of a history: who had which, what is known of their order, and orders that fit the rest.
+"""The versions of each key: their readers and writers, their known order, and a guess at the rest of it.
 
 Theory of operation
-    Of lists the longest read of a key shows the order of all versions before it; what was appended and that nobody read
-    came after it. Of registers nothing is shown but that the initial value was there first. What is left open is
-    the order of *free* versions (`checkers.compiled.passes`). `Versions.rank` is a guess: a place for each
-    transaction, by which free versions stand. `checkers.transactions.violations` corrects it where it does not fit.
+    The longest read of a list gives the order of its versions, called the key's *row*; appends that were never read
+    follow it. For a register, only the initial value is known to come first. Versions whose order is open are *free*
+    (`checkers.compiled.passes`). They are ordered by `Versions.rank`, a guessed position for each transaction, which
+    `checkers.transactions.violations` corrects where it causes a cycle.
 """
 
 from __future__ import annotations
@@ -27,29 +27,29 @@ from splitbrain.checkers.transactions.parts import PAIRS, Kind, Part
 
 @dataclass(slots=True)
 class Versions:
-    """What is known of the versions; columns as in `checkers.compiled.passes`.
+    """The versions of a history, in the columns of `checkers.compiled.passes`.
 
     Attributes:
         columns: the transactions.
-        there: which transactions happened, as far as anybody can tell.
-        odd: which ones read what they cannot have read.
-        of, by, place: of each version the key, the writer (-1 for the first of a key) and the place in the row.
+        there: for each transaction, whether it took effect: it committed, or a read observed it.
+        anomalous: for each transaction, whether one of its reads is anomalous by itself.
+        of, by, place: for each version, its key, its writer (-1 for an initial version), and its position in the row.
         row_start, row: the versions of each key whose order is known.
-        free_start, free: the others of each key.
-        read_start, reads: what each transaction read of others.
-        write_start, writes: what each wrote, by key and place.
-        longest: who read the longest list of each key, -1 for nobody; of registers nothing.
-        initial: the value with which registers begin.
-        lists: whether they are of lists.
-        has_real_time: else the times of the columns show only the order of each process.
-        rank: a place for each transaction, by which free versions stand.
-        forced, early: how many transactions cannot stand there, or not in real time; see `passes.replay`. Before
-            `perform`, no order is proved.
+        free_start, free: the free versions of each key.
+        read_start, reads: the versions that each transaction read from other transactions.
+        write_start, writes: the versions that each transaction wrote, by key and position.
+        longest: for each key, the reader of its longest list, or -1. Empty for registers.
+        initial: the initial value of registers.
+        lists: whether the keys hold lists rather than registers.
+        has_real_time: if false, the times in the columns show only the order of each process.
+        rank: the position of each transaction in the guessed serial order.
+        forced, early: the numbers of transactions whose reads or real-time order contradict that position; see
+            `passes.replay`. Before `guess_order`, no order is proved.
     """
 
     columns: Columns
     there: Column
-    odd: Column
+    anomalous: Column
     of: Column
     by: Column
     place: Column
@@ -69,11 +69,11 @@ class Versions:
     forced: int = 1
     early: int = 0
 
-    def perform(self, extra: int = 2) -> None:
-        """Find an order of all transactions, and take free versions by it.
+    def guess_order(self, extra: int = 2) -> None:
+        """Guess a serial order of all transactions, and store it in `rank`.
 
         Args:
-            extra: whether that of processes (1) and of real time (2) counts.
+            extra: the order that it should respect: none (0), that of processes (1), or real time too (2).
         """
         c = self.columns
         count, keys, versions = len(c.call), len(c.keys), len(self.of)
@@ -144,13 +144,13 @@ class Versions:
         self.forced, self.early = found
 
     def copy(self) -> Versions:
-        """The same, with a guess of its own."""
+        """Return a copy with its own `rank`."""
         return replace(self, rank=self.rank[:])
 
     # -- parts --------------------------------------------------------------------------------------------------
 
     def precedes(self, one: int, other: int, extra: int) -> int:
-        """PROCESS or REALTIME where the one comes before the other in the order that counts; else 0."""
+        """Return `PROCESS` or `REALTIME` if `one` precedes `other` in an order that `extra` includes, else 0."""
         c = self.columns
         if c.status[one] != OK or c.call[one] >= c.call[other] or not extra:
             return 0
@@ -159,9 +159,9 @@ class Versions:
         return REALTIME if extra == 2 and c.ret[one] < c.call[other] else 0
 
     def part(self, members: Sequence[int], kind: Kind, extra: int) -> Part:
-        """What is known of some transactions, numbered by their places in `members`."""
+        """Return the dependencies and choices among `members`, which are renumbered by their positions."""
         part = Part(len(members))
-        # Circles of two are looked for as such, so each of their steps must be there, and not only follow from others.
+        # Cycles of length two are matched directly, so they also need the edges that transitivity implies.
         whole = kind in PAIRS
         part.seen = {} if kind == Kind.MONOTONIC else None
         if extra:
@@ -183,7 +183,7 @@ class Versions:
         return part
 
     def _add_time(self, part: Part, members: Sequence[int], extra: int) -> None:
-        """The order of processes and of real time, as `precedes` has it."""
+        """Add the process and real-time edges, as `precedes` defines them."""
         c = self.columns
         times = [(c.call[t], c.ret[t], c.process[t], c.status[t] == OK) for t in members]
         for a, (begun, ret, process, known) in enumerate(times):
@@ -196,7 +196,7 @@ class Versions:
     def _add_writes(
         self, part: Part, key: int, row: list[int], free: list[int], number: dict[int, int], *, whole: bool
     ) -> None:
-        """Write dependencies of a key, and the choices that it leaves."""
+        """Add the write dependencies of a key, and a choice for each pair of its free versions."""
         for place, one in enumerate(row):
             for other in row[place + 1 :] if whole else row[place + 1 : place + 2]:
                 if self.by[one] != self.by[other]:
@@ -218,10 +218,10 @@ class Versions:
         *,
         whole: bool,
     ) -> None:
-        """Read dependencies and anti-dependencies of a transaction, before which others have ended."""
+        """Add the wr and rw edges of transaction `t`; `before` holds its process and real-time predecessors."""
         reader = number[t]
         reads = self.reads[self.read_start[t] : self.read_start[t + 1]]
-        seen: dict[int, set[int]] = {}  # by version, whom it had seen when it read this version last
+        seen: dict[int, set[int]] = {}  # by version, the transactions observed before its last read
         for n, version in enumerate(reads if part.seen is not None else ()):
             seen[version] = before.union(number.get(self.by[one], -1) for one in reads[:n])
         for version in dict.fromkeys(reads):
@@ -244,22 +244,22 @@ class Versions:
 
 
 def versions_of(columns: Columns, *, lists: bool) -> Versions:
-    """The versions of a history in columns."""
+    """Derive the versions from the columns of transactions."""
     c = columns
     keys, count, txns, ops = len(c.keys), len(c.by), len(c.status), len(c.op_kind)
     place, row_start, aside = full(count + keys, 0), full(keys + 1, 0), full(count, 0)
     row = full(count if lists else 0, 0)
-    read, odd, observed = full(ops, ABSENT), full(txns, 0), full(txns, 0)
+    read, anomalous, observed = full(ops, ABSENT), full(txns, 0), full(txns, 0)
     longest = full(keys if lists else 0, -1)
     shared = (c.status, c.op_start, c.op_kind, c.op_key, c.op_at)
     if lists:
         operations = (*shared, c.op_size, c.elements, c.by)
-        passes.line_up(*operations, c.of, longest, place, row_start, row, odd)
+        passes.line_up(*operations, c.of, longest, place, row_start, row, anomalous)
         passes.look_at_lists(
-            *operations, c.last, place, row_start, row, full(ops, 0), read, odd, observed, aside
+            *operations, c.last, place, row_start, row, full(ops, 0), read, anomalous, observed, aside
         )
     else:
-        passes.look_at_registers(*shared, c.by, c.last, keys, read, odd, observed)
+        passes.look_at_registers(*shared, c.by, c.last, keys, read, anomalous, observed)
     there = full(txns, 0)
     passes.happened(c.status, observed, there)
     read_start, write_start, free_start = (full(size + 1, 0) for size in (txns, txns, keys))
@@ -285,7 +285,7 @@ def versions_of(columns: Columns, *, lists: bool) -> Versions:
     return Versions(
         columns,
         there,
-        odd,
+        anomalous,
         c.of + counting(0, keys),
         c.by + full(keys, -1),
         place,

@@ -1,21 +1,20 @@
-"""Whether a history of any size fits a consistency model: where it may not, and there exactly.
+"""Finds the violations of a consistency model: locates suspect transactions, and then decides those exactly.
 
 Theory of operation
-    `Versions.perform` has put all transactions into an order. If none had to be forced, that order is the answer: the
-    history is serializable, and what is weaker too. Where real time does not count it is tried once more without, which
-    explains stale reads; at weak levels the reads of registers give the order instead.
-    Else the versions of each key are taken in that order, the graph of
-    all dependencies is drawn, and its strongly connected components are looked at: a circle that the model forbids lies
-    within one. An order that was only guessed may be to blame, so each component is handed to
-    `checkers.transactions.parts`, which tries all orders. Either none fits, and the component is a violation,
-    for what contradicts itself in a part does so in the whole. Or one does: the guess is corrected and the graph drawn
-    again. If there is a new circle it goes through other transactions, with which the part grows, so this ends.
+    `Versions.guess_order` proposes a serial order. If no transaction contradicts it, the history is serializable, and
+    satisfies all weaker models. If the model ignores real time, a second guess ignores it too, which explains stale
+    reads; at weak levels, the reads of registers give the order instead. Otherwise the dependency graph is built from
+    the guessed version order. A forbidden cycle lies within one strongly connected component, but the guess may be its
+    cause, so `checkers.transactions.parts` tries all orders of each component. If none fits, the component is a
+    violation, since a contradiction among some transactions holds for the whole history. If one fits, the guess is
+    corrected and the graph is rebuilt. A new cycle must involve further transactions, so the parts grow, and the loop
+    terminates.
 
-    A component that is too large to try all orders is judged by a circle in it: one that rests on no guess is a
-    violation, whatever its length, and one that does is a part to begin with.
+    A component that is too large for that search is judged by one of its cycles. If the cycle depends on no guess, it
+    is a violation, whatever its length. Otherwise its transactions are the first part to search.
 
 Rules of this module
-    1. What was not decided is said: `Undecided`, with the transactions that it is about.
+    1. At a limit, `NotDecided` names the transactions that remain undecided.
 """
 
 from __future__ import annotations
@@ -38,11 +37,11 @@ from splitbrain.checkers.compiled.passes import FREE
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import RW, WR, WW, find_cycle, path_finder, sorted_by
 from splitbrain.checkers.transactions.parts import PAIRS, Kind, Meter, Step, Undecided, fits
-from splitbrain.checkers.transactions.read_uncommitted import acknowledged, written_over_each_other
+from splitbrain.checkers.transactions.read_uncommitted import acknowledged, version_cycles
 from splitbrain.checkers.transactions.versions import Versions
 
-PART_MAX = 150  # transactions of a component that are tried as a whole, and not by a circle in it
-TRIED_MAX = 1500  # transactions of which all orders may be tried
+PART_MAX = 150  # a component with more transactions is judged by one of its cycles
+TRIED_MAX = 1500  # the largest part whose orders are searched
 ROUNDS_MAX = 60
 STEPS_MAX = 30_000_000
 _STARTS_MAX = 16
@@ -65,7 +64,7 @@ _ANOMALY_OF_PAIRS = {
 
 
 class Level(msgspec.Struct, frozen=True):
-    """What a model asks of circles: which kind is forbidden, and whether processes (1) and real time (2) count."""
+    """The cycles that a model forbids; `extra` adds the edges of process order (1), or of real time too (2)."""
 
     kind: Kind
     extra: int
@@ -76,9 +75,9 @@ class Violation:
     """Transactions that no order of versions explains.
 
     Attributes:
-        level: what they break.
+        level: the level that they violate.
         members: the transactions.
-        proof: circles among them, whose edges have the numbers of transactions.
+        proof: cycles among them, with transactions numbered as in the history.
     """
 
     level: Level
@@ -95,7 +94,7 @@ class NotDecided(Exception):
 
 
 class _Graph(msgspec.Struct):
-    """All dependencies at a level, by the versions in their present order; nodes beyond `size` are joints of time."""
+    """The dependency graph under the guessed version order. Auxiliary nodes from `size` on encode real time."""
 
     split: bool
     size: int
@@ -103,7 +102,7 @@ class _Graph(msgspec.Struct):
     out: Column
 
     def transaction(self, node: int) -> int:
-        """The transaction of a node, -1 for a joint."""
+        """Return the transaction of a node, or -1 for an auxiliary node."""
         return -1 if node >= self.size else node // 2 if self.split else node
 
 
@@ -113,20 +112,20 @@ def is_weak(level: Level) -> bool:
 
 
 def violations(versions: Versions, level: Level, meter: Meter) -> list[Violation]:
-    """The parts of a history that break the level; none where it fits.
+    """Return the violations of a level; none if the history satisfies it.
 
     Raises:
-        NotDecided: a bound was reached, and nothing was found that breaks it for certain.
+        NotDecided: a limit was reached before any violation was proved.
     """
     proved = not versions.forced and (not versions.early or not level.extra)
     if proved and (
-        level.kind != Kind.UNCOMMITTED or not any(versions.odd)
-    ):  # else it is about other versions
+        level.kind != Kind.UNCOMMITTED or not any(versions.anomalous)
+    ):  # that level has its own versions
         return []
     if level.kind == Kind.UNCOMMITTED:
         if not versions.lists:
-            rings = written_over_each_other(versions, range(len(versions.there)))
-            return [Violation(level, members, proof) for members, proof in rings]
+            cycles = version_cycles(versions, range(len(versions.there)))
+            return [Violation(level, members, proof) for members, proof in cycles]
         versions = acknowledged(versions)
     elif is_weak(level) and not versions.lists:
         anomaly = _ANOMALY_OF_PAIRS.get(level.kind, dependencies.NO_PAIRS)
@@ -139,9 +138,9 @@ def violations(versions: Versions, level: Level, meter: Meter) -> list[Violation
 
 
 def _without_time(versions: Versions, extra: int) -> Versions:
-    """The versions in an order that need not be that of real time, if fewer transactions are misplaced in it."""
+    """Guess an order that ignores real time, and use it if fewer transactions contradict it."""
     other = versions.copy()
-    other.perform(extra)
+    other.guess_order(extra)
     return other if (other.forced, other.early) < (versions.forced, versions.early) else versions
 
 
@@ -154,9 +153,9 @@ def _by_parts(versions: Versions, level: Level, meter: Meter) -> list[Violation]
             break
         if not suspects:
             return []
-        certain = [Violation(level, members, [Step(None, circle)]) for members, circle in suspects if circle]
-        parts = [_grow(grown, _with_writers(versions, members)) for members, circle in suspects if not circle]
-        found, undecided = _judge_all(versions, level, parts, meter)
+        certain = [Violation(level, members, [Step(None, cycle)]) for members, cycle in suspects if cycle]
+        parts = [_grow(grown, _with_writers(versions, members)) for members, cycle in suspects if not cycle]
+        found, undecided = _decide_parts(versions, level, parts, meter)
         if certain or found:
             return certain + found
         if undecided:
@@ -165,7 +164,7 @@ def _by_parts(versions: Versions, level: Level, meter: Meter) -> list[Violation]
 
 
 def _grow(grown: list[set[int]], part: set[int]) -> set[int]:
-    """The part with all parts of earlier rounds that it meets, in whose place it is put."""
+    """Merge a part with those in `grown` that overlap it, replace them, and return the result."""
     for other in [one for one in grown if one & part]:
         part |= other
         grown.remove(other)
@@ -173,7 +172,7 @@ def _grow(grown: list[set[int]], part: set[int]) -> set[int]:
     return part
 
 
-def _judge_all(
+def _decide_parts(
     versions: Versions, level: Level, parts: Sequence[set[int]], meter: Meter
 ) -> tuple[list[Violation], list[int]]:
     """The violations among the parts, and the transactions of parts that could not be judged."""
@@ -181,7 +180,7 @@ def _judge_all(
     undecided: set[int] = set()
     for part in parts:
         try:
-            broken = _judge(versions, level, sorted(part), meter)
+            broken = _decide_part(versions, level, sorted(part), meter)
         except Undecided:
             undecided |= part
             continue
@@ -191,7 +190,7 @@ def _judge_all(
 
 
 def _with_writers(versions: Versions, members: Sequence[int]) -> set[int]:
-    """The transactions, and who wrote what they read: what is written over it depends on where that stands."""
+    """Add the writers of the free versions that `members` read, whose positions decide the anti-dependencies."""
     writers = {
         versions.by[version]
         for t in members
@@ -202,7 +201,7 @@ def _with_writers(versions: Versions, members: Sequence[int]) -> set[int]:
 
 
 def broken_at(versions: Versions, level: Level, members: Sequence[int], meter: Meter) -> Violation | None:
-    """How some transactions alone break a level, or None.
+    """Return the violation of a level by these transactions alone, or None.
 
     Raises:
         Undecided: a bound was reached.
@@ -210,7 +209,7 @@ def broken_at(versions: Versions, level: Level, members: Sequence[int], meter: M
     meter.check_clock()
     if level.kind == Kind.UNCOMMITTED:
         if not versions.lists:
-            found = written_over_each_other(versions, members)
+            found = version_cycles(versions, members)
             return Violation(level, *found[0]) if found else None
         versions = acknowledged(versions)
         members = [t for t in members if versions.there[t]]
@@ -220,8 +219,8 @@ def broken_at(versions: Versions, level: Level, members: Sequence[int], meter: M
     return Violation(level, list(members), [_renumbered(step, members) for step in answer.proof])
 
 
-def _judge(versions: Versions, level: Level, members: list[int], meter: Meter) -> Violation | None:
-    """The violation that these transactions are, or None: then their order has been corrected."""
+def _decide_part(versions: Versions, level: Level, members: list[int], meter: Meter) -> Violation | None:
+    """Return the violation by these transactions, or correct their ranks and return None."""
     if len(members) > TRIED_MAX:
         raise Undecided
     meter.check_clock()
@@ -236,14 +235,14 @@ def _judge(versions: Versions, level: Level, members: list[int], meter: Meter) -
 
 def _renumbered(step: Step, members: Sequence[int]) -> Step:
     choice = None if step.choice is None else (members[step.choice[0]], members[step.choice[1]])
-    return Step(choice, tuple(Edge(members[e.first], members[e.second], e.kind, e.why) for e in step.circle))
+    return Step(choice, tuple(Edge(members[e.first], members[e.second], e.kind, e.why) for e in step.cycle))
 
 
-# -- where a circle may be ----------------------------------------------------------------------------------------
+# -- locating cycles ----------------------------------------------------------------------------------------------
 
 
 def _suspects(versions: Versions, level: Level, meter: Meter) -> Iterator[tuple[list[int], tuple[Edge, ...]]]:
-    """Transactions among which there is a forbidden circle by the present order, and the circle if it is certain."""
+    """Yield each set of transactions with a forbidden cycle under the guess, and the cycle if it needs no guess."""
     order = VersionOrder(versions)
     spot = order.arrange(versions.row_start, versions.row, versions.free_start, versions.free, versions.rank)
     cyclic = False
@@ -266,20 +265,20 @@ def _cycles(
     split = _FOLLOW[level.kind] == SPLIT
     graph = _Graph(split, (2 if split else 1) * len(versions.there), drawn.start, drawn.out)
     meter.step(len(graph.out))
-    look = _Look(versions, graph, level, spot, meter)
+    finder = _CycleFinder(versions, graph, level, spot, meter)
     for nodes in drawn.cyclic_components():
         if level.kind == Kind.VIEW:
-            yield from map(look.suspect, look.with_one_miss(nodes))
+            yield from map(finder.suspect, finder.single_rw_cycles(nodes))
             continue
         members = sorted({t for t in map(graph.transaction, nodes) if t >= 0})
         if len(members) <= PART_MAX:
             yield members, ()
         else:
-            yield look.suspect(look.circle(nodes))
+            yield finder.suspect(finder.cycle(nodes))
 
 
-class _Look(msgspec.Struct):
-    """A closer look at components of the graph."""
+class _CycleFinder(msgspec.Struct):
+    """Finds cycles in the components of a graph; `spot` is each version's position in the guessed order."""
 
     versions: Versions
     graph: _Graph
@@ -287,11 +286,11 @@ class _Look(msgspec.Struct):
     spot: Column
     meter: Meter
 
-    def suspect(self, circle: list[int]) -> tuple[list[int], tuple[Edge, ...]]:
-        """The transactions of a circle of nodes, with its edges if none of them rests on a guess."""
-        steps = [node for node in circle if node < self.graph.size]
+    def suspect(self, cycle: list[int]) -> tuple[list[int], tuple[Edge, ...]]:
+        """The transactions of a cycle of nodes, with its edges if none of them rests on a guess."""
+        steps = [node for node in cycle if node < self.graph.size]
         if self.graph.split:
-            # From where a transaction begins one goes on by what it missed, or by itself.
+            # An edge from a transaction's start node to another transaction is an anti-dependency.
             pairs = [
                 (one // 2, other // 2, one % 2 == 0)
                 for one, other in zip(steps, steps[1:] + steps[:1], strict=True)
@@ -309,7 +308,7 @@ class _Look(msgspec.Struct):
         return members, tuple(edges) if certain else ()
 
     def edge(self, one: int, other: int, *, missed: bool) -> tuple[Edge, bool]:
-        """Why the one comes before the other, and whether only by a guess; the most certain and strongest reason."""
+        """Return the dependency between two transactions, and whether it is guessed. Prefer certain and non-rw ones."""
         found = sorted(self._reasons(one, other), key=lambda reason: (reason[1], reason[0].kind == RW))
         if self.graph.split:
             found = [reason for reason in found if (reason[0].kind == RW) == missed] or found
@@ -335,10 +334,10 @@ class _Look(msgspec.Struct):
                 if v.of[had] == key and self.spot[had] < self.spot[version]:
                     yield Edge(one, other, RW, key), v.place[had] == v.place[version] == FREE
 
-    # -- circles ------------------------------------------------------------------------------------------------
+    # -- cycles ------------------------------------------------------------------------------------------------
 
-    def circle(self, nodes: Sequence[int]) -> list[int]:
-        """The shortest circle through one of some nodes of a component."""
+    def cycle(self, nodes: Sequence[int]) -> list[int]:
+        """The shortest cycle through one of some nodes of a component."""
         from splitbrain.checkers.verdict import digraphs  # noqa: PLC0415 - imports networkx
 
         start, out = self.graph.start, self.graph.out
@@ -348,10 +347,10 @@ class _Look(msgspec.Struct):
         self.meter.step(len(nodes) + sum(map(len, component.adj.values())))
         return digraphs.shortest_cycle(component, origins)
 
-    def with_one_miss(self, nodes: Sequence[int]) -> Iterator[list[int]]:
-        """Circles in a component of a split graph that have one anti-dependency, or none; no two share a transaction.
+    def single_rw_cycles(self, nodes: Sequence[int]) -> Iterator[list[int]]:
+        """Yield disjoint cycles with at most one anti-dependency, in a component of a split graph.
 
-        What can be reached without anti-dependencies is found for many of them at once, as bits that are handed on.
+        Reachability without anti-dependencies is computed for many of them at once, by propagating bit sets.
         """
         inside = set(nodes)
         out = {node: [other for other in self._depends(node) if other in inside] for node in nodes}
@@ -381,15 +380,15 @@ class _Look(msgspec.Struct):
             self.meter.step(len(nodes) + len(some))
             for bit, (reader, later) in enumerate(some):
                 if reached[reader] >> bit & 1:
-                    circle = shortest_path(later, reader)
-                    members = {self.graph.transaction(node) for node in circle} - {-1}
+                    cycle = shortest_path(later, reader)
+                    members = {self.graph.transaction(node) for node in cycle} - {-1}
                     self.meter.step(len(nodes))
                     if not members & taken:
                         taken |= members
-                        yield circle
+                        yield cycle
 
     def _depends(self, node: int) -> Iterator[int]:
-        """Where a node of a split graph leads to without an anti-dependency."""
+        """Yield the successors of a node in a split graph, except those by anti-dependencies."""
         for other in self.graph.out[self.graph.start[node] : self.graph.start[node + 1]]:
             if node >= self.graph.size or node % 2 or other == node + 1:
                 yield other

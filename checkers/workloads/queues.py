@@ -1,27 +1,26 @@
-"""Queues, in whatever order: does everything that went in come out, once?
+"""Queue checkers that need no search: every enqueued element must be dequeued exactly once.
 
 `queue`
-    Cheap and linear: an element may be dequeued only after somebody began to enqueue it, and once for each time that
-    it was enqueued. Every enqueue that did not fail counts as done, every dequeue that did not succeed as not done.
+    Takes linear time. An element may be dequeued only after its enqueue began, and once for each enqueue. Indeterminate
+    enqueues count as done, and indeterminate dequeues as not done.
 
-    With ``fifo``, and elements that differ, two more things cannot be in a linearizable queue (Henzinger, Sezgin and
-    Vafeiadis, "Aspect-oriented linearizability proofs", CONCUR 2013): that a was put in before b, and b came out
-    before a did, or although a never did (order); and that a dequeue found nothing while an element was inside all the
-    time (not-empty). Together with the above they are what real queues get wrong; it takes n log n steps. Elements
-    that were put in more than once are left out of both.
+    ``fifo`` adds two conditions of linearizable queues (Henzinger, Sezgin and Vafeiadis, "Aspect-oriented
+    linearizability proofs", CONCUR 2013), in O(n log n). If a was enqueued before b, then b must not be dequeued before
+    a, or without it (order). A dequeue must not find the queue empty if it held an element throughout (not-empty).
+    Elements that were enqueued more than once are exempt from both.
 
 `total-queue`
-    What goes in must come out: needs a history that drains the queue at its end (``drain`` takes out all there is and
-    answers a list; a dequeue of null shows as much). Wrong are elements whose enqueue was acknowledged before the queue
-    was last drained and that never came out (lost), that came out more often than they went in (duplicated), and that
-    nobody had begun to put in (unexpected). Recovered are those whose enqueue had an unknown outcome and that came out.
+    Needs a history that drains the queue at its end: ``drain`` removes all elements and returns them as a list, and a
+    dequeue of null shows an empty queue too. An element is *lost* if it was acknowledged before the last drain and
+    never dequeued, *duplicated* if it was dequeued more often than enqueued, and *unexpected* if its enqueue had not
+    begun. It is *recovered* if its enqueue was indeterminate and it was dequeued.
 
 Rules of this module
-    1. A dequeue of unknown outcome may have taken an element out. Our clients say which it was (the value of the
-       ``info`` line): that element is not lost. Where a history does not say, each such dequeue may have taken any
-       element, and a drain all of them: if no more than that are missing, the answer is ``unknown``.
+    1. An indeterminate dequeue may have removed an element. If its ``info`` event names the element, that one is not
+       lost. Otherwise it may have removed any element, and a drain all of them; if that accounts for all missing
+       elements, the verdict is ``unknown``.
     2. An ok dequeue of null found the queue empty. So did ``exhausted`` or ``empty``, unless that was enqueued.
-    3. Keys are queues of their own.
+    3. Each key is a separate queue.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ _EMPTY_WORDS = (":exhausted", "exhausted", ":empty", "empty")
 
 
 def check_queue(history: History, *, fifo: bool = False, redelivery: bool = False) -> Verdict:
-    """Whether nothing is dequeued that was not put in before, or twice; with `fifo`, nor out of order.
+    """Check that each dequeued element was enqueued and is dequeued once; with `fifo`, also in order.
 
     With `redelivery`, an element that was put in may come out any number of times.
 
@@ -74,24 +73,24 @@ def check_queue(history: History, *, fifo: bool = False, redelivery: bool = Fals
                 inside[element] -= 1
                 if inside[element] < 0:
                     of = f" from queue {some([key])}" if key is not None else ""
-                    sentence = (
+                    message = (
                         f"element {some([element])} was dequeued{of} more often than it was enqueued; the excess "
                         f"dequeue is operation {call.span}"
                     )
-                    findings.add("not-in-queue", call.complete.index, sentence)
+                    findings.add("not-in-queue", call.complete.index, message)
         if fifo:
-            _orders(calls, findings)
+            _check_fifo_order(calls, findings)
     cause = "" if groups else "nothing was enqueued: there is nothing to check"
     notes = () if taken_out or not groups else ("nothing was dequeued, so no dequeue result was checked",)
     return findings.verdict(QUEUE, sum(map(len, groups.values())), len(groups), cause, notes)
 
 
 _NEVER = 1 << 62
-_Inside = tuple[int, int, Any]  # was in for certain, may come out from then, element
+_Inside = tuple[int, int, Any]  # the return of the enqueue, the earliest removal, the element
 
 
-def _orders(calls: Sequence[Call], findings: Findings) -> None:
-    """Elements that came out before others that went in earlier, and dequeues that should have found something."""
+def _check_fifo_order(calls: Sequence[Call], findings: Findings) -> None:
+    """Report elements that overtook earlier ones, and dequeues that wrongly found the queue empty."""
     takes = [call for call in calls if call.f in ("dequeue", "drain")]
     out = {element: call for call in takes if call.status == "ok" for element in _taken(call)}
     puts = [
@@ -100,38 +99,38 @@ def _orders(calls: Sequence[Call], findings: Findings) -> None:
     times = Counter(element for element, _ in puts)
     puts = [(element, call) for element, call in puts if times[element] == 1]
     entered = [(call.ret, element) for element, call in puts if call.ret is not None]
-    gone = _perhaps_gone(takes, sum(element not in out for _, element in entered))
-    # The first of those that nobody saw come out may be gone with the first dequeue of unknown outcome.
+    gone = _earliest_removals(takes, sum(element not in out for _, element in entered))
+    # Elements that were never seen again get the indeterminate dequeues, in order.
     inside: list[_Inside] = [
         (ret, out[element].call if element in out else next(gone), element)
         for ret, element in sorted(entered, key=lambda item: item[0])
     ]
-    lasting = _Lasting(inside)
+    lasting = _LatestLeaver(inside)
     for element, call in puts:  # in order of call
         taken = out.get(element)
         if taken is None or taken.ret is None:
             continue
         leaves, other = lasting.longest(call.call)
         if leaves > taken.ret:
-            sentence = (
+            message = (
                 f"element {some([other])} was enqueued before {some([element])}, but operation "
                 f"{taken.span} dequeued {some([element])} first"
             )
-            findings.add("order", taken.complete.index, sentence)
-    _never_empty(takes, inside, findings)
+            findings.add("order", taken.complete.index, message)
+    _check_empty_dequeues(takes, inside, findings)
 
 
-def _perhaps_gone(takes: Sequence[Call], number: int) -> Iterator[int]:
-    """When the first, the second, ... of so many elements may have been taken by operations of unknown outcome."""
+def _earliest_removals(takes: Sequence[Call], number: int) -> Iterator[int]:
+    """Return the earliest times at which indeterminate operations could have removed 1 to `number` elements."""
     lost = [call for call in takes if call.status == "info"]
     drained = min((call.call for call in lost if call.f == "drain"), default=_NEVER)
     taken = sorted(call.call for call in lost if call.f == "dequeue")[:number]
     return (min(time, drained) for time in [*taken, *[_NEVER] * (number - len(taken))])
 
 
-def _never_empty(takes: Sequence[Call], inside: Sequence[_Inside], findings: Findings) -> None:
-    """Dequeues that found nothing, although one element after the other was inside from before to after them."""
-    stretches: list[tuple[int, int, list[Any]]] = []  # from when to when there was something inside, and what
+def _check_empty_dequeues(takes: Sequence[Call], inside: Sequence[_Inside], findings: Findings) -> None:
+    """Report empty dequeues during which the queue always held some element."""
+    stretches: list[tuple[int, int, list[Any]]] = []  # non-empty periods: start, end, elements
     for entered, leaves, element in inside:
         if leaves <= entered:
             continue
@@ -149,15 +148,15 @@ def _never_empty(takes: Sequence[Call], inside: Sequence[_Inside], findings: Fin
         place = bisect_left(starts, call.call) - 1
         if place >= 0 and stretches[place][1] > (call.ret or _NEVER):
             what = some(stretches[place][2])
-            sentence = (
+            message = (
                 f"the dequeue {call.span} of process {call.process} found the queue empty, although "
                 f"throughout that operation the queue held at least one of these elements: {what}"
             )
-            findings.add("not-empty", call.complete.index, sentence)
+            findings.add("not-empty", call.complete.index, message)
 
 
-class _Lasting:
-    """Of the elements that were in by some time, which is asked for in order, the one that stays longest."""
+class _LatestLeaver:
+    """Finds the element that leaves last among those enqueued by a given time. Times must not decrease."""
 
     def __init__(self, inside: Sequence[_Inside]) -> None:
         self._inside = inside
@@ -165,7 +164,7 @@ class _Lasting:
         self._last: tuple[int, Any] = (0, None)
 
     def longest(self, time: int) -> tuple[int, Any]:
-        """When it may come out, and which it is."""
+        """Return that element's earliest removal, and the element."""
         while self._place < len(self._inside) and self._inside[self._place][0] < time:
             _, leaves, element = self._inside[self._place]
             if leaves > self._last[0]:
@@ -175,7 +174,7 @@ class _Lasting:
 
 
 def check_total_queue(history: History, *, redelivery: bool = False) -> Verdict:
-    """Whether what went in came out once; with `redelivery`, at least once.
+    """Check that each enqueued element was dequeued exactly once; with `redelivery`, at least once.
 
     Raises:
         HistoryError: the history is malformed.
@@ -185,19 +184,19 @@ def check_total_queue(history: History, *, redelivery: bool = False) -> Verdict:
     causes = [
         cause
         for key, calls in groups.items()
-        if (cause := _total(key, calls, findings, redelivery=redelivery))
+        if (cause := _check_total(key, calls, findings, redelivery=redelivery))
     ]
     cause = causes[0] if causes else "" if groups else "nothing was enqueued: there is nothing to check"
     return findings.verdict(TOTAL_QUEUE, sum(map(len, groups.values())), len(groups), cause)
 
 
-def _total(key: Any, calls: Sequence[Call], findings: Findings, *, redelivery: bool) -> str:
-    """Judge one queue; a sentence where that is not possible."""
+def _check_total(key: Any, calls: Sequence[Call], findings: Findings, *, redelivery: bool) -> str:
+    """Check one queue. Return the cause of an unknown verdict, or ""."""
     drained = max((call.call for call in calls if _drains(call)), default=-1)
-    left, strange, recovered = _matched(calls, drained)
+    left, unmatched, recovered = _match_dequeues(calls, drained)
     if redelivery:
-        findings.count("redelivered", len(strange["duplicated"]))
-        strange["duplicated"] = []
+        findings.count("redelivered", len(unmatched["duplicated"]))
+        unmatched["duplicated"] = []
     last = max(
         (call.complete.index for call in calls if call.f != "enqueue" and call.status == "ok"), default=0
     )
@@ -205,14 +204,14 @@ def _total(key: Any, calls: Sequence[Call], findings: Findings, *, redelivery: b
         ("unexpected", "dequeued before being enqueued"),
         ("duplicated", "dequeued more often than enqueued"),
     ):
-        findings.several(name, list(dict.fromkeys(strange[name])), key, last, what)
+        findings.several(name, list(dict.fromkeys(unmatched[name])), key, last, what)
     findings.count("recovered", recovered)
     lost = [call for call in calls if call.f in ("dequeue", "drain") and call.status == "info"]
     perhaps = Counter(element for call in lost for element in _taken(call))
     nameless = sum(call.result is None for call in lost)
     missing = left[_INSIDE] - perhaps
     if not missing:
-        late = left[_LATE] - (perhaps - left[_INSIDE])  # or they are lost: nobody looked
+        late = left[_LATE] - (perhaps - left[_INSIDE])  # possibly lost, but no drain followed
         if not late:
             return ""
         return (
@@ -245,27 +244,29 @@ def _total(key: Any, calls: Sequence[Call], findings: Findings, *, redelivery: b
     return ""
 
 
-#: Enqueues by what follows if their element never comes out: it is lost; it may still be inside; nothing.
+#: Kinds of enqueues: acknowledged before the last drain, acknowledged after it, and indeterminate.
 _INSIDE, _LATE, _OPEN = range(3)
 
 
-def _matched(calls: Sequence[Call], drained: int) -> tuple[list[Counter[Any]], dict[str, list[Any]], int]:
-    """Give each element that came out an enqueue that had begun by then, first those that must come out.
+def _match_dequeues(
+    calls: Sequence[Call], drained: int
+) -> tuple[list[Counter[Any]], dict[str, list[Any]], int]:
+    """Match each dequeued element with an enqueue that had begun, preferring those that must be dequeued.
 
-    What may be taken early may be taken later too, so no other choice leaves less behind.
+    An enqueue that can be matched now can also be matched later, so this greedy choice is optimal.
 
     Args:
         calls: of one queue.
         drained: when the queue was last drained.
 
     Returns:
-        What is left of each kind of enqueue; what had no enqueue, by the name of that; and how many enqueues of unknown
-        outcome were needed.
+        The unmatched enqueues of each kind; the unmatched elements, by anomaly; and the number of indeterminate
+        enqueues that were matched.
     """
     events = [(call.call, call) for call in calls if call.f == "enqueue" and call.status != "fail"]
     events += [(call.ret or 0, call) for call in calls if call.f != "enqueue" and call.status == "ok"]
     left: list[Counter[Any]] = [Counter(), Counter(), Counter()]
-    strange: dict[str, list[Any]] = {"unexpected": [], "duplicated": []}
+    unmatched: dict[str, list[Any]] = {"unexpected": [], "duplicated": []}
     begun = set()
     recovered = 0
     for _, call in sorted(events, key=lambda event: event[0]):
@@ -277,11 +278,11 @@ def _matched(calls: Sequence[Call], drained: int) -> tuple[list[Counter[Any]], d
         for element in _taken(call):
             kind = next((kind for kind in (_INSIDE, _LATE, _OPEN) if left[kind][element]), -1)
             if kind < 0:
-                strange["duplicated" if element in begun else "unexpected"].append(element)
+                unmatched["duplicated" if element in begun else "unexpected"].append(element)
             else:
                 left[kind][element] -= 1
                 recovered += kind == _OPEN
-    return left, strange, recovered
+    return left, unmatched, recovered
 
 
 def _drains(call: Call) -> bool:

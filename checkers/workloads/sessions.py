@@ -4,17 +4,15 @@ Theory of operation
     A process is a session. Keys are lists that only grow: ``append`` puts a unique value at the end, ``read`` gives
     the list. So a read tells which writes it has seen, and in which order they were done.
 
-    read-your-writes      a read of a key has what its own session has appended to the key before
-    monotonic-reads       it begins with what its own session has read of the key before
-    monotonic-writes      appends of one session to a key are in every list in their order, the later never without
-                          the earlier
-    writes-follow-reads   what a session appended to a key after it had read it stands, in every list, behind what it
-                          had read
+    read-your-writes      a read contains the session's earlier appends to the key
+    monotonic-reads       a read starts with the session's previous read of the key
+    monotonic-writes      in every list, an append follows the session's earlier appends to the key
+    writes-follow-reads   in every list, an append follows the elements that its session had read from the key
 
-    An element that nobody appended, or whose append failed, is wrong whatever was promised (unexpected).
+    An element that was never appended, or whose append failed, violates every guarantee (unexpected).
 
-    Each of the four is looked for by itself; `guarantees` says which count. A session ends with an operation of
-    unknown outcome, as processes do; what it has appended for certain before must be where it belongs all the same.
+    Each guarantee is checked separately, and `guarantees` selects those that count. An indeterminate operation ends its
+    session, whose earlier appends are still checked.
 """
 
 from __future__ import annotations
@@ -62,15 +60,15 @@ def check_sessions(history: History, *, guarantees: str = "+".join(GUARANTEES)) 
     session.fit()
     for call, seen in session.reads:
         session.order(call, seen)
-    for name, at, sentence in session.found:
-        findings.add(name, at, sentence, wrong=name in wanted or name == UNEXPECTED)
+    for name, at, message in session.found:
+        findings.add(name, at, message, wrong=name in wanted or name == UNEXPECTED)
     cause = "" if reads else "no read succeeded: there is nothing to check"
     return findings.verdict(NAME, len(calls), len({hashable(call.key) for call in calls}), cause)
 
 
 @dataclass(slots=True)
 class _List:
-    """What was read, and whether it is the beginning of the longest list of its key."""
+    """The result of a read; it `fits` if it is a prefix of the key's longest list."""
 
     values: list[Any] = field(default_factory=list)
     fits: bool = False
@@ -82,8 +80,8 @@ class _Sessions:
         self.reads: list[tuple[Call, _List]] = []
         self._mine: dict[_Place, list[Any]] = {}
         self._last: dict[_Place, _List] = {}
-        self._read: dict[_Place, _List] = {}  # all that it had read: the last list, but where that went back
-        # (key, value) -> what stands before it: the last one of its session, and what that had read
+        self._read: dict[_Place, _List] = {}  # all elements read so far; usually the last list
+        # (key, value) -> the session's previous append, and the elements that it had read.
         self._before: dict[tuple[Any, Any], tuple[Any, _List]] = {}
 
     def append(self, call: Call) -> None:
@@ -128,7 +126,7 @@ class _Sessions:
             seen.fits = longest.get(hashable(call.key), [])[: len(seen.values)] == seen.values
 
     def order(self, call: Call, seen: _List) -> None:
-        """What must stand before each value of a list does."""
+        """Check that each element of a list follows the elements that must precede it."""
         key = hashable(call.key)
         strange = [value for value in seen.values if (key, value) not in self._before]
         if strange:
@@ -141,7 +139,7 @@ class _Sessions:
             if own is not None and place.get(own, n) >= n:
                 self._note_missing("monotonic-writes", call, value, [own], "appended")
             if seen.fits and before.fits and len(before.values) <= n:
-                continue  # both begin as the longest list does, so what it had read is what this one begins with
+                continue  # both are prefixes of the longest list, so `before` is a prefix of `seen`
             missing = [one for one in before.values if place.get(one, n) >= n]
             if missing:
                 self._note_missing("writes-follow-reads", call, value, missing, "read")
@@ -154,10 +152,8 @@ class _Sessions:
         )
 
     def _note(self, name: str, call: Call, what: str) -> None:
-        sentence = (
-            f"the read {call.span} of key {some([hashable(call.key)])} by process {call.process} {what}"
-        )
-        self.found.append((name, call.complete.index, sentence))
+        message = f"the read {call.span} of key {some([hashable(call.key)])} by process {call.process} {what}"
+        self.found.append((name, call.complete.index, message))
 
 
 def _end(values: Sequence[Any]) -> str:

@@ -1,4 +1,4 @@
-"""Watches: does everybody who watches see every change, once, in order?
+"""Checks that each watch delivers every change exactly once, and in order.
 
 Operations
     ``write``   key k, value v: unique values; answered ``[v, revision]`` (or v, which tells less)
@@ -7,12 +7,11 @@ Operations
                 beginning.
 
 Theory of operation
-    All events that anybody saw, and all acknowledged writes, by revision, are what happened. Against it, an answer is
-    wrong if an event of its range is missing (gap), if its events are not in rising order of revision (order), or not
-    of its range (out-of-range), if one revision has two meanings (diverged), if a value was never written to its key
-    (unexpected), or if it is none in that form (malformed). If a process begins where it has not ended, it has left
-    something out (not-resumed), unless it was told so: after a watch that failed with the error "compacted" it may
-    begin anywhere. A node may be late with what it tells, but not leave anything out of what it says that it has told.
+    The reference is the union of all delivered events and acknowledged writes, by revision. A response is wrong if it
+    lacks an event of its range (gap), if its revisions do not rise (order) or lie outside its range (out-of-range), if
+    one revision has two values (diverged), or if a value was never written to its key (unexpected). A process must
+    resume where its last watch ended (not-resumed), unless a watch failed with the error "compacted". A node may lag,
+    but must be complete for the range that it reports.
 
 Rules of this module
     1. Keys are watched together; all watches are of the same keys.
@@ -32,7 +31,7 @@ from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings, some
 
 NAME = "watch"
-COMPACTED = "compacted"  # the system says that it no longer has what comes next
+COMPACTED = "compacted"  # the requested revisions are no longer available
 
 
 class _Event(NamedTuple):
@@ -54,20 +53,20 @@ class _Watch(NamedTuple):
 
 
 def check_watch(history: History) -> Verdict:
-    """Whether watches tell what happened; see the module.
+    """Check the responses of watches against each other and against the acknowledged writes.
 
     Raises:
         HistoryError: the history is malformed.
     """
     calls = calls_of(history)
     findings = Findings()
-    watches = [watch for call in calls if (watch := _answer(call)) is not None]
+    watches = [watch for call in calls if (watch := _parse_watch(call)) is not None]
     happened = _collect(calls, watches, findings)
     changes = _Changes(happened)
     for watch in watches:
         _compare(watch, changes, findings)
-    _resumes(calls, watches, findings)
-    _unexpected(calls, watches, findings)
+    _check_resumption(calls, watches, findings)
+    _check_values(calls, watches, findings)
     cause = (
         "" if any(watch.events for watch in watches) else "no watch saw a change: there is nothing to check"
     )
@@ -76,8 +75,8 @@ def check_watch(history: History) -> Verdict:
     )
 
 
-def _answer(call: Call) -> _Watch | None:
-    """What an ok watch was answered."""
+def _parse_watch(call: Call) -> _Watch | None:
+    """Parse the response of an ``ok`` watch; return None for any other call."""
     if call.f != "watch" or call.status != "ok":
         return None
     match call.result:
@@ -94,7 +93,7 @@ def _is_event(event: Any) -> bool:
 def _collect(
     calls: Sequence[Call], watches: Sequence[_Watch], findings: Findings
 ) -> Mapping[int, Mapping[Any, Any]]:
-    """What happened: for each revision, key by key, the value."""
+    """Return the known changes, as revision -> key -> value, and report conflicting ones."""
     happened: dict[int, dict[Any, tuple[Any, Call]]] = {}
     acknowledged = ((call, event) for call in calls for event in _written(call))
     seen = ((watch.call, event) for watch in watches for event in watch.events)
@@ -105,15 +104,15 @@ def _collect(
                 f"{some([known])} according to operation {by.span}, but {some([event.value])} according to "
                 f"operation {call.span}"
             )
-            sentence = f"at revision {event.revision}, key {some([event.key])} has the value {both}"
-            findings.add("diverged", max(by.complete.index, call.complete.index), sentence)
+            message = f"at revision {event.revision}, key {some([event.key])} has the value {both}"
+            findings.add("diverged", max(by.complete.index, call.complete.index), message)
     return {
         revision: {key: value for key, (value, _) in found.items()} for revision, found in happened.items()
     }
 
 
 def _written(call: Call) -> Iterator[_Event]:
-    """The change that an acknowledged write made, if its revision was told."""
+    """Yield the change of an acknowledged write, if its response has a revision."""
     if call.f == "write" and call.status == "ok":
         match call.result:
             case [value, int(revision)] if hashable(value) == hashable(call.argument):
@@ -123,7 +122,7 @@ def _written(call: Call) -> Iterator[_Event]:
 
 
 class _Changes:
-    """Everything that happened, by revision, to be asked for ranges of it."""
+    """All known changes, indexed for ranges of revisions."""
 
     def __init__(self, happened: Mapping[int, Mapping[Any, Any]]) -> None:
         self.revisions = sorted(happened)
@@ -131,9 +130,9 @@ class _Changes:
         self._changes = [0, *accumulate(len(happened[revision]) for revision in self.revisions)]
 
     def missing(self, watch: _Watch) -> tuple[list[int], int]:
-        """The first revisions of its range that it does not have as a whole, and how many there are.
+        """Return the first few revisions of its range that a watch did not fully deliver, and their total number.
 
-        Takes as long as the watch has events, however much happened.
+        The cost depends on the watch's events, not on the length of the history.
         """
         start, end = bisect_right(self.revisions, watch.first), bisect_right(self.revisions, watch.last)
         there = {
@@ -175,7 +174,7 @@ def _compare(watch: _Watch, changes: _Changes, findings: Findings) -> None:
         findings.add("gap", at, f"{span} missed revisions that other clients saw: {some(missing)}{more}")
 
 
-def _resumes(calls: Sequence[Call], watches: Sequence[_Watch], findings: Findings) -> None:
+def _check_resumption(calls: Sequence[Call], watches: Sequence[_Watch], findings: Findings) -> None:
     answers = {watch.call.call: watch for watch in watches}
     ended: dict[int, int] = {}
     for call in calls:
@@ -191,16 +190,16 @@ def _resumes(calls: Sequence[Call], watches: Sequence[_Watch], findings: Finding
             continue
         before = ended.get(call.process)
         if call.argument is None and before is not None and before != watch.first:
-            sentence = (
+            message = (
                 f"{watch} begins after revision {watch.first}, but the previous watch of that process "
                 f"ended at revision {before}"
             )
-            findings.add("not-resumed", call.complete.index, sentence)
+            findings.add("not-resumed", call.complete.index, message)
         ended[call.process] = watch.last
 
 
-def _unexpected(calls: Sequence[Call], watches: Sequence[_Watch], findings: Findings) -> None:
-    """Events with values that nobody wrote to their keys."""
+def _check_values(calls: Sequence[Call], watches: Sequence[_Watch], findings: Findings) -> None:
+    """Report events whose values were never written to their keys."""
     written = {
         (hashable(call.key), hashable(call.argument))
         for call in calls

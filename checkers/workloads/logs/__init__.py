@@ -1,45 +1,44 @@
-"""Logs as of Kafka: what is sent gets an offset, and is polled in the order of offsets, by everybody.
+"""Kafka-style logs: each sent message gets an offset, and every consumer polls messages in the order of offsets.
 
 Theory of operation
-    A history is right if this machine could have given it. Each key is a log of messages at growing offsets, with
-    holes where transactions left their marks. The sends of an operation go to the ends of their logs one by one, and
-    those of others may come between them: writes are not isolated. Nobody polls them before the operation has ended,
-    and never if it failed; nor does a poll go beyond a message of which that is still open. A process polls each of
-    its logs from where its last operation that succeeded ended, and leaves nothing out. Who has just begun to poll a
-    log may begin anywhere, but together the polls see every message up to the furthest that was polled. A poll may be
-    late: there is no real time in this, and processes are in no order but that which messages tell.
+    A history is valid if the following model could have produced it. Each key is a log of messages at increasing
+    offsets, with gaps for transaction markers. An operation appends its sends one by one, and other operations may
+    interleave: writes are not isolated. Its messages can be polled only after it commits, and a poll never passes a
+    message that is still uncommitted. A process continues each log where its last successful operation ended, and skips
+    nothing. A new consumer may start anywhere, but together the polls see every message up to the highest polled
+    offset. Polls may be stale: there is no real-time order, and only messages order processes.
 
     inconsistent-offsets   two messages at one offset
     duplicate              one message at two offsets
-    aborted-read           a poll has a message whose send failed; unexpected: that nobody sent
+    aborted-read           a poll has a message whose send failed; unexpected: one that was never sent
     precommitted-read      an operation polls what it sends itself
-    lost-write             a message that was sent for certain was never polled, and one behind it was
+    lost-write             a committed message was never polled, but a later one was
     poll-skip, nonmonotonic-poll
                            successive polls of a process leave out messages, or go back; with ``int-`` before it, within
                            one operation
     nonmonotonic-send      successive sends of a process to one log get falling offsets (with ``int-`` likewise)
-    G1c                    operations that cannot be put in an order: each polled what the next one sent, or sent behind
-                           it after a poll. Looked for where all else is right, since it rests on the order of the logs
-    malformed              an answer that is none (`splitbrain.checkers.workloads.logs.operations`)
+    G1c                    a cycle of operations, each of which polled the next one's message, or sent after it
+                           following a poll. It relies on the order of the logs, so it is checked only if all else
+                           passes
     unseen                 see rule 4
     commit-ahead           see rule 5
 
-    The names are those of Jepsen's Kafka workload, and so is what is no anomaly: interleaved sends (its G0 and
-    int-send-skip). Messages at the end that nobody has polled are only counted, but for rule 4.
+    The names follow Jepsen's Kafka workload, which also permits interleaved sends (its G0 and int-send-skip). Unpolled
+    messages at the end of a log are only counted, except under rule 4.
 
 Rules of this module
     1. Messages are unique in a key; else the answer is ``unknown``.
-    2. ``assign`` and ``subscribe`` end what is known of the place of the process in the logs that they do not name, for
-       its polls and for its sends. Where several processes subscribe, the system may hand a log from one to another at
-       any time, so that between their polls they may skip and go back: that is only counted.
-    3. An operation of unknown outcome happened if somebody polled one of its messages; then all of it did. The next
-       poll of its process may go on behind what it has polled, or repeat it.
-    4. With `whole`, the first poll after an ``assign`` from the beginnings is one of all that there is, asked when
-       everybody had time to agree. It must have what was acknowledged, and what others polled, before it began. A log
-       of which there is no such poll makes the verdict ``unknown``.
-    5. The answer to an ``assign`` may have the offsets up to which messages were processed, as ``{"committed": {key:
-       offset}}``. A message before that which nobody has polled would be skipped by who goes on from there. A lower
-       offset is no harm: messages are polled again.
+    2. ``assign`` and ``subscribe`` reset the process's position, for polls and sends, in the logs that they do not
+       name. If several processes subscribe, a log may be rebalanced at any time, so skips and rewinds between their
+       polls are only counted.
+    3. An indeterminate operation took effect, as a whole, if one of its messages was polled. The next poll of its
+       process may continue after its polls, or repeat them.
+    4. With `whole`, the first poll after an ``assign`` from the beginning is a final read of the whole log. It must
+       contain every message that was acknowledged or polled before it began. A log without such a poll makes the
+       verdict ``unknown``.
+    5. The response to an ``assign`` may have committed offsets, as ``{"committed": {key: offset}}``. An unpolled
+       message below that offset would be skipped by the next consumer. A lower offset is harmless: messages are polled
+       again.
 """
 
 from __future__ import annotations
@@ -61,11 +60,11 @@ NAME = "log"
 
 
 def check_log(history: History, *, whole: bool = False) -> Verdict:
-    """Whether the logs are what they should be; see the module.
+    """Check a history of sends and polls for the anomalies that the module lists.
 
     Args:
         history: sends and polls.
-        whole: see rule 4.
+        whole: whether each log must have a final poll that returns all of its messages.
 
     Raises:
         HistoryError: the history is malformed.
@@ -75,13 +74,13 @@ def check_log(history: History, *, whole: bool = False) -> Verdict:
     book = Book(turns)
     if book.sent_twice:
         return Verdict(valid="unknown", checker=NAME, operations=len(turns), cause=book.sent_twice)
-    _look_at_messages(book, findings)
-    _look_at_offsets(book, findings)
+    _check_messages(book, findings)
+    _check_offsets(book, findings)
     follow_polls(book, findings)
     between = follow_sends(book, findings)
-    _look_for_lost(book, between, findings)
-    _look_at_commits(book, findings)
-    unread = _look_at_ends(book, findings) if whole else ""
+    _check_lost_writes(book, between, findings)
+    _check_commits(book, findings)
+    unread = _check_final_polls(book, findings) if whole else ""
     if not findings.wrong and (cycle := find_cycle(book, between)) is not None:
         findings.add(*cycle)
     cause = (
@@ -97,8 +96,8 @@ def check_log(history: History, *, whole: bool = False) -> Verdict:
     return findings.verdict(NAME, len(turns), len(book.logs), cause, notes)
 
 
-def _look_at_messages(book: Book, findings: Findings) -> None:
-    """Polls have what was sent and did not fail, and nothing of their own operation."""
+def _check_messages(book: Book, findings: Findings) -> None:
+    """Report polled messages that were never sent, were aborted, or come from the polling transaction."""
     for turn in book.turns:
         for key, _, message in turn.polls:
             sender = book.senders.get((key, message))
@@ -118,8 +117,8 @@ def _look_at_messages(book: Book, findings: Findings) -> None:
                 )
 
 
-def _look_at_offsets(book: Book, findings: Findings) -> None:
-    """One message at an offset, one offset for a message."""
+def _check_offsets(book: Book, findings: Findings) -> None:
+    """Report offsets with several messages, and messages with several offsets."""
     for key, log in book.logs.items():
         first: dict[object, int] = {}
         for offset in book.offsets[key]:
@@ -142,13 +141,13 @@ def _look_at_offsets(book: Book, findings: Findings) -> None:
                     findings.add("duplicate", at, f"message {some([message])} of key {key} was {where}")
 
 
-def _look_for_lost(book: Book, between: Mapping[tuple[str, object], Between], findings: Findings) -> None:
-    """What was sent for certain, and passed over by every poll.
+def _check_lost_writes(book: Book, between: Mapping[tuple[str, object], Between], findings: Findings) -> None:
+    """Report committed messages that every poll skipped.
 
     Args:
-        book: what is known of the logs.
-        between: what is known of messages without a known offset.
-        findings: to be added to.
+        book: the index of all messages.
+        between: the bounds on the offsets that are unknown.
+        findings: receives the anomalies.
     """
     unseen = 0
     for (key, message), sender in book.senders.items():
@@ -176,8 +175,8 @@ def _look_for_lost(book: Book, between: Mapping[tuple[str, object], Between], fi
     findings.count("unseen", unseen)
 
 
-def _look_at_commits(book: Book, findings: Findings) -> None:
-    """No committed offset is beyond a message that nobody had polled; see rule 5."""
+def _check_commits(book: Book, findings: Findings) -> None:
+    """Report committed offsets that lie beyond an unpolled message (rule 5)."""
     for turn in book.turns:
         told = turn.call.result if turn.keys is not None and turn.call.status == "ok" else None
         committed = told.get("committed") if isinstance(told, Mapping) else None
@@ -194,15 +193,15 @@ def _look_at_commits(book: Book, findings: Findings) -> None:
 
 
 def _is_unread(book: Book, key: str, message: object, asked: Turn) -> bool:
-    """Whether a message was certainly there when somebody asked, and polled by nobody before the answer."""
+    """Whether a message was acknowledged before `asked` began, and no poll of it began before `asked` ended."""
     sender, reader = book.senders.get((key, message)), book.polled.get((key, message))
     if sender is None or sender.call.status != "ok" or (sender.call.ret or 0) > asked.call.call:
         return False
     return reader is None or reader.call.call > (asked.call.ret or 0)
 
 
-def _look_at_ends(book: Book, findings: Findings) -> str:
-    """Judges the polls of whole logs; returns why there are too few of them, by rule 4."""
+def _check_final_polls(book: Book, findings: Findings) -> str:
+    """Check the final polls (rule 4). Return the cause of an unknown verdict if a log has none, else ""."""
     known: dict[str, list[tuple[object, int]]] = {}  # messages, and since when they must be there
     for (key, message), sender in book.senders.items():
         reader = book.polled.get((key, message))

@@ -1,4 +1,4 @@
-"""Operations on logs that cannot be put in an order, because of what they polled of each other.
+"""Finds dependency cycles (G1c) among operations that polled each other's messages.
 
 Theory of operation
     The events are polls, sends, and the ends of operations. Each of these comes before the next:
@@ -8,8 +8,9 @@ Theory of operation
     - the sends to a log, in the order of offsets
     - the ends of all operations that sent to a log up to an offset, and a poll up to there
 
-    That is all: sends of one operation to several logs may be on their way at the same time, so that interleaved sends
-    alone are never a cycle. A log has a chain of marks, one for each offset, by which the last rule is linear.
+    There are no other edges: an operation's sends to several logs may be concurrent, so interleaved sends alone never
+    form a cycle. Each log has a chain of auxiliary *marks*, one for each offset, which keeps the number of edges for
+    the last rule linear.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ _SHOWN = 6
 
 
 class _Event(NamedTuple):
-    """A poll, a send, an end; or a mark, which is of no operation."""
+    """A node of the graph: a poll, a send, the end of an operation, or a mark, which has no `turn`."""
 
     turn: Turn | None
     kind: str
@@ -45,7 +46,7 @@ class _Order:
         self._between = between
         self._marks: dict[tuple[str, int], int] = {}
         self._sends: dict[tuple[str, int], int] = {}
-        self._unplaced: list[tuple[int, Between]] = []  # sends to offsets that nobody told
+        self._unplaced: list[tuple[int, Between]] = []  # sends with unknown offsets
         for key, offsets in book.offsets.items():
             for offset in offsets:
                 self._marks[key, offset] = self._add(_Event(None, "mark", key, offset))
@@ -101,14 +102,14 @@ class _Order:
                 self.before[mark].append(end)
 
     def _end(self, key: str, messages: Sequence[tuple[int | None, object]]) -> int | None:
-        """The mark up to which a poll went."""
+        """Return the mark of the highest offset that a poll returned."""
         offsets = (told if told is not None else self._book.offset_of(key, value) for told, value in messages)
         known = [offset for offset in offsets if offset is not None]
         return self._marks[key, max(known)] if known else None
 
 
 def find_cycle(book: Book, between: Mapping[tuple[str, object], Between]) -> tuple[str, int, str] | None:
-    """What is wrong, the line at which it shows, and a sentence; None where the operations have an order."""
+    """Return the anomaly's name, the index at which it shows, and a message; None if there is no cycle."""
     order = _Order(book, between)
     try:
         graphlib.TopologicalSorter(dict(enumerate(order.before))).prepare()
@@ -116,7 +117,7 @@ def find_cycle(book: Book, between: Mapping[tuple[str, object], Between]) -> tup
         events = [order.events[node] for node in _shortest(order.before, error.args[1][1:])]
         at = max(event.turn.call.complete.index for event in events if event.turn is not None)
         lost = any(event.kind == "send" and event.offset is None for event in events)
-        return "lost-write" if lost else "G1c", at, _told(events)
+        return "lost-write" if lost else "G1c", at, _explain(events)
     return None
 
 
@@ -128,11 +129,11 @@ def _shortest(before: Sequence[Sequence[int]], cycle: Sequence[int]) -> list[int
     return digraphs.shortest_cycle(graph, cycle[:_STARTS])
 
 
-def _told(events: Sequence[_Event]) -> str:
-    """Why each operation of a cycle comes before the next."""
+def _explain(events: Sequence[_Event]) -> str:
+    """Explain why each operation of a cycle precedes the next."""
     start = next(
         n for n, event in enumerate(events) if event.kind == "end"
-    )  # there is one, or nobody polled anything
+    )  # every cycle has a poll, which follows an end
     events = [*events[start:], *events[:start], events[start]]
     steps: list[tuple[_Event, _Event, _Event | None]] = []
     last = events[0]
@@ -142,7 +143,7 @@ def _told(events: Sequence[_Event]) -> str:
             mark = event
             continue
         if last.kind == event.kind == following.kind == "send" and last.key == following.key:
-            continue  # somebody else's, between two others
+            continue  # an intermediate send to the same log
         assert last.turn is not None
         assert event.turn is not None
         if mark is not None or last.turn.call is not event.turn.call:

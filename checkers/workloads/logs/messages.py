@@ -1,4 +1,4 @@
-"""What a history tells of its logs: who sent and who polled each message, and where it is."""
+"""An index of a history's messages: the sender, the first poller and the offset of each."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from splitbrain.checkers.workloads.logs.operations import Turn
 
 
 class Place(NamedTuple):
-    """By what it is known that a message is at an offset."""
+    """The send or poll that shows a message at an offset."""
 
     turn: Turn
     verb: str
@@ -20,16 +20,16 @@ class Place(NamedTuple):
 
 
 class Book:
-    """What is known of the logs; operations of unknown outcome count if somebody polled one of their messages.
+    """The index of all messages. An indeterminate operation counts if one of its messages was polled.
 
     Attributes:
         turns: all operations.
-        senders: (key, message) -> who sent it; who failed to only where nobody else did.
-        polled: (key, message) -> who polled it first.
+        senders: (key, message) -> its sender; a failed one only if there is no other.
+        polled: (key, message) -> the first operation that polled it.
         logs: key -> offset -> message -> how that is known.
         offsets: key -> the offsets of `logs`, rising.
-        ends: key -> the highest offset that was polled, and by whom.
-        sent_twice: a sentence where a message was sent twice, else "".
+        ends: key -> the highest polled offset, and the operation that polled it.
+        sent_twice: the cause of an unknown verdict if a message was sent twice, else "".
         anything: whether there is an offset to be compared, or a poll that succeeded where something was sent.
         early: how many messages were polled before their send began.
     """
@@ -94,9 +94,9 @@ class Book:
             self._offset_of.setdefault((key, message), offset)
 
     def happened(self, turn: Turn) -> bool:
-        """Whether what the operation sent is in the logs for certain."""
+        """Whether the operation's sends certainly took effect."""
         return turn.call.status == "ok" or (turn.call.status == "info" and turn.call.call in self._seen)
 
     def offset_of(self, key: str, message: Any) -> int | None:
-        """Where the message is, by whoever told first."""
+        """Return the first offset that was recorded for a message, or None."""
         return self._offset_of.get((key, message))

@@ -1,4 +1,4 @@
-"""Operations on logs, in the forms in which our histories and those of Jepsen and Maelstrom have them, read into one.
+"""Parses operations on logs, as splitbrain, Jepsen and Maelstrom record them, into one form.
 
 Operations
     ``send``       key k, value v: answered ``[offset, v]``, or v where the offset is not known
@@ -8,14 +8,13 @@ Operations
     ``assign``, ``subscribe``
                    a list of keys: from now on the process polls these; ``{"keys": [...]}`` from their beginnings
     ``crash``, ``debug-topic-partitions``
-                   of Jepsen's clients; they tell nothing
+                   recorded by Jepsen's clients, and ignored
 
 Rules of this module
-    1. What was sent is known from the invocation, and what was polled from the completion, whatever its type: a
-       transaction that failed has polled all the same.
+    1. Sends are taken from the invocation. Polls are taken from the completion, even if the transaction failed.
     2. Keys are compared as text, since those of JSON objects are text: the polls of key 1 stand under "1".
     3. An offset that is null or negative is not known (Kafka says -1).
-    4. An ok answer in no such form is a fault of the system: ``malformed``. In other answers it is passed over.
+    4. An ``ok`` response of another form is rejected. In other completions, such a value is ignored.
 """
 
 from __future__ import annotations
@@ -43,21 +42,21 @@ class Sent(NamedTuple):
 
 
 class Polled(NamedTuple):
-    """What one poll gave: for each key offsets, None where not known, and values."""
+    """The result of one poll: for each key, pairs of an offset (None if unknown) and a message."""
 
     logs: tuple[tuple[str, tuple[tuple[int | None, Any], ...]], ...]
 
 
 @dataclass(frozen=True, slots=True)
 class Turn:
-    """An operation, and what it did step by step.
+    """An operation with its parsed steps.
 
     Attributes:
         call: the operation.
         steps: its sends and polls in their order.
         keys: of ``assign`` and ``subscribe``, the logs that the process polls from now on; else None.
         anew: whether it polls them from their beginnings.
-        told: whether it is known what was polled.
+        told: whether the results of all its steps are known.
     """
 
     call: Call
@@ -68,12 +67,12 @@ class Turn:
 
     @property
     def sends(self) -> Iterator[Sent]:
-        """What it sent."""
+        """Its send steps."""
         return (step for step in self.steps if isinstance(step, Sent))
 
     @property
     def polls(self) -> Iterator[tuple[str, int | None, Any]]:
-        """What it polled: key, offset, message."""
+        """The key, offset and value of each message that it polled."""
         for step in self.steps:
             if isinstance(step, Polled):
                 for key, messages in step.logs:
@@ -82,7 +81,7 @@ class Turn:
 
     @property
     def has_polls(self) -> bool:
-        """Whether it polled at all, be it nothing."""
+        """Whether it has a poll, even an empty one."""
         return any(isinstance(step, Polled) for step in self.steps)
 
     def __str__(self) -> str:
@@ -90,7 +89,7 @@ class Turn:
 
 
 def turns_of(history: History) -> list[Turn]:
-    """All operations, in the order of the calls; answers that are none are noted as findings.
+    """Parse all operations, in the order of their calls.
 
     Raises:
         HistoryError: the history is malformed, or has transactions of other steps.
@@ -121,9 +120,7 @@ def _assignment(call: Call) -> Turn:
 
 def _turn(call: Call) -> Turn:
     asked, told = _steps(call, call.argument), _steps(call, call.result)
-    unasked = (
-        not asked or call.argument is None
-    )  # some clients write down what they did, and not what they will do
+    unasked = not asked or call.argument is None  # some clients record their steps only in the completion
     if unasked and call.status == "ok":
         asked = told
     steps: list[Sent | Polled] = []
@@ -156,7 +153,7 @@ def _steps(call: Call, value: Any) -> Sequence[Any]:
 
 
 def _f(step: Any) -> str | None:
-    """Which step it is; None for what is none."""
+    """Return ``send`` or ``poll``; None if the value is not a step."""
     if isinstance(step, list | tuple) and step and isinstance(step[0], str):
         name = step[0].removeprefix(":")
         if (name == "send" and len(step) == 3) or (name == "poll" and len(step) <= 2):
@@ -165,7 +162,7 @@ def _f(step: Any) -> str | None:
 
 
 def _sent(asked: Sequence[Any], answer: Any, *, unasked: bool) -> Sent | None:
-    """What was sent; None where the answer is of another message."""
+    """Parse a send; return None if the response names another message."""
     key, value = name_of(asked[1]), hashable(asked[2])
     told = value if answer is None else hashable(answer[2])
     if told is None or (told == value and not unasked):
@@ -180,7 +177,7 @@ def _is_offset(value: Any) -> bool:
 
 
 def _polled(answer: Any, *, empty: bool) -> Polled | None:
-    """What was polled; None where the answer is in no such form. Null means nothing if `empty`, else not known."""
+    """Parse a poll's result; return None if it is malformed. Null is an empty poll if `empty`, and else unknown."""
     if answer is None:
         return None
     logs = answer[1] if len(answer) > 1 else None

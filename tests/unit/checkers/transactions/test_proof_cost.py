@@ -50,7 +50,7 @@ def interleaved(seed, transactions=150, clients=12, keys=4):
 def test_only_the_cycles_of_the_proof_are_searched():
     history = interleaved(1, transactions=100, keys=10)
     with (
-        mock.patch.object(parts._State, "circle", autospec=True, side_effect=parts._State.circle) as searched,
+        mock.patch.object(parts._State, "cycle", autospec=True, side_effect=parts._State.cycle) as searched,
         mock.patch.object(parts, "_Settled", wraps=parts._Settled) as settled,
     ):
         assert check_rw_register(history).valid == "invalid"
