@@ -65,6 +65,7 @@ _HINTS = {
         r"match|condition|compar|(?<!un)expect|differ|(?<![a-z])cas(?![te])|version|(?<!\d)412(?!\d)"
     ),
 }
+_DATA_WORD = re.compile(f"{_ITEM}|queue|compar|condition")
 _FAILURE = re.compile(
     r"^[45]\d\d$|^_\d+$|fail|err|abort|roll_?(?:ed_?)?back|reject|refus|den(?:y|ied)|conflict|cancel|discard|drop|"
     r"expire|unavailable|deadline|exceeded|time_?d?_?out|^(?:no|not)_|^n[oa]c?k$"
@@ -139,6 +140,11 @@ def is_unrelated_error(text: str) -> bool:
 def hints_at(meaning: str, text: str) -> bool:
     """Whether an error has a word that goes with the meaning ``absent`` or ``mismatch``."""
     return outcome_of(text) == meaning or _HINTS[meaning].search(field_of(text)) is not None
+
+
+def mentions_data(text: str) -> bool:
+    """Whether an error names a key, a value or a comparison."""
+    return _DATA_WORD.search(field_of(text)) is not None
 
 
 def is_acknowledgment(result: Any) -> bool:
