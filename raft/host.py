@@ -1,4 +1,4 @@
-"""What a Raft node asks of the world around it, and nothing else.
+"""The interface between a Raft node and its environment: clock, randomness, network and disk.
 
 The same `raft.node.Node` runs on a simulated host (virtual time, simulated links and disk) and on an asyncio
 host (sockets, files). A host is single-threaded: it calls the node back one event at a time, never
@@ -30,7 +30,7 @@ class Storage(Protocol):
     """A node's disk, at the level of Raft's records."""
 
     def load(self) -> Saved | None:
-        """What was durable at the last stop, or None for a new node."""
+        """Return the state that was durable at the last stop, or None for a new node."""
 
     def write(self, records: Sequence[Record]) -> None:
         """Queue records in order; not durable yet."""
@@ -38,12 +38,12 @@ class Storage(Protocol):
     def sync(self, done: Callable[[], None]) -> None:
         """Make all that was written durable, then call `done` (now, or later from the host's loop).
 
-        A node has one sync under way at a time.
+        A node has at most one sync in flight.
         """
 
 
 class Host(Protocol):
-    """Where a node runs."""
+    """The environment of one node."""
 
     @property
     def storage(self) -> Storage:

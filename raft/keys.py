@@ -1,7 +1,7 @@
 """Keys with revisions, and the changes that were made to them.
 
 Rules of this module
-    1. What is changed between two calls of `commit` is one revision, whichever keys and however often.
+    1. All changes between two calls of `commit` form one revision.
     2. Values are canonical JSON text. Equality is equality of that text.
     3. The last `events_max` changes are kept, as long as their values have no more than `events_bytes_max` bytes
        and their keys no more than `EVENT_NAMES_BYTES_MAX`. They are part of the state: a node that was restored from
@@ -43,7 +43,7 @@ def exact(encoded: bytes) -> bytes:
 
 
 class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """What a key holds, and what became of it."""
+    """The value of a key, with its revisions, version and lease."""
 
     value: bytes
     create_revision: int
@@ -53,7 +53,7 @@ class Record(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class StoredRecord(msgspec.Struct, frozen=True, array_like=True):
-    """A record, or with a version of 0 the trace of a deletion, in a snapshot."""
+    """A record or a change in a snapshot; version 0 marks a deletion."""
 
     key: str
     value: msgspec.Raw
@@ -64,7 +64,7 @@ class StoredRecord(msgspec.Struct, frozen=True, array_like=True):
 
 
 class StoredKeys(msgspec.Struct, frozen=True, array_like=True):
-    """Everything, in a snapshot."""
+    """The key space in a snapshot."""
 
     revision: int
     compacted: int
@@ -73,7 +73,7 @@ class StoredKeys(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Keys:
-    """See the module.
+    """The key space, and a bounded history of its changes for watches.
 
     >>> keys = Keys(events_max=100)
     >>> keys.put("x", b"1")
@@ -101,16 +101,16 @@ class Keys:
         self._before: dict[
             str, Record | None
         ] = {}  # the keys changed since `commit`, with their records before
-        self._events: deque[StoredRecord] = deque()  # as a snapshot has them, for snapshots may come often
+        self._events: deque[StoredRecord] = deque()  # in snapshot form, which keeps snapshots cheap
         self._events_max = events_max
         self.events_bytes = self._event_names_bytes = 0
         self._events_bytes_max = events_bytes_max
-        self._order: list[str] | None = None  # all keys in order, from when somebody has asked for it
+        self._order: list[str] | None = None  # the sorted keys, built by the first range query
 
     # -- changes -----------------------------------------------------------------------------------
 
     def put(self, key: str, value: bytes, lease: str = "") -> int:
-        """Sets a key; returns the revision that this is part of."""
+        """Set a key, and return the revision that the next `commit` gives this change."""
         revision = self.revision + 1
         old = self.records.get(key)
         if old is None:
@@ -123,7 +123,7 @@ class Keys:
         return revision
 
     def delete(self, key: str) -> Record | None:
-        """Removes a key; returns what it was."""
+        """Remove a key, and return its record or None."""
         old = self.records.get(key)
         if old is not None:
             self._before.setdefault(key, old)
@@ -173,12 +173,12 @@ class Keys:
         return undone
 
     def expect(self, deletions: int) -> None:
-        """So many keys are to go: of many, sorting the rest once takes less than taking out one by one."""
+        """Prepare for this many deletions. For many, one later sort is cheaper than keeping the keys sorted."""
         if deletions > MANY:
             self._order = None
 
     def commit(self) -> None:
-        """Makes what was changed one revision."""
+        """Turn the pending changes into one revision."""
         if not self._before:
             return
         self.revision += 1
@@ -210,7 +210,7 @@ class Keys:
     # -- reads -------------------------------------------------------------------------------------
 
     def get(self, key: str) -> Record | None:
-        """What a key holds."""
+        """Return the record of a key, or None."""
         return self.records.get(key)
 
     def text(self, key: str) -> bytes:
@@ -241,7 +241,7 @@ class Keys:
     def events(
         self, key: str, end: str | None, after: int, limit: int, load: Load = parse
     ) -> tuple[list[Json], int]:
-        """Changes since a revision, in order, and the revision up to which there are no others.
+        """Return the changes after a revision, in order, and the revision up to which that list is complete.
 
         All changes of one revision come together, so `limit` and `PAGE_BYTES_MAX` may be exceeded by one entry's.
         """
@@ -265,15 +265,15 @@ class Keys:
         self._events.clear()
         self.events_bytes = self._event_names_bytes = 0
 
-    # -- the whole ---------------------------------------------------------------------------------
+    # -- snapshots ---------------------------------------------------------------------------------
 
     def stored(self) -> StoredKeys:
-        """The whole state."""
+        """Return the state for a snapshot."""
         records = [_stored(key, record) for key, record in self.records.items()]
         return StoredKeys(self.revision, self.compacted, records, list(self._events))
 
     def restore(self, stored: StoredKeys) -> None:
-        """Takes over a state that `stored` gave."""
+        """Replace the state with that of a snapshot."""
         self.revision, self.compacted, self._order = stored.revision, stored.compacted, None
         self.records = {record.key: _restored(record) for record in stored.records}
         # Copied, for a raw value that was decoded holds on to the whole snapshot.
@@ -285,7 +285,7 @@ class Keys:
 
 
 def page_of(found: Iterable[tuple[str, Record]]) -> list[tuple[str, Record]]:
-    """As many as one answer should hold, and at least one."""
+    """Return the first records that fit into `PAGE_BYTES_MAX`, and at least one."""
     page: list[tuple[str, Record]] = []
     size = 0
     for key, record in found:
@@ -324,7 +324,7 @@ def _names_bytes(event: StoredRecord) -> int:
 
 
 def _size(event: StoredRecord) -> int:
-    """What the value of an event counts for."""
+    """Return the size of an event's value; 0 for a deletion."""
     return len(event.value) if event.version else 0
 
 

@@ -1,11 +1,10 @@
-"""Client sessions: who has been answered what (thesis 6.3).
+"""Client sessions, which cache replies so that a retried request is applied only once (thesis 6.3).
 
 Rules of this module
-    1. A session knows the last request that was applied for its client, and what was answered.
-    2. Sessions that nobody opened are bounded, and forgotten in the order of the log: when there are too
-       many, the one whose last write is the oldest entry goes.
-    3. Sessions that were opened (`api.OpenSession`; their names begin with "@") end by the cluster's clock
-       or by being closed, and in no other way: no more are opened than the bound allows.
+    1. A session holds the sequence number of its client's last applied request, and the reply.
+    2. The number of implicit sessions is bounded. The one whose last write is oldest in the log is evicted first.
+    3. Opened sessions (`api.OpenSession`; their names begin with "@") end only when they are closed or expire by the
+       cluster's clock. At the bound, no more can be opened.
     4. Replies are cached as JSON text. Those above `SMALL_REPLY_BYTES` share `REPLIES_BYTES_MAX`; beyond that the one
        of the oldest revision is replaced by Unknown. Its sequence number stays, so a retry is never applied again.
 """
@@ -38,7 +37,7 @@ _EVICTED = msgspec.Raw(
 
 
 class OpenedSession(msgspec.Struct, array_like=True):
-    """A session with a life time."""
+    """A session that a client opened, with a time to live."""
 
     ttl_us: int
     ends_us: int
@@ -47,14 +46,14 @@ class OpenedSession(msgspec.Struct, array_like=True):
 
 
 class StoredSessions(msgspec.Struct, array_like=True):
-    """Everything, in a snapshot."""
+    """The sessions in a snapshot."""
 
     implicit: dict[str, tuple[int, msgspec.Raw]]
     opened: dict[str, OpenedSession]
 
 
 class Sessions:
-    """See the module."""
+    """The implicit and opened sessions of a state machine."""
 
     __slots__ = ("_implicit", "_large", "_large_bytes", "_max", "_opened", "deadlines")
 
@@ -71,7 +70,7 @@ class Sessions:
 
     @property
     def opened(self) -> int:
-        """How many sessions with a life time there are."""
+        """The number of opened sessions."""
         return len(self._opened)
 
     @property
@@ -97,7 +96,7 @@ class Sessions:
         return Unknown(f"request {request.seq} of this client came after its request {last[0]}")
 
     def remember(self, request: Request, answer: Response) -> None:
-        """Keeps the answer to the newest request of its client."""
+        """Cache the reply to a client's newest request."""
         client = request.client
         sessions = self._implicit
         reply = msgspec.Raw(exact(_encode(answer)))
@@ -107,7 +106,7 @@ class Sessions:
                 return
             session.seq, session.answer = request.seq, reply
         else:
-            # Taken out and put in again, the client is at the end of the order.
+            # Reinsertion moves the client to the end of the eviction order.
             sessions[client] = (request.seq, reply)
             if len(sessions) > self._max:
                 oldest = next(iter(sessions))
@@ -149,7 +148,7 @@ class Sessions:
         self.deadlines.set(name, clock_us + ttl_us)
 
     def touch(self, client: str, clock_us: int) -> int | None:
-        """Lets an opened session live for its time to live from now; returns that, or None if there is none."""
+        """Renew an opened session, and return its time to live; None if there is no such session."""
         session = self._opened.get(client)
         if session is None:
             return None
@@ -174,7 +173,7 @@ class Sessions:
         return StoredSessions(self._implicit, self._opened)
 
     def restore(self, stored: StoredSessions) -> None:
-        """Takes over what `stored` gave."""
+        """Replace the sessions with those of a snapshot."""
         # Copied, because a decoded raw value holds on to the whole snapshot.
         self._implicit = {client: (seq, reply.copy()) for client, (seq, reply) in stored.implicit.items()}
         self._opened = dict(stored.opened)
@@ -190,7 +189,7 @@ class Sessions:
         self._evict()
 
     def fingerprint(self) -> list[Any]:
-        """What must be equal on nodes that have applied the same log."""
+        """Return the state that must be equal on nodes that have applied the same log."""
         return [
             [(client, (seq, _sorted(reply))) for client, (seq, reply) in self._implicit.items()],
             [
@@ -217,5 +216,5 @@ def _sorted(reply: msgspec.Raw) -> msgspec.Raw:
 
 
 def is_opened(client: str) -> bool:
-    """Whether a client's name is that of a session with a life time."""
+    """Whether a client's name is that of an opened session."""
     return client[:1] == "@"

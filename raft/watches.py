@@ -1,11 +1,10 @@
 """Clients that wait for changes of keys.
 
 Theory of operation
-    A `Watch` names the last revision that its client has seen, so that nothing rests on who waits where: a
-    client whose node died asks another one, and misses nothing and sees nothing twice. Here are only those
-    for whom nothing has happened yet. After each group of applied entries those are looked at whose keys have
-    changed. Who is not has seen all up to there: it costs nothing, and what is forgotten meanwhile was not its own.
-    Whoever's time is over is answered with nothing.
+    A `Watch` carries the last revision that its client has seen, so a client whose node crashed can retry on another
+    one without missing or repeating an event. This module holds only watches that have no events yet. After each batch
+    of applied entries, only the watches on changed keys are examined. The others are up to date at no cost, and are
+    unaffected if those changes are compacted. A watch that times out gets an empty response.
 
     One entry may concern every watch with thousands of events. Beyond `NOTIFY_EVENTS_MAX` the remaining watches are
     answered in later turns of the loop, so that heartbeats go out in between.
@@ -37,16 +36,16 @@ class _Waiting:
 
 
 class Watches:
-    """Those who wait on one node."""
+    """The pending watches of one node."""
 
     def __init__(self, host: Host, machine: KeyValue, waiting_max: int) -> None:
         self._host = host
         self._machine = machine
         self._waiting_max = waiting_max
         self._waiting: dict[int, _Waiting] = {}
-        self._of_key: dict[str, dict[int, None]] = {}  # who waits for one key
+        self._of_key: dict[str, dict[int, None]] = {}  # the watches on each single key
         self._of_ranges: dict[int, None] = {}
-        self._seen = 0  # the revision up to which all who wait have seen what there was for them
+        self._seen = 0  # the revision up to which pending watches have been notified
         self._count = 0
         self._deferred: deque[tuple[int, int]] = deque()  # watches, each with its cost in events
 
@@ -54,7 +53,7 @@ class Watches:
         return len(self._waiting)
 
     def add(self, watch: Watch, reply: Reply) -> None:
-        """Answers a watch, now or when there is something to tell."""
+        """Answer a watch at once if it has events, or else keep it until it has some or times out."""
         revision = self._machine.keys.revision
         after = revision if watch.after is None else watch.after
         answer = self._machine.events(watch, after)
@@ -64,23 +63,23 @@ class Watches:
         if len(self._waiting) >= self._waiting_max:
             reply(Refused("too many watches are waiting"))
             return
-        self._seen = revision  # those who wait already were told of it, if there are any
+        self._seen = revision  # any earlier watches were already notified of it
         self._count += 1
         number = self._count
         waiting = self._waiting[number] = _Waiting(watch, after, reply)
-        self._fellows(watch)[number] = None
+        self._index_of(watch)[number] = None
         waiting.timer = self._host.call_later(watch.wait_ms * 1000, self._on_timer, number)
 
     def notify(self) -> None:
-        """Tells those for whom something has happened."""
+        """Answer the watches whose keys have changed."""
         changes = self._machine.keys.changes_since(self._seen)
-        concerned, seen = self._concerned({change.key for change in changes}), self._seen
-        self._seen = self._machine.keys.revision  # now, for who is told may ask for what follows at once
+        affected, seen = self._affected({change.key for change in changes}), self._seen
+        self._seen = self._machine.keys.revision  # set first, because a reply may add a new watch at once
         cost = (
             len(changes) + sum(len(change.key) + len(change.value) for change in changes) // _BYTES_PER_EVENT
         )
-        for place, number in enumerate(concerned):
-            waiting = self._waiting.get(number)  # whose client may just have gone
+        for place, number in enumerate(affected):
+            waiting = self._waiting.get(number)  # its client may have just disconnected
             if waiting is None or waiting.deferred:
                 continue
             if place * cost <= NOTIFY_EVENTS_MAX:
@@ -112,13 +111,13 @@ class Watches:
             self._answer(number, answer)
 
     def forget(self, reply: Reply) -> None:
-        """Whoever would have been told so is gone."""
+        """Cancel the watch with this callback, whose client has disconnected."""
         number = next((number for number, one in self._waiting.items() if one.reply == reply), None)
         if number is not None:
             self._take(number)
 
-    def _concerned(self, changed: set[str]) -> list[int]:
-        """Who waits for a key that has changed, in the order in which they came; all where nobody knows."""
+    def _affected(self, changed: set[str]) -> list[int]:
+        """Return the watches on changed keys, oldest first; all of them if unseen changes were compacted."""
         if self._seen < self._machine.keys.compacted:
             return list(self._waiting)
         found = [number for key in changed for number in self._of_key.get(key, ())]
@@ -141,15 +140,15 @@ class Watches:
 
     def _take(self, number: int) -> _Waiting:
         waiting = self._waiting.pop(number)
-        fellows = self._fellows(waiting.watch)
-        del fellows[number]
-        if not fellows and waiting.watch.end is None:
+        index = self._index_of(waiting.watch)
+        del index[number]
+        if not index and waiting.watch.end is None:
             del self._of_key[waiting.watch.key]
         if waiting.timer is not None:
             waiting.timer.cancel()
         return waiting
 
-    def _fellows(self, watch: Watch) -> dict[int, None]:
+    def _index_of(self, watch: Watch) -> dict[int, None]:
         return self._of_key.setdefault(watch.key, {}) if watch.end is None else self._of_ranges
 
 

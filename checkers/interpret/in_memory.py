@@ -1,9 +1,8 @@
-"""Histories as programs have them: lines of `Op`, dicts as they stand in a JSON file, files that are open.
+"""Builds histories from Python values: `Op` objects, dicts, open files and lists of paths.
 
 Rules of this module
-    1. Dicts mean what the same lines of a JSON file mean: a time, a process or a value under another name is found or
-       refused there.
-    2. What is no history ends in a `HistoryError` that says what to give.
+    1. Dicts are interpreted exactly like the records of a JSON file.
+    2. Any other input raises a `HistoryError` that lists the accepted forms.
 """
 
 from __future__ import annotations
@@ -27,17 +26,17 @@ from splitbrain.checkers.interpret.joining import read_joined
 from splitbrain.checkers.interpret.reading import Metadata, Reading
 
 Lines: TypeAlias = Iterable[Op] | Iterable[Mapping[str, Any]] | Iterable[str | Path] | IO[Any]
-"""What `history_of` takes."""
+"""The inputs of `history_of`."""
 
 _GIVE = "give a sequence of splitbrain.Op objects or dicts, an open file, or a path"
 _SHOWN = 60
 
 
 def history_of(given: Lines, fields: Fields = (), order: str = "auto") -> History:
-    """The history that these lines are.
+    """Build a history from events in memory, an open file, or several paths.
 
     Raises:
-        HistoryError: they are none.
+        HistoryError: the input is not a history.
 
     >>> asked = {"process": 0, "type": "invoke", "f": "read"}
     >>> history_of([asked, asked | {"type": "ok", "value": 3}]).operations[0].result
@@ -104,7 +103,7 @@ def _of_file(file: Any, fields: Fields, order: str) -> History:
 
 
 def _of_dicts(lines: Iterable[Mapping[str, Any]], fields: Fields, order: str) -> History:
-    """By way of JSON; see rule 1."""
+    """Encode the dicts as JSON, and read that (rule 1)."""
     texts = []
     for place, line in enumerate(lines):
         try:
@@ -117,7 +116,7 @@ def _of_dicts(lines: Iterable[Mapping[str, Any]], fields: Fields, order: str) ->
 
 
 def _plain(value: Any) -> Any:
-    """What clients of databases answer with, as JSON has it."""
+    """Convert the sets, dates and decimals that database clients return to JSON values."""
     if isinstance(value, set | frozenset):
         return sorted(value, key=lambda member: show(freeze(member)))
     if isinstance(value, dt.datetime):

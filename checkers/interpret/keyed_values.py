@@ -1,9 +1,9 @@
 """Values that carry their key, as those of Jepsen's independent tests do: ``[key, 3]`` for a write of 3.
 
 Theory of operation
-    A register may well hold pairs, so pairs are taken apart only where nothing else makes sense: every invocation has
-    one, and a read or a cas tells that it is one of a key: ``[key, null]``, ``[key, [old, new]]``, ``[key, old, new]``.
-    So does ``[key, transaction]``. A completion may have something else in the place of the pair (``:timed-out``).
+    A register may hold pairs, so they are split only on clear evidence. Every invocation must have a pair, and at least
+    one must have a form that needs a key: ``[key, null]`` in a read, ``[key, [old, new]]`` or ``[key, old, new]`` in a
+    cas, or ``[key, transaction]``. A completion may have another value, such as ``:timed-out``.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _WITHOUT_ARGUMENT = frozenset({"acquire", "release", "lock", "unlock", "dequeue"
 
 
 def by_key(lines: Sequence[Op]) -> list[Op] | None:
-    """The lines with keys and values apart, where every value is a pair of both; else None."""
+    """Return the events with their keys split off; None if the values do not carry keys."""
     telling = False
     for op in lines:
         if type(op.process) is not int:
@@ -34,14 +34,14 @@ def by_key(lines: Sequence[Op]) -> list[Op] | None:
             return None
         if op.type != "invoke":
             continue
-        tells = _tells(op)
+        tells = _must_be_keyed(op)
         if tells is None:
             return None
         telling = telling or tells
     return [apart(op) if type(op.process) is int else op for op in lines] if telling else None
 
 
-def _tells(op: Op) -> bool | None:
+def _must_be_keyed(op: Op) -> bool | None:
     """Whether the value must be a key and a value; None where it cannot be."""
     value = op.value
     if op.f == "cas" and _is_list(value, 3):

@@ -1,4 +1,4 @@
-"""Histories made of maps from names to values: JSON objects, EDN maps and rows of a table alike."""
+"""Turns the records of a parser into a reading, whether they are events, spans, or calls and returns."""
 
 from __future__ import annotations
 
@@ -135,7 +135,7 @@ def _with_envelope(reading: Reading, envelope: Record, mapping: FieldMapping) ->
 
 
 def _times(fields: Sequence[dict[str, Any]]) -> tuple[list[Any], int]:
-    """The times of the records, and their unit: of the first column of times that says anything."""
+    """Return the values and the unit of the first time column that is not empty."""
     names: set[str] = set()
     for one in fields:
         names.update(one)
@@ -157,10 +157,10 @@ def records_inside(records: Sequence[Record]) -> Sequence[Record] | None:
 
 
 def _with_own_times(reading: Reading, times_ns: Sequence[Any], source: str) -> Reading:
-    """The reading with the times that are ours, which stand on all lines or on none.
+    """Mark the reading as timed if its events have ``time_ns``.
 
     Raises:
-        HistoryError: some have one.
+        HistoryError: only some events have it.
     """
     missing = sum(time is None for time in times_ns)
     if 0 < missing < len(times_ns):

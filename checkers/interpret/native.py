@@ -70,7 +70,7 @@ def _own_lines(body: bytes) -> list[Op] | None:
 
 
 def _filled(body: bytes) -> int:
-    """How many lines hold something. msgspec does not mind two objects on one, or one on two."""
+    """Count the non-empty lines, since msgspec accepts two objects on one line, or one across two."""
     count = body.count(b"\n") + (not body.endswith(b"\n") and body != b"")
     return (
         count
@@ -106,7 +106,7 @@ def decode_line(
         mapping: the user's names of fields.
 
     Raises:
-        HistoryError: where it is none.
+        HistoryError: the line is not an event.
     """
     nesting.check_json_lines(raw, source, number)
     if not mapping.needs_records and _has_known_names(raw):

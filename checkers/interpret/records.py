@@ -1,12 +1,11 @@
-"""Operations out of maps from names to values: JSON objects, EDN maps and rows of a table alike.
+"""Turns records (JSON objects, EDN maps and table rows) into events.
 
 Rules of this module
-    1. Names count without a colon and case, and with a blank or a hyphen for an underscore; those that are not of
-       `checkers.history.Op` are for `checkers.interpret.extras`.
-    2. Whole numbers may be written as programs for tables do: ``1.0``, ``"1"``.
-    3. What is left out is put in where only one reading is possible: the ``f`` of transactions, the process where
-       each completion fits one invocation only, and all invocations where there are completions alone.
-       Everything else is an error that says what to add.
+    1. Field names ignore case and a leading colon, and may have a blank or hyphen for an underscore. Fields that
+       `checkers.history.Op` lacks are left to `checkers.interpret.extras`.
+    2. Integers may be written as spreadsheets export them: ``1.0``, ``"1"``.
+    3. An omission is filled in only if it is unambiguous: the ``f`` of transactions, the process if each completion
+       fits one invocation, and all invocations if there are none. Any other omission is an error.
 """
 
 from __future__ import annotations
@@ -31,7 +30,7 @@ from splitbrain.checkers.history import (
 from splitbrain.checkers.history.values import freeze, show
 
 TYPES: dict[str, OpType] = {"invoke": "invoke", "ok": "ok", "fail": "fail", "info": "info"}
-#: How an operation ended, in the words of other programs; after an error nobody knows.
+#: Other programs' words for outcomes. An error leaves the outcome unknown.
 OUTCOMES: dict[str, OpType] = {
     **TYPES,
     **dict.fromkeys(
@@ -82,8 +81,8 @@ OUTCOMES: dict[str, OpType] = {
 }
 FIELDS = frozenset((*Op.__struct_fields__, "time"))
 _WHOLE = ("index", "time_ns", "revision")
-#: The process of an operation of which nobody said whose it is, until `with_processes` has looked at all of them.
-_NOBODY = ""
+#: The placeholder for a missing process, which `complete` replaces.
+_NO_PROCESS = ""
 ALONE = (
     "the history has no invoke events, so start times are unknown. Each operation is assumed to begin "
     "when its process finished the previous one. The check will miss most violations of real-time order"
@@ -99,7 +98,7 @@ Record = Mapping[Any, Any]
 
 
 def field_of(name: Any) -> str:
-    """The name by rule 1."""
+    """Return the normalized name of a field (rule 1); "" if it is not a string."""
     return _normalize_name(name) if isinstance(name, str) else ""
 
 
@@ -110,7 +109,7 @@ def _normalize_name(name: str) -> str:
 
 
 def plain(record: Record) -> dict[str, Any]:
-    """The values of a record by their names in `Op`, by rule 1; what is written just so goes before."""
+    """Return the record with normalized names. A field that is spelled exactly as in `Op` takes precedence."""
     fields = {name: value for name, value in record.items() if name in FIELDS}
     for name, value in record.items():
         if name not in FIELDS:
@@ -119,7 +118,7 @@ def plain(record: Record) -> dict[str, Any]:
 
 
 def operation(fields: dict[str, Any], place: int, where: Position | str) -> Op:
-    """The operation that the fields tell; its process may be missing (see `complete`).
+    """Build an event from normalized fields; its process may be missing (see `complete`).
 
     Args:
         fields: by their names in `Op`.
@@ -127,12 +126,12 @@ def operation(fields: dict[str, Any], place: int, where: Position | str) -> Op:
         where: for messages, such as ``h.edn: line 3``.
 
     Raises:
-        HistoryError: a field that is needed is missing, or is not what it should be.
+        HistoryError: a required field is missing or malformed.
     """
     kind = word_of(fields.get("type"))
     value, f, process = fields.get("value"), fields.get("f"), fields.get("process")
     if fields.get("result") is not None:
-        value = _answered(fields, kind, where)
+        value = _value_with_result(fields, kind, where)
     if f is None and is_transaction(value):
         f = "txn"
     if kind is None or f is None:
@@ -143,13 +142,13 @@ def operation(fields: dict[str, Any], place: int, where: Position | str) -> Op:
         kind = kind.lower()
     if kind not in TYPES:
         raise HistoryError(f"{where} has the type {kind!r}: use one of {', '.join(TYPES)}")
-    whole = {name: _whole(fields.get(name), name, where) for name in _WHOLE}
+    whole = {name: _integer(fields.get(name), name, where) for name in _WHOLE}
     time = fields.get("time")
     error = fields.get("error")
     return Op(
         index=place if whole["index"] is None else whole["index"],
         time_ns=whole["time_ns"] or (time if type(time) is int else 0),
-        process=_NOBODY if process is None else process_of(process),
+        process=_NO_PROCESS if process is None else process_of(process),
         type=TYPES[kind],
         f=str(word_of(f)),
         key=fields.get("key"),
@@ -161,15 +160,15 @@ def operation(fields: dict[str, Any], place: int, where: Position | str) -> Op:
     )
 
 
-def _answered(fields: dict[str, Any], kind: str | None, where: Position | str) -> Any:
-    """The value of an operation that has a ``result``: that is the answer of a completion whose value has none.
+def _value_with_result(fields: dict[str, Any], kind: str | None, where: Position | str) -> Any:
+    """Return the value of an event that also has a field ``result``, which may hold the response.
 
     Raises:
-        HistoryError: what is written stands there.
+        HistoryError: the written value is in ``result``.
     """
     value, result, f = fields.get("value"), fields["result"], word_of(fields.get("f"))
     if str(result).strip().lower() in {"ok", "success"} and ("value" in fields or f not in READS):
-        return value  # it says how it ended
+        return value  # an outcome, not a response
     kind = "" if kind is None else kind.lower()
     if kind == "invoke" and f in TAKE_VALUES and "value" not in fields:
         raise HistoryError(
@@ -186,12 +185,12 @@ def _answered(fields: dict[str, Any], kind: str | None, where: Position | str) -
 
 
 def word_of(value: Any) -> str | None:
-    """A keyword, or a word of a table, which may have blanks around it."""
+    """Return a value as text, without surrounding blanks or the colon of a keyword."""
     return None if value is None else str(value).strip(" \t").removeprefix(":")
 
 
-def _whole(value: Any, name: str, where: Position | str) -> int | None:
-    """A whole number, by rule 2; None where there is none."""
+def _integer(value: Any, name: str, where: Position | str) -> int | None:
+    """Parse an optional integer (rule 2)."""
     if value is None or type(value) is int:
         return value
     if isinstance(value, float) and value.is_integer():
@@ -211,7 +210,7 @@ def says_nothing(value: Any) -> bool:
 
 
 def process_of(value: Any) -> int | str:
-    """A number for a client, a name for anybody else."""
+    """Return a process as an integer if it spells one, and else as a name."""
     if type(value) is int:
         return value
     if isinstance(value, float) and value.is_integer():
@@ -222,18 +221,18 @@ def process_of(value: Any) -> int | str:
 
 def is_client(op: Op) -> bool:
     """Whether the line is of a client, whose process may have been left out."""
-    return type(op.process) is int or op.process == _NOBODY
+    return type(op.process) is int or op.process == _NO_PROCESS
 
 
 def complete(history: History) -> tuple[Sequence[Op], tuple[str, ...]]:
-    """The lines with what was left out of them by rule 3, and notes.
+    """Fill in missing invocations or processes (rule 3); return the events and notes.
 
     Raises:
         HistoryError: more than one reading is possible.
     """
     lines = history.lines
-    nameless = [op for op in lines if op.process == _NOBODY]
-    clients = [op for op in lines if op.process == _NOBODY or type(op.process) is int]
+    nameless = [op for op in lines if op.process == _NO_PROCESS]
+    clients = [op for op in lines if op.process == _NO_PROCESS or type(op.process) is int]
     alone = all(op.type != "invoke" for op in clients) and (
         len(clients) > 1 or (len(clients) == 1 and is_transaction(clients[0].value))
     )
@@ -244,12 +243,12 @@ def complete(history: History) -> tuple[Sequence[Op], tuple[str, ...]]:
         )
     if alone:
         only = all(is_transaction(op.value) for op in clients)
-        return _invoked(lines), (TRANSACTIONS_ALONE if only else ALONE,)
-    return (_matched(history) if nameless else lines), ()
+        return _with_invocations(lines), (TRANSACTIONS_ALONE if only else ALONE,)
+    return (_with_processes(history) if nameless else lines), ()
 
 
 def named_txn(lines: Sequence[Op]) -> Sequence[Op]:
-    """The lines with ``txn`` for what they do, where all that clients ask for are transactions.
+    """Rename operations such as ``read`` to ``txn``, if every invocation is a transaction.
 
     Some tests call a transaction that only reads ``read``, which elsewhere is the read of one key.
     """
@@ -264,13 +263,13 @@ def named_txn(lines: Sequence[Op]) -> Sequence[Op]:
     ]
 
 
-def _invoked(lines: Sequence[Op]) -> list[Op]:
-    """Each completion gets an invocation: after the last one of its process, which is at the begin for the first."""
+def _with_invocations(lines: Sequence[Op]) -> list[Op]:
+    """Insert each completion's invocation after its process's previous completion, or at the start."""
     own = [
-        msgspec.structs.replace(op, process=place) if op.process == _NOBODY else op
+        msgspec.structs.replace(op, process=place) if op.process == _NO_PROCESS else op
         for place, op in enumerate(lines)
     ]
-    following: dict[int, int] = {}  # by place: that of the next one of the same process
+    following: dict[int, int] = {}  # the position of the same process's next completion
     last: dict[int | str, int] = {}
     first: list[int] = []
     for place, op in enumerate(own):
@@ -281,16 +280,16 @@ def _invoked(lines: Sequence[Op]) -> list[Op]:
                 first.append(place)
             last[op.process] = place
     keyed = all(_is_pair(op.value) for op in own if type(op.process) is int and op.f in READS | WRITES)
-    made = [_asked(own[place], own[0].time_ns, keyed=keyed) for place in first]
+    made = [_invocation_of(own[place], own[0].time_ns, keyed=keyed) for place in first]
     for place, op in enumerate(own):
         made.append(op)
         if place in following:
-            made.append(_asked(own[following[place]], op.time_ns, keyed=keyed))
+            made.append(_invocation_of(own[following[place]], op.time_ns, keyed=keyed))
     return made
 
 
-def _asked(answer: Op, time_ns: int, *, keyed: bool) -> Op:
-    """The invocation of an answer; a read asks for nothing, or for nothing of its key."""
+def _invocation_of(answer: Op, time_ns: int, *, keyed: bool) -> Op:
+    """Build the invocation of a completion, without the result of a read."""
     value = answer.value
     if answer.f in READS and not is_transaction(value):
         value = [value[0], None] if keyed else None
@@ -303,8 +302,8 @@ def _is_pair(value: Any) -> bool:
     return isinstance(value, list | tuple) and len(value) == 2
 
 
-def _matched(history: History) -> list[Op]:
-    """Each completion goes to the only open invocation that it can be of: of its f, and if need be of its value."""
+def _with_processes(history: History) -> list[Op]:
+    """Assign processes, by matching each completion with the only pending invocation of its ``f`` and value."""
     made: list[Op] = []
     open_: dict[int, Op] = {}
     free: list[int] = []
@@ -312,7 +311,7 @@ def _matched(history: History) -> list[Op]:
     time_ns = 0
     count = 0
     for op in history.lines:
-        if op.process != _NOBODY:
+        if op.process != _NO_PROCESS:
             made.append(op)
             continue
         if op.time_ns != time_ns or not history.timed:

@@ -1,8 +1,8 @@
-"""Operations that are told once, with the times of their call and their return: as Porcupine's are.
+"""Reads *spans*: records of whole operations with a call and a return time, such as Porcupine's.
 
 Rules of this module
     1. An operation is a map with a call and a return (``Call``, ``Return``; ``start``, ``end``; ...), a client, and
-       what was asked and answered: ``f``, ``key``, ``value``, ``result``, or Porcupine's ``Input`` and ``Output``.
+       a request and response: ``f``, ``key``, ``value``, ``result``, or Porcupine's ``Input`` and ``Output``.
     2. Equal times are concurrent, as in Porcupine. An operation that has no return, or whose output is an error, may
        have happened or not.
     3. A client is a process, unless its operations overlap (`checkers.compiled.span_order`).
@@ -82,15 +82,15 @@ INTERPRETED_NAMES = frozenset((*NAMES, *_STATES, *ERRORS))
 
 
 class Span(NamedTuple):
-    """An operation and what came of it.
+    """An operation and its outcome.
 
     Attributes:
-        f: what was asked.
-        key: of what.
+        f: the name of the operation.
+        key: the object that it acts on.
         argument: as in an invocation.
         result: as in a completion.
-        kind: how it ended.
-        error: why, where it did not succeed.
+        kind: the type of its completion.
+        error: the reason why it did not succeed.
         revision: see `Op`.
     """
 
@@ -129,10 +129,10 @@ def is_known(name: str) -> bool:
 def read_spans(
     records: Sequence[Record], form: str, source: str, where: Where, terms: ModelTerms | None = None
 ) -> Reading:
-    """The history that whole operations tell; ``where`` is what to call the record of a place in messages.
+    """Turn spans into ordered events; `where` names a record's location in messages.
 
     Raises:
-        HistoryError: a record is no operation; with its place.
+        HistoryError: a record is not an operation.
     """
     rows = [{field_of(name): value for name, value in record.items()} for record in records]
     if terms is None and etcd.is_request(rows[0].get("input")):
@@ -256,7 +256,7 @@ def _is_read(fields: Mapping[str, Any]) -> bool:
 
 
 def _take_span(fields: dict[str, Any], written: set[str], where: Position, notes: dict[str, None]) -> Span:
-    """An operation of Porcupine, or one that is written plainly. The fields that it uses are removed."""
+    """Build the operation of a record for a built-in model, and remove the fields that this uses."""
     f = _operation(fields, where, notes)
     key, revision = (
         _take(fields, _KEY_PATHS),
@@ -357,7 +357,7 @@ def _state(fields: dict[str, Any], where: Position) -> str:
     """The word that says how the operation ended: one of `OUTCOMES`, ``absent``, ``mismatch``, or empty.
 
     Raises:
-        HistoryError: nobody knows the word.
+        HistoryError: the status is not a known outcome.
     """
     for name in _STATES:
         told = fields.get(name)
@@ -372,7 +372,7 @@ def _state(fields: dict[str, Any], where: Position) -> str:
         if state is not None:
             del fields[name]
             return state
-        if word and name != "type":  # which may say what was asked
+        if word and name != "type":  # `type` may name the operation instead
             raise HistoryError(
                 f"{where} has the {name} {show(freeze(told), 40)}, which is not a known outcome: write ok, fail "
                 "(it definitely had no effect) or info (unknown), or say which it is: "

@@ -1,12 +1,12 @@
-"""Times as programs and people write them, and the names of the columns in which they stand.
+"""Parses timestamps and durations, and recognizes the names of the fields that hold them.
 
 Rules of this module
     1. Whole numbers are nanoseconds and numbers with a fraction are seconds, unless the name of the column has a unit.
     2. Dates and times of day are read as ISO 8601 has them, and as spreadsheets and logs do. Durations may have units.
-    3. Where a spelling has several readings, as ``01/02/2026`` and ``1,005`` have, all times of the column are read in
-       one way. What no time decides counts only where it makes no difference to the order.
+    3. An ambiguous spelling, such as ``01/02/2026`` or ``1,005``, is read in one way for the whole column. If several
+       ways remain possible, they must give the same order.
     4. Times of day without a date may pass midnight, where the history took less than half a day.
-    5. A time that is there and cannot be read is an error. None stands where there is no time.
+    5. An unreadable time is an error, and a missing one is None.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ _FINE_CHARS = 23
 
 
 class NoTimeError(ValueError):
-    """A time that cannot be read, by its place; the text says what is wrong with it, after the name of its line."""
+    """An unreadable time at position `place`. The message continues a sentence that starts with its location."""
 
     def __init__(self, place: int, text: str) -> None:
         super().__init__(text)
@@ -105,7 +105,7 @@ class End(NamedTuple):
 
 
 class _Time(NamedTuple):
-    """How a time is written, and what it is: several values, by the ways to read it, None where one is impossible."""
+    """A parsed time, with a value for each way to read it; None where that way is impossible."""
 
     kind: str
     readings: tuple[Any, ...]
@@ -114,7 +114,7 @@ class _Time(NamedTuple):
 
 @lru_cache(1 << 10)
 def column_of(name: str) -> Column | None:
-    """The column of times that the name is of, None for any other column, and for ``time_ns``, which is ours.
+    """Return the column if the name is that of an event's time, other than the native ``time_ns``.
 
     >>> column_of("time_(ms)"), column_of("timeout")
     (Column(name='time_(ms)', unit=1000000), None)
@@ -125,7 +125,7 @@ def column_of(name: str) -> Column | None:
 
 @lru_cache(1 << 10)
 def end_of(name: str) -> End | None:
-    """What the times of that column are of, where records are whole operations; None for any other column.
+    """Return the column if the name is that of an operation's call or return time.
 
     >>> end_of("completedat(ms)")
     End(is_call=False, rank=6, unit=1000000)
@@ -160,13 +160,13 @@ def _unit_of(match: re.Match[str]) -> int:
 
 
 def columns_in(names: Iterable[str]) -> list[Column]:
-    """Those of the names that are of times, ``time`` first."""
+    """Return the time columns among these names, ``time`` first."""
     found = [column for column in map(column_of, names) if column is not None]
     return sorted(found, key=lambda column: (column.name != "time", column.name))
 
 
 def moments(times: Sequence[Any], unit: int = 0) -> Sequence[int | None]:
-    """Nanoseconds, by the rules of the module; None where there is no time.
+    """Convert a column of times to nanoseconds; a missing time gives None.
 
     Args:
         times: as they were written.
@@ -192,7 +192,7 @@ def moments(times: Sequence[Any], unit: int = 0) -> Sequence[int | None]:
     if quick is not None:
         return quick
     with collector_paused():
-        return _any(told, unit)
+        return _parse_each(told, unit)
 
 
 def as_number(time: Any) -> Any:
@@ -201,7 +201,7 @@ def as_number(time: Any) -> Any:
 
 
 def _scaled(numbers: Sequence[Any], unit: int) -> list[int | None]:
-    """By rule 1."""
+    """Convert numbers to nanoseconds, inferring a missing unit by rule 1."""
     known = [one for one in numbers if one is not None]
     if not unit:
         unit = 1 if all(one == int(one) for one in known) else 10**9
@@ -214,7 +214,7 @@ def _billionths(value: float | Decimal) -> int:
 
 
 def _iso(times: Sequence[Any]) -> list[int | None] | None:
-    """The times where all are as ISO 8601 has them, quickly; else None."""
+    """The fast path for a column of ISO 8601 dates; None for any other column."""
     try:
         parsed = [dt.datetime.fromisoformat(time.strip()) for time in times]
         first = parsed[0]
@@ -232,13 +232,13 @@ def _iso(times: Sequence[Any]) -> list[int | None] | None:
         return None
 
 
-def _any(times: Sequence[Any], unit: int) -> Sequence[int | None]:
-    """The times one by one, whatever their spelling is."""
+def _parse_each(times: Sequence[Any], unit: int) -> Sequence[int | None]:
+    """Parse times of any supported spelling, one by one."""
     read = {place: one for place, time in enumerate(times) if (one := _read(time, place)) is not None}
     if not read:
         return [None] * len(times)
     _expect_one_kind(read, times)
-    told = _in_one_way(read, times)
+    told = _resolve_ambiguity(read, times)
     kind, first = next((one.kind, told[place]) for place, one in read.items())
     found = [told.get(place) for place in range(len(times))]
     if kind == "number":
@@ -249,7 +249,7 @@ def _any(times: Sequence[Any], unit: int) -> Sequence[int | None]:
 
 
 def _expect_one_kind(read: Mapping[int, _Time], times: Sequence[Any]) -> None:
-    """Times of different kinds cannot be compared, nor those of zones of which only the name is known."""
+    """Reject times that cannot be compared: of different kinds, or in different zones without offsets."""
     zones = {one.zone for one in read.values()}
     told: list[tuple[str, dict[int, Any]]] = [
         ("has a different format from", {place: one.kind for place, one in read.items()})
@@ -264,8 +264,8 @@ def _expect_one_kind(read: Mapping[int, _Time], times: Sequence[Any]) -> None:
             raise NoTimeError(odd, f"has the time {_shown(times[odd])}, which {what} {_shown(times[other])}")
 
 
-def _in_one_way(read: Mapping[int, _Time], times: Sequence[Any]) -> dict[int, Any]:
-    """What the times are, by rule 3."""
+def _resolve_ambiguity(read: Mapping[int, _Time], times: Sequence[Any]) -> dict[int, Any]:
+    """Choose one reading for the whole column (rule 3)."""
     ways: list[dict[int, Any]] = []
     for way in range(max(len(one.readings) for one in read.values())):
         found = {place: one.readings[way % len(one.readings)] for place, one in read.items()}
@@ -298,7 +298,7 @@ def _read(time: Any, place: int) -> _Time | None:
 
 
 def _read_text(text: str) -> _Time | None:
-    """By rule 2, None where it is no time."""
+    """Parse a number, duration, date or time of day; return None for any other text."""
     clock = _CLOCK.search(text) if ":" in text else None
     if clock is not None:
         return _read_clock(clock, text)
@@ -334,9 +334,9 @@ def _read_clock(clock: re.Match[str], text: str) -> _Time | None:
 
 @lru_cache(1 << 10)
 def _days(text: str) -> tuple[int | None, ...] | None:
-    """The begin of a day, by the ways to read it: day, month or year first.
+    """Return the start of a day under each reading: day, month or year first.
 
-    Empty without a date; None where the text is none.
+    The result is empty for an empty text, and None if the text is not a date.
     """
     text = text.strip(" \t,:Tt[")
     if not text:
@@ -349,27 +349,27 @@ def _days(text: str) -> tuple[int | None, ...] | None:
         return _named_month(text)
     one, sign, two, three = date.groups()
     if len(one) == 4:
-        found = [_begin(one, two, three)]
+        found = [_start_of_day(one, two, three)]
     elif sign == ".":
-        found = [_begin(three, two, one)]
+        found = [_start_of_day(three, two, one)]
     else:
-        found = [_begin(three, two, one), _begin(three, one, two)]
-        found += [_begin(one, two, three)] if len(three) <= 2 else [None]
+        found = [_start_of_day(three, two, one), _start_of_day(three, one, two)]
+        found += [_start_of_day(one, two, three)] if len(three) <= 2 else [None]
     return tuple(found) if any(day is not None for day in found) else None
 
 
 def _named_month(text: str) -> tuple[int | None, ...] | None:
-    """The begin of a day such as ``20 Dec 2026``, ``Sun, 20/Dec/2026`` or ``December 20, 2026``."""
+    """Return the start of a day such as ``20 Dec 2026``, ``Sun, 20/Dec/2026`` or ``December 20, 2026``."""
     words = [word[:3].lower() for word in re.findall(r"[A-Za-z]+", text)]
     months = [word for word in words if word not in _WEEKDAYS]
     numbers = sorted(re.findall(r"[0-9]+", text), key=len)
     if len(months) != 1 or months[0] not in _MONTHS or len(numbers) != 2 or len(numbers[1]) != 4:
         return None
-    day = _begin(numbers[1], str(_MONTHS.index(months[0]) + 1), numbers[0])
+    day = _start_of_day(numbers[1], str(_MONTHS.index(months[0]) + 1), numbers[0])
     return None if day is None else (day,)
 
 
-def _begin(year: str, month: str, day: str) -> int | None:
+def _start_of_day(year: str, month: str, day: str) -> int | None:
     if len(year) not in {2, 4}:
         return None
     try:
@@ -381,7 +381,7 @@ def _begin(year: str, month: str, day: str) -> int | None:
 
 @lru_cache(1 << 10)
 def _zone(text: str) -> tuple[int | None, int | str | None] | None:
-    """What stands after a time of day: the hours before its half of the day, and its zone, in seconds or as a name."""
+    """Parse the suffix of a time of day: 0 for a.m. or 12 for p.m., and the zone as seconds or as a name."""
     match = _ZONE.fullmatch(text.strip(" \t]"))
     if match is None:
         return None
@@ -395,7 +395,7 @@ def _zone(text: str) -> tuple[int | None, int | str | None] | None:
 
 
 def _over_midnight(clocks: Sequence[int | None], times: Sequence[Any]) -> Sequence[int | None]:
-    """By rule 4: those before the widest gap are of the next day."""
+    """Move the times below the widest gap to the next day, if the history passes midnight (rule 4)."""
     places = [place for place, clock in enumerate(clocks) if clock is not None]
     told = [clock for clock in clocks if clock is not None]
     ordered = sorted(set(told))

@@ -1,4 +1,4 @@
-"""What may be wrong with a history that was found invalid, or that no model fits: sentences for people.
+"""Notes on common recording mistakes that would explain an invalid verdict.
 
 Rules of this module
     1. A hint never changes a verdict. It says what would, where one of the usual mistakes explains the finding.
@@ -31,11 +31,11 @@ _CHARS = 40
 def hints(
     history: History, model: Model | None, keys: Sequence[str] = (), verdict: Verdict | None = None
 ) -> tuple[str, ...]:
-    """What explains that the history is invalid.
+    """Return notes on recording mistakes that could explain the violation.
 
     Args:
-        history: it has been checked.
-        model: what it was checked with; None for another checker.
+        history: an invalid history.
+        model: the model that it violates; None for a checker.
         keys: the model's invalid keys, if it checks several; of a long history only these are examined.
         verdict: the invalid one; of long keys only its counterexample is examined.
     """
@@ -54,35 +54,34 @@ def hints(
 
 
 def _read_though_failed(calls: Sequence[Call], readers: Sequence[Call], *, bare: bool) -> Iterator[str]:
-    """Values that only a failed operation wrote, and that somebody saw: the commonest mistake of those who record."""
+    """Report reads of values that only a failed operation wrote, as when a timeout is recorded as ``fail``."""
     failed: dict[tuple[Hashable, Hashable], list[Call]] = {}
     for call in sorted(calls, key=_start):
         for one in values_written(call) if call.status == "fail" else ():
             failed.setdefault(one, []).append(call)
     writers = _first_writers(calls, failed) if failed else {}
-    told: set[int] = set()
+    reported: set[int] = set()
     for call in readers if failed else ():
         for one in values_seen(call):
             earlier = bisect.bisect_left(failed.get(one, ()), call.complete.index, key=_start)
             writer, known = failed[one][earlier - 1] if earlier else None, writers.get(one, ())
-            if writer is None or writer.invoke.index in told or len(told) == _SHOWN:
+            if writer is None or writer.invoke.index in reported or len(reported) == _SHOWN:
                 continue
             if any(other is not call and other.invoke.index < call.complete.index for other in known):
                 continue
-            told.add(writer.invoke.index)
+            reported.add(writer.invoke.index)
             seen = show(one[1], _CHARS)
             origin = f"{writer.span} wrote, but that write"
             if earlier > 1:
                 origin = f"{earlier} failed operations wrote; the last of them, {writer.span},"
-            yield f"operation {call.span} saw {seen}, which only {origin} {_why_not(writer, bare)}"
+            yield f"operation {call.span} saw {seen}, which only {origin} {_describe_failure(writer, bare)}"
 
 
 def _start(call: Call) -> int:
     return call.invoke.index
 
 
-def _why_not(writer: Call, bare: bool) -> str:  # noqa: FBT001 - as `is_mismatch` has it
-    """What the history says of an operation that failed."""
+def _describe_failure(writer: Call, bare: bool) -> str:  # noqa: FBT001 - as `is_mismatch` has it
     if is_mismatch(writer.complete, bare=bare):
         return "was rejected; check whether it took effect anyway or was retried"
     error = f" (error: {writer.complete.error})" if writer.complete.error else ""
@@ -95,7 +94,7 @@ def _why_not(writer: Call, bare: bool) -> str:  # noqa: FBT001 - as `is_mismatch
 def _first_writers(
     calls: Sequence[Call], values: Container[tuple[Hashable, Hashable]]
 ) -> dict[tuple[Hashable, Hashable], list[Call]]:
-    """Of each of these values the first two who may have written it: one of them may be who saw it."""
+    """Return the first two possible writers of each value. Two are needed, since one may be the reader itself."""
     writers: dict[tuple[Hashable, Hashable], list[Call]] = {}
     for call in calls:
         for one in values_written(call) if call.status != "fail" else ():

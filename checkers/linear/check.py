@@ -1,4 +1,4 @@
-"""One run of the linearizability check: its objects, what has decided about each, and what is told of those that fail.
+"""One run of the linearizability check: applies the algorithms to each key, and explains the first violation.
 
 Rules of this module
     1. The verdict stands before anything is explained, even if it cannot be.
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from splitbrain.checkers.linear import containers, revisions
     from splitbrain.checkers.linear.explain import Explanation
 
-#: Configurations of the search that asks the model as it goes, before the model is explored for the compiled one.
+#: The step limit of the interpreted search, before the model's states are tabulated for the compiled one.
 _PLAIN_SHARE = 4_000
 #: The guard leaves `checkers.models.watchdog` the time to name a call of a user's model that does not return.
 _USER_MODEL_PATIENCE_S = 3.0
@@ -62,9 +62,9 @@ _DETOURS_PER_OPERATION, _DETOURS = 4, 8_000
 
 _ORDERS = {"wgl-dfs": ("dfs",), "jit-bfs": ("bfs",)}
 _BOTH = ("dfs", "bfs")
-#: Cause of an `Outcome` of a key that the algorithm which the user asked for does not fit.
+#: The `Outcome.cause` for a key that the requested algorithm cannot decide.
 NOT_THIS = "algorithm"
-#: So many operations are searched even where it is known already which of them clash: the search tells more.
+#: Up to this many operations are searched even if a violation is known, since that gives a better explanation.
 SHORT = 60
 
 
@@ -253,7 +253,7 @@ class Check:
         )
 
     def _by_zones(self) -> list[Hashable]:
-        """The keys that it cannot decide: not registers with values written once."""
+        """Decide the registers whose values are written once, and return the other keys."""
         columns = self.columns
         assert columns is not None, "called for registers only"
         solution = solve(columns)
@@ -270,7 +270,7 @@ class Check:
         return left
 
     def _by_intervals(self, left: list[Hashable]) -> list[Hashable]:
-        """The keys that it does not refute: see `checkers.linear.intervals`."""
+        """Refute keys with `checkers.linear.intervals`, and return the others."""
         if not left:
             return left
         assert self.columns is not None, "called for registers only"
@@ -300,7 +300,7 @@ class Check:
         return next(iter(groups_of(part, self.model).values()), [])
 
     def _by_containers(self) -> list[Hashable]:
-        """The keys that it cannot decide: see `checkers.linear.containers`."""
+        """Decide keys with `checkers.linear.containers`, and return the others."""
         from splitbrain.checkers.linear import containers  # noqa: PLC0415  (rule 2)
 
         left: list[Hashable] = []
@@ -316,7 +316,7 @@ class Check:
         return left
 
     def _by_revisions(self, left: list[Hashable]) -> list[Hashable]:
-        """The keys that it cannot decide: see `checkers.linear.revisions`."""
+        """Decide keys with `checkers.linear.revisions`, and return the others."""
         if not left or not by_key(self.model) or not self.history.has_revisions():
             return left
         from splitbrain.checkers.linear import revisions  # noqa: PLC0415  (rule 2)
@@ -444,7 +444,7 @@ class Check:
         if not outcome.valid:
             self.failing[key] = outcome
 
-    # -- what is told of what is not valid ---------------------------------------------------------------------------
+    # -- explanations ------------------------------------------------------------------------------------------------
 
     def _timely_explanation(self, patience_s: float) -> Explanation:
         from splitbrain.checkers.linear.explain import Explanation  # noqa: PLC0415  (rule 2)
@@ -456,7 +456,7 @@ class Check:
             return Explanation((f"no counterexample was built, because the check {error}",))
 
     def _explanation(self) -> Explanation:  # noqa: PLR0911 - one for each algorithm
-        """Of the first key that is wrong."""
+        """Explain the first failing key, according to the algorithm that refuted it."""
         from splitbrain.checkers.linear.explain import Explanation  # noqa: PLC0415  (rule 2)
 
         key, outcome = next(iter(self.failing.items()))
@@ -516,7 +516,7 @@ class Check:
         return explain_told([blocked], self.model, key, len(operations), [why], summary=why)
 
     def _clash(self, key: Hashable) -> Explanation:
-        """Of a long history only the operations that clash are made."""
+        """Explain a clash of zones. For a long key, only the clashing operations are decoded."""
         from splitbrain.checkers.linear.explain import explain_clash, explain_part  # noqa: PLC0415  (rule 2)
 
         columns = self.columns
@@ -527,7 +527,7 @@ class Check:
         return explain_part(operations, self.model, key, columns.size(key))
 
     def _stale(self, key: Hashable) -> Explanation:
-        """A short history is searched, which tells more."""
+        """Explain a read that the interval check refuted. A short history is searched, for more detail."""
         from splitbrain.checkers.linear.explain import (  # noqa: PLC0415  (rule 2)
             explain,
             explain_told,
@@ -550,7 +550,7 @@ class Check:
         seen, writer, shown = (part[places.index(place)] if place >= 0 else None for place in stale)
         assert seen is not None, "it is what was found"
         if writer is None and seen_value(seen) != self.model.initial():
-            part, shown = [seen], None  # nobody wrote it, whatever was there
+            part, shown = [seen], None  # the value was never written
         why = stale_words(seen, writer, shown)
         summary, arrows = stale_summary(seen, shown), stale_arrows(seen, writer, shown)
         explanation = explain_told(part, self.model, key, count, why, summary=summary, arrows=arrows)
@@ -565,7 +565,7 @@ class Check:
             part, summary = containers.shortage(operations, self.model, self.found[key])
             return explain_told(part, self.model, key, len(operations), [summary], summary=summary)
         part, values = containers.smallest(operations, self.model, self.found[key])
-        # What an open take may have got is part of the proof; of very many of them a search may not get through.
+        # Indeterminate takes belong to the proof, but with many of them the search may not finish.
         wider = containers.with_open_takes(operations, part)
         if len(wider) > len(part) and failed_search(wider, self.model) is not None:
             part = wider
@@ -590,7 +590,7 @@ class Check:
 
 
 def _how_far(problem: Problem, outcome: Outcome, key: Hashable, budget: Budget) -> str:
-    """Says what ran out, what is proved, where it is hard and what to lower."""
+    """Describe the limit that a search reached, its progress, and the remedies."""
     levels = Levels(problem)
     if not levels.rets:  # then the search has not even begun: what never returned may never have happened
         return (

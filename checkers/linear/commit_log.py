@@ -1,24 +1,21 @@
 """Linearizability bounded by the system's committed log: a second, narrower verdict, which trusts that log.
 
 Rules of this module
-    1. The verdict without the log stands by itself. This one is told beside it, as ``linearizable-with-log``; where it
-       alone is invalid, what clients saw contradicts what the system has in its log.
-    2. The log must be complete: every entry that was committed up to the end of the history. Whoever exports it
-       answers for that, and exports nothing where it is not sure.
+    1. This verdict is reported as ``linearizable-with-log``, beside the ordinary one. If it alone is invalid, the
+       clients' observations contradict the system's log.
+    2. The log must have every entry that was committed up to the end of the history. A system that cannot guarantee
+       this exports no log.
     3. The history is only made narrower, so what is invalid without the log stays invalid.
 
 Theory of operation
-    An operation that ended ``info`` may take effect at any later time or never, and a long run has many of these. A
-    system that replicates a log knows more. With each operation stand the requests that it made and that need an entry
-    of the log, and where in the log each is (`LoggedRequest`).
+    An ``info`` operation may take effect at any later time or never, and a long run has many. A replicated log settles
+    most of them: it gives the position of each request that an operation made (`LoggedRequest`).
 
     - *None of them is in the log*: the operation never happened, for only what is committed is applied. It is left out.
-    - *A blind write of a register whose one request is in the log*: it happened, and not later than its entry was first
-      known to be committed: whoever asks after that must be served from a state with it. It counts as ``ok`` at that
-      time.
-    - *Everything else that is in the log* (a cas that may have found another value; an operation of several requests)
-      stays ``info``: that it must happen at some time before infinity says nothing new of an operation that may always
-      be the last one.
+    - *A blind write of a register whose one request is in the log* counts as ``ok`` at the time when its entry was
+      first known to be committed, since every later request must see it.
+    - *Any other operation in the log*, such as a cas or one with several requests, stays ``info``. Knowing that it
+      happened adds no constraint, because it could always be the last operation.
     - *An operation with one request that was answered ``ok``, and whose request is not in the log*: a lost update,
       whatever the model says. *A blind write that was answered ``fail``, and whose request is in it*: a definite answer
       that was wrong.
@@ -50,8 +47,8 @@ class LoggedRequest(msgspec.Struct, frozen=True, omit_defaults=True):
 
     Attributes:
         op: `Op.index` of the invocation of the operation that made it.
-        client: who sent it, as the system knows clients.
-        seq: which of the client's requests it is.
+        client: the sender's name in the system.
+        seq: the request's sequence number.
         index: of its first entry in the committed log; None where it is not in it.
         time_ns: when that entry was first known to be committed, on the clock of the history; None where unknown.
     """
@@ -67,7 +64,7 @@ _encode = msgspec.json.Encoder().encode
 
 
 def encode_log(requests: Iterable[LoggedRequest]) -> bytes:
-    """A line of JSON for each."""
+    """Encode requests as JSON lines."""
     return b"".join(_encode(request) + b"\n" for request in requests)
 
 
@@ -77,7 +74,7 @@ class Narrowed(NamedTuple):
     Attributes:
         history: the narrower one.
         left_out: how many operations never happened.
-        bounded: how many happened, and by when.
+        bounded: how many became ``ok`` at their commit times.
         lost: indexes of the invocations of operations that were answered ``ok`` and are not in the log.
         denied: of writes that were answered ``fail`` and are in it.
     """
@@ -90,7 +87,7 @@ class Narrowed(NamedTuple):
 
 
 def narrowed(history: History, requests: Iterable[LoggedRequest], *, bounds_writes: bool = True) -> Narrowed:
-    """The history as the log bounds it.
+    """Settle the indeterminate operations of a history by the committed log.
 
     Args:
         history: of which every operation that needs the log has its requests in `requests`.
@@ -111,14 +108,14 @@ def narrowed(history: History, requests: Iterable[LoggedRequest], *, bounds_writ
         call_place, end_place = ends[op]
         call, end = history.lines[call_place], None if end_place is None else history.lines[end_place]
         is_blind = bounds_writes and call.f in _BLIND and len(mine) == 1
-        what = _judged(end, mine, is_blind=is_blind)
+        what = _classify(end, mine, is_blind=is_blind)
         if what in found:
             found[what].append(op)
         if what == "left out":
             drop |= {call_place} if end_place is None else {call_place, end_place}
         elif what == "bounded" and history.timed and mine[0].time_ns is not None:
             drop |= set() if end_place is None else {end_place}
-            happened.append(_happened(call, end, max(mine[0].time_ns, call.time_ns)))
+            happened.append(_completion_at(call, end, max(mine[0].time_ns, call.time_ns)))
     kept = [line for place, line in enumerate(history.lines) if place not in drop]
     narrower = History(
         sorted(kept + happened, key=lambda line: line.time_ns) if happened else kept,
@@ -134,8 +131,8 @@ def narrowed(history: History, requests: Iterable[LoggedRequest], *, bounds_writ
     return Narrowed(narrower, len(found["left out"]), len(happened), lost, denied)
 
 
-def _judged(end: Op | None, requests: Sequence[LoggedRequest], *, is_blind: bool) -> str:
-    """What the log says of an operation that ended so; see the module."""
+def _classify(end: Op | None, requests: Sequence[LoggedRequest], *, is_blind: bool) -> str:
+    """Return ``bounded``, ``left out``, ``lost`` or ``denied`` (see `Narrowed`), or "" to keep the operation."""
     is_logged = any(request.index is not None for request in requests)
     if end is None or end.type == "info":
         return "bounded" if is_logged and is_blind else "" if is_logged else "left out"
@@ -203,7 +200,7 @@ def _contradiction(ops: Sequence[int], what: str) -> tuple[str, ...]:
     return (f"operations that {what}: {len(ops)} (invoked at history index {shown})",)
 
 
-def _happened(call: Op, end: Op | None, at_ns: int) -> Op:
+def _completion_at(call: Op, end: Op | None, at_ns: int) -> Op:
     """The completion of a write that is in the log."""
     index = call.index if end is None else end.index
     return Op(index, at_ns, call.process, "ok", call.f, call.key, call.value)

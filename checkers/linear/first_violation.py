@@ -1,4 +1,4 @@
-"""Where a history goes wrong first: for whoever makes failing histories smaller, hundreds of times."""
+"""Finds the event at which each key stops being linearizable, for shrinking and for naming anomalies."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SECONDS_MAX = 3600.0
 def first_violations(
     history: History, model: Model, *, configurations: int, keys: Collection[str] | None = None
 ) -> dict[Hashable, int]:
-    """Of each object that is not linearizable, `Op.index` of the completion with which it became impossible.
+    """Return, for each failing key, the `Op.index` of the completion that made its history impossible.
 
     An object that cannot be decided within so many configurations is left out. With `keys`, written as in
     `Verdict.failing_keys`, only these are searched.

@@ -242,7 +242,7 @@ def _to_bags(state: Any, argument: Any, _result: Any, _known: bool) -> State | I
 
 
 def _from_bags(state: Any, _argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
-    """What is in the bag may be uncertain, since a lost dequeue took one of its elements."""
+    """Dequeue from a set of possible bags; there are several because an indeterminate dequeue may take any element."""
     after = set()
     for bag in state:
         if not bag and (not known or result is None):
@@ -270,12 +270,12 @@ def _unlock(state: Any, _argument: Any, _result: Any, _known: bool) -> State | I
     return False if state else Inconsistent("released the lock while it was free")
 
 
-#: `_LEASE_LOST` in the place of a lease's token: somebody may hold it under a token that he never learned.
+#: Stand-ins for a lease's token. After an indeterminate acquire (`_LEASE_LOST`), the holder's token is unknown.
 _LEASE_FREE, _LEASE_LOST = 0, -1
 
 
 def _lease(state: Any, _argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
-    """It may have run out at any time, so it can always be granted; but tokens grow."""
+    """Grant the lease, which may have expired at any time; only its token must increase."""
     highest = state[0]
     if not known:
         return (highest, _LEASE_LOST)
@@ -285,7 +285,7 @@ def _lease(state: Any, _argument: Any, result: Any, known: bool) -> State | Inco
 
 
 def _holding_lease(*, after: bool) -> Step:
-    """Renewing (``after``: it is held still) or releasing, with the token that was granted last."""
+    """Return the step of a renewal (`after` is true) or release, which needs the latest token."""
 
     def step(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
         highest, token = state

@@ -257,7 +257,7 @@ class StringKv:
 _NO_VALUES = Map()
 
 
-#: The initial value of a key of which nobody said what it is.
+#: The initial value of a key for which none was given.
 ANYTHING = ("anything",)
 
 
@@ -267,7 +267,7 @@ class MultiRegister:
 
     A read of nil says nothing, unless `strict_nil`. The keys are one object: a transaction may touch several of them.
     Where operations have a key as well, that of a group, each group is an object of its own. Where no initial value is
-    given, nobody knows what a key held at first, and the first read of it settles that.
+    given, a key's first read determines it.
 
     Attributes:
         start: initial values by key; ``default`` for a key that is not in it.

@@ -6,15 +6,15 @@ Theory of operation
     consistency", POPL 2017) show that a history is causally consistent unless it has one of:
 
     cyclic-co            an operation that causes itself
-    thin-air-read        a read of a value that nobody wrote (aborted-read: whose write failed)
-    write-co-init-read   a read of the initial value by whom a write of that key has caused
-    write-co-read        a read of a value of which a write that is caused by it, and causes the read, is an overwrite
+    thin-air-read        a read of a value that was never written (aborted-read: whose write failed)
+    write-co-init-read   a read of the initial value, although a write of that key causally precedes it
+    write-co-read        a read of a value, although another write of the key lies causally between its write and it
 
-    and that it is so with conflicts resolved alike everywhere (``convergence``, the default) unless also
+    With ``convergence``, the default, all processes must also resolve conflicts alike, which rules out:
 
-    cyclic-cf            writes of one key of which each, by what somebody read, came after the other
+    cyclic-cf            writes of one key that the reads put into contradictory orders
 
-    What has caused an operation is kept as a vector clock: how far into each process.
+    The causes of an operation are kept as a vector clock.
 
 Rules of this module
     1. Where a value is written twice to a key, or is the initial one (null, or what the history says), or a history
@@ -40,7 +40,7 @@ WORK_MAX = 50_000_000
 
 
 def check_causal(history: History, *, convergence: bool = True) -> Verdict:
-    """Whether reads and writes of keys are causally consistent; see the module.
+    """Check that reads and writes of registers are causally consistent.
 
     Raises:
         HistoryError: the history is malformed.
@@ -62,7 +62,7 @@ class _Causes:
         self._findings = findings
         self._all = calls
         self._initial = hashable(initial)
-        # Reads of unknown outcome say nothing; writes of unknown outcome matter only if somebody read them.
+        # Indeterminate reads prove nothing, and indeterminate writes matter only if they were read.
         read = {(hashable(c.key), hashable(c.result)) for c in calls if c.f == "read" and c.status == "ok"}
         self.calls = [
             call
@@ -81,7 +81,7 @@ class _Causes:
         self._effects: dict[int, list[int]] = {node: [] for node in range(len(self.calls))}
 
     def prepare(self) -> str:
-        """Number everything, and draw who causes whom directly; a sentence where that cannot be judged."""
+        """Build the graph of direct causes. Return the cause of an unknown verdict, or ""."""
         aborted = {
             (hashable(c.key), hashable(c.argument))
             for c in self._all
@@ -121,10 +121,10 @@ class _Causes:
             )
         reads = [node for node, call in enumerate(self.calls) if call.f == "read"]
         for node in reads:
-            self._draw_read(node, aborted)
+            self._link_read(node, aborted)
         return "" if reads else "no read succeeded: there is nothing to check"
 
-    def _draw_read(self, node: int, aborted: set[tuple[Any, Any]]) -> None:
+    def _link_read(self, node: int, aborted: set[tuple[Any, Any]]) -> None:
         call = self.calls[node]
         name = (hashable(call.key), hashable(call.result))
         if self._is_initial(call.result):
@@ -135,11 +135,11 @@ class _Causes:
             return
         what = "aborted-read" if name in aborted else "thin-air-read"
         whose = "but the write of that value failed" if name in aborted else "but no client wrote that value"
-        sentence = f"{self._named(node)} returned {some([name[1]])} from key {some([name[0]])}, {whose}"
-        self._findings.add(what, call.complete.index, sentence)
+        message = f"{self._named(node)} returned {some([name[1]])} from key {some([name[0]])}, {whose}"
+        self._findings.add(what, call.complete.index, message)
 
     def sort(self) -> bool:
-        """Vector clocks, in an order of causes before effects; False where something causes itself."""
+        """Compute the vector clocks in topological order. If there is a cycle, report it and return False."""
         cyclic = cyclic_components(self._effects)
         if cyclic:
             shown = "; ".join(self._named(node) for node in cyclic[0][:4])
@@ -161,7 +161,7 @@ class _Causes:
         return True
 
     def _last_writes(self, node: int, key: Any) -> list[int]:
-        """The last write to the key of each process that causes the node."""
+        """Return each process's last write of the key among the causes of a node."""
         found = []
         for process, upto in self._clock[node].items():
             writes = self._writes.get((process, key))
@@ -179,7 +179,7 @@ class _Causes:
         return first != second and self._clock[second].get(process, -1) >= position
 
     def check_reads(self) -> None:
-        """Reads of what was overwritten by one of their causes."""
+        """Report reads of a value that one of their causes had overwritten."""
         for node, call in enumerate(self.calls):
             if call.f != "read":
                 continue
@@ -188,22 +188,22 @@ class _Causes:
             if self._is_initial(value) and causes:
                 by = self._named(causes[0])
                 what = f"returned the initial value of key {some([key])}, although {by} causally precedes it"
-                sentence = f"{self._named(node)} {what}"
-                self._findings.add("write-co-init-read", call.complete.index, sentence)
+                message = f"{self._named(node)} {what}"
+                self._findings.add("write-co-init-read", call.complete.index, message)
                 continue
             writer = self._writer.get((key, value), -1)
             over = next(
                 (one for one in causes if one != writer and writer >= 0 and self._causes(writer, one)), None
             )
             if over is not None:
-                sentence = (
+                message = (
                     f"{self._named(node)} returned {some([value])} from key {some([key])}, but "
                     f"{self._named(over)} had overwritten that value, and causally precedes the read"
                 )
-                self._findings.add("write-co-read", call.complete.index, sentence)
+                self._findings.add("write-co-read", call.complete.index, message)
 
     def check_conflicts(self) -> None:
-        """Writes of one key that readers have put into opposite orders."""
+        """Report writes of one key that the reads put into contradictory orders."""
         for node, call in enumerate(self.calls):
             if call.f == "read" and not self._is_initial(call.result):
                 key = hashable(call.key)

@@ -1,4 +1,4 @@
-"""What a checker found, by name: how often, some examples, and the verdict that it adds up to."""
+"""Collects a checker's findings by name, with counts and examples, and turns them into a verdict."""
 
 from __future__ import annotations
 
@@ -32,12 +32,12 @@ HARMLESS = {
 
 @dataclass(slots=True)
 class Findings:
-    """Counts by name, and of what is wrong the line at which it shows and a sentence.
+    """The anomalies and harmless observations of one check.
 
     Attributes:
-        counts: how often each was found, harmless things too.
-        wrong: for what is wrong, examples: (line, sentence).
-        at: lines at which something wrong shows.
+        counts: the number of findings of each name, including harmless ones.
+        wrong: for each anomaly, the event index and message of each example.
+        at: the indexes of the events that reveal anomalies.
         units: the plural noun for what each count measures, where it is not "cases".
     """
 
@@ -47,12 +47,12 @@ class Findings:
     units: dict[str, str] = field(default_factory=dict)
 
     def count(self, name: str, number: int) -> None:
-        """Something that is not wrong."""
+        """Add to a count, without reporting an anomaly."""
         if number:
             self.counts[name] = self.counts.get(name, 0) + number
 
     def add(self, name: str, at: int, sentence: str, *, wrong: bool = True) -> None:
-        """Something that shows at the line `at`."""
+        """Count a finding that the event at index `at` reveals; with `wrong`, it is an anomaly."""
         self.count(name, 1)
         if wrong:
             self.at.append(at)
@@ -72,7 +72,7 @@ class Findings:
     def verdict(
         self, checker: str, operations: int, keys: int, cause: str, notes: Iterable[str] = ()
     ) -> Verdict:
-        """Invalid for what is wrong; unknown where there is a cause for that; valid otherwise."""
+        """Return ``invalid`` if there are anomalies, else ``unknown`` if there is a `cause`, else ``valid``."""
         lines = [
             f"{name} ({self._total(name)}): {sentence}"
             for name, found in self.wrong.items()
@@ -118,7 +118,7 @@ def _harmless(name: str, count: int) -> str:
 
 
 def some(elements: Sequence[Hashable]) -> str:
-    """Some of the elements, as text.
+    """Format the first few elements for a message.
 
     >>> some([3, "x", 7])
     '3, x, 7'

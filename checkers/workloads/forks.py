@@ -1,9 +1,9 @@
-"""Small checks of what readers may see: long forks, causes after their effects, and two inserts where one is allowed.
+"""Three checkers for single anomalies: long fork, causal reverse and G2.
 
 `long-fork`
-    Each member of a group is written once. Whoever reads a group sees some of its members. Of any two reads one must
-    see all that the other sees: if one sees a without b and the other b without a, the writes of a and b happened in
-    two orders (parallel snapshot isolation allows that; snapshot isolation does not).
+    Each member of a group is written once, and a read of the group sees some members. Of any two reads, one must see
+    everything that the other sees. If one sees a without b and the other b without a, they observed two orders of the
+    writes, which parallel snapshot isolation allows and snapshot isolation does not.
 
 `causal-reverse`
     A write that was acknowledged before another began must be in every read that has the other (strict
@@ -14,9 +14,9 @@
     of them may succeed.
 
 Rules of this module
-    1. Reads have a list of what they saw: of members or values, or of micro-operations ``["r", key, value]`` in which
-       null was not there.
-    2. Keys are groups of their own.
+    1. A read returns a list of members or values, or of micro-operations ``["r", key, value]`` with null for an absent
+       key.
+    2. Each key is a separate group.
     3. Inserts of Jepsen's tests have the key in their value: ``[key, [id, null]]``.
 """
 
@@ -39,7 +39,7 @@ G2 = "g2"
 
 
 def check_long_fork(history: History) -> Verdict:
-    """Whether of any two reads of a group one sees all that the other sees.
+    """Check that the reads of each group are ordered by inclusion.
 
     Raises:
         HistoryError: the history is malformed.
@@ -65,11 +65,11 @@ def check_long_fork(history: History) -> Verdict:
             if not fewer <= more:
                 first, second = some(_ordered(fewer - more)), some(_ordered(more - fewer))
                 written = "the write to key " if _is_txn(one.result) else "element "
-                sentence = (
+                message = (
                     f"the read {one.span} of process {one.process} saw {written}{first} but not {written}"
                     f"{second}, while the read {other.span} of process {other.process} saw the opposite"
                 )
-                findings.add("long-fork", max(one.complete.index, other.complete.index), sentence)
+                findings.add("long-fork", max(one.complete.index, other.complete.index), message)
     _report_unwritten(calls, findings)
     compared = any(len(reads) > 1 for reads in groups.values())
     cause = mixed if compared else "no group of keys was read twice: there is nothing to check"
@@ -83,7 +83,7 @@ def _report_unwritten(calls: Sequence[Call], findings: Findings) -> None:
 
 
 def _seen(call: Call) -> frozenset[Any] | None:
-    """What a read saw; None for what is no read."""
+    """Return the members that a read saw; None for any other operation."""
     value = completed_steps(call)
     if _is_txn(value):
         return frozenset(hashable(op[1]) for op in value if op[2] is not None)
@@ -109,7 +109,7 @@ def _ordered(elements: frozenset[Any]) -> list[Any]:
 
 
 def check_causal_reverse(history: History) -> Verdict:
-    """Whether every read has what was there before what it has.
+    """Check that a read that sees a write also sees all writes that completed before that one began.
 
     Raises:
         HistoryError: the history is malformed.
@@ -168,11 +168,11 @@ def check_g2(history: History) -> Verdict:
         key = _inserted(call)
         other = first.setdefault(key, call)
         if other is not call:
-            sentence = (
+            message = (
                 f"two inserts for key {some([key])} succeeded, but at most one may: operations "
                 f"{other.span} and {call.span}"
             )
-            findings.add("G2", call.complete.index, sentence)
+            findings.add("G2", call.complete.index, message)
     cause = "" if first else "no insert succeeded: there is nothing to check"
     return findings.verdict(G2, len(calls), len({_inserted(call) for call in calls}), cause)
 

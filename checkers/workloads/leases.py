@@ -1,19 +1,18 @@
-"""Leases: is what a lease keeps there for as long as it was promised, and gone once the lease was given back?
+"""Checks that a leased key exists until its lease expires, and is gone once the lease is revoked.
 
 Operations, of a key that one process at a time holds
     ``hold``   makes a lease of `ttl_ms` and puts the key with it
     ``renew``  keeps the lease alive for another `ttl_ms`
-    ``drop``   gives the lease back: the key goes with it
+    ``drop``   revokes the lease, which deletes the key
     ``look``   reads the key: null where it is absent, else the lease's name
 
 Theory of operation
-    A lease that was made, or renewed, by an operation which began at t is promised until t + ttl: the store cannot
-    have counted from an earlier time. A ``look`` within that time that finds nothing shows a lease that ended too
-    early (expired-early), unless somebody tried to hold or drop the key meanwhile. Nor is a hold judged after which
-    another one may have put the key with its own lease: one that went on when it began, or one of unknown outcome,
-    which may do so as long as its lease lives, for which twice its time is allowed. A ``look`` that began after a drop
-    had succeeded must not find that lease (alive-after-drop). How long a lease lives beyond its time is not judged:
-    that clocks may stand still is what makes leases safe.
+    A lease that was granted or renewed by an operation that began at t lasts at least until t + ttl, because the store
+    cannot have started counting earlier. A ``look`` that finds nothing within that time is a violation (expired-early),
+    unless a client tried to hold or drop the key meanwhile. A hold is not checked if an earlier one may still have
+    replaced its lease: a concurrent one, or an indeterminate one within twice the ttl. A ``look`` that began after a
+    successful drop must not find that lease (alive-after-drop). Late expiry is allowed, since a safe store may stop a
+    lease's clock.
 
 Rules of this module
     1. Times are those of the history, from the harness' one clock. A history without times is ``unknown``.
@@ -37,7 +36,7 @@ _NEVER_NS = 1 << 62
 
 
 def check_lease(history: History, *, ttl_ms: int = 2000) -> Verdict:
-    """Whether leases are kept; see the module.
+    """Check that no lease expires early or survives its revocation.
 
     Raises:
         HistoryError: the history is malformed.
@@ -48,7 +47,9 @@ def check_lease(history: History, *, ttl_ms: int = 2000) -> Verdict:
     for call in calls:
         groups.setdefault(hashable(call.key), []).append(call)
     judged = (
-        sum(_judge(group, findings, ttl_ms * 1_000_000) for group in groups.values()) if history.timed else 0
+        sum(_check_key(group, findings, ttl_ms * 1_000_000) for group in groups.values())
+        if history.timed
+        else 0
     )
     why = (
         "no read happened during a lease"
@@ -60,14 +61,14 @@ def check_lease(history: History, *, ttl_ms: int = 2000) -> Verdict:
     )
 
 
-def _judge(calls: Sequence[Call], findings: Findings, ttl_ns: int) -> int:
-    """Judge one key; how many looks fell into the time of a lease."""
+def _check_key(calls: Sequence[Call], findings: Findings, ttl_ns: int) -> int:
+    """Check one key, and return the number of reads that fell within a lease."""
     judged = 0
     holds, renewals, drops = _Holds(calls, ttl_ns), _by_lease(calls, "renew"), _by_lease(calls, "drop")
     for look in calls:
         if look.f != "look" or look.ret is None or look.status != "ok":
             continue
-        hold = holds.in_force(look)
+        hold = holds.active_during(look)
         if hold is not None:
             renewed = renewals.get(hashable(hold.result))
             until_ns = (renewed.since_ns(hold, look) if renewed else hold.invoke.time_ns) + ttl_ns
@@ -79,16 +80,16 @@ def _judge(calls: Sequence[Call], findings: Findings, ttl_ns: int) -> int:
         if dropped is not None and dropped.rets[0] <= look.call:
             what = some([hashable(look.result)])
             by = dropped.calls[0].span
-            sentence = (
+            message = (
                 f"the read {look.span} of process {look.process} still found the value {what} after "
                 f"operation {by} had released its lease"
             )
-            findings.add("alive-after-drop", look.complete.index, sentence)
+            findings.add("alive-after-drop", look.complete.index, message)
     return judged
 
 
 class _Holds:
-    """The holds and drops of a key, and of which holds it is certain that they were in force after they had ended."""
+    """The holds and drops of a key, and which holds certainly owned the key when they returned."""
 
     def __init__(self, calls: Sequence[Call], ttl_ns: int) -> None:
         self._calls = [call for call in calls if call.f in ("hold", "drop") and call.status != "fail"]
@@ -104,8 +105,8 @@ class _Holds:
                 over = call.complete is not call.invoke
                 late_ns = max(late_ns, call.complete.time_ns + _LATE * ttl_ns if over else _NEVER_NS)
 
-    def in_force(self, look: Call) -> Call | None:
-        """The hold that is in force for certain while the look goes on: no other hold or drop came after it."""
+    def active_during(self, look: Call) -> Call | None:
+        """Return the hold that is certainly active throughout a read, or None."""
         place = bisect_left(self._begun, look.ret or look.call) - 1
         if place < 0 or not self._certain[place]:
             return None
@@ -114,7 +115,7 @@ class _Holds:
 
 
 class _Ended:
-    """Operations of one lease that succeeded, by when they ended."""
+    """The successful renewals or drops of one lease, sorted by return."""
 
     def __init__(self, calls: Sequence[Call]) -> None:
         self.calls = sorted(calls, key=lambda call: call.ret or 0)
@@ -122,7 +123,7 @@ class _Ended:
         self._last = list(accumulate(self.calls, _later))
 
     def since_ns(self, hold: Call, look: Call) -> int:
-        """When the last of them began that came between the hold and the look; when the hold did if there is none."""
+        """Return the start of the latest renewal between the hold and the read, or else that of the hold."""
         place = bisect_right(self.rets, look.call - 1) - 1
         last = self._last[place] if place >= 0 else hold
         return last.invoke.time_ns if last.call > hold.call else hold.invoke.time_ns
@@ -143,8 +144,8 @@ def _by_lease(calls: Sequence[Call], f: str) -> dict[Any, _Ended]:
 def _note_early(findings: Findings, hold: Call, look: Call, until_ns: int) -> None:
     left_ms = (until_ns - look.complete.time_ns) / 1e6
     where = some([hashable(look.key)])
-    sentence = (
+    message = (
         f"the read {look.span} of process {look.process} found key {where} gone, {left_ms:.0f} ms "
         f"before the lease from operation {hold.span} was due to expire"
     )
-    findings.add("expired-early", look.complete.index, sentence)
+    findings.add("expired-early", look.complete.index, message)

@@ -1,20 +1,20 @@
-"""The order of all changes of a store that numbers them, as etcd does, against the order in which clients saw them.
+"""Checks the revisions of a store with one global counter, such as etcd, against real time.
 
 Theory of operation
-    Such a store counts its changes, whichever keys they are of, and each answer tells how many there were. So any two
-    operations can be compared, also those of different keys. A lost write shows as soon as anything else is written,
-    since its number is given a second time. Two leaders at a time give the same numbers to different changes.
+    Every change increments the revision, and each response carries one, so operations on different keys can be
+    compared. A lost write shows as soon as anything else is written, because its revision is reused. Two simultaneous
+    leaders also give one revision to different changes.
 
     repeated     two changes have one revision
-    backwards    an operation began after another one had ended, and was told a lower revision; or the same one, though
-                 it made a change
+    backwards    an operation began after another had ended, and got a lower revision; or the same one, although it made
+                 a change
 
-    A read is told how many changes there were, or only which was the last one of its key (`mod_revision` in etcd). A
-    lower number than that of another key is wrong in the first case only, so `reads=store` has to ask for that.
+    A read reports either the store's revision or that of its key's last change (`mod_revision` in etcd). Only the
+    former can be compared across keys, which `reads=store` enables.
 
 Rules of this module
-    1. An operation whose answer tells no revision says nothing.
-    2. What may have changed nothing, as the dequeue of an empty queue, is taken for a read.
+    1. A response without a revision is ignored.
+    2. An operation that may have changed nothing, such as a dequeue from an empty queue, counts as a read.
 
 >>> from splitbrain.checkers import History, Op
 >>> lines = [Op(i, i, 0, ("invoke", "ok")[i % 2], "add", value=i // 2, revision=(None, 7)[i % 2]) for i in range(2, 6)]
@@ -46,7 +46,7 @@ def check_revisions(history: History, *, reads: str = "key") -> Verdict:
     """Whether revisions grow as the operations follow one another; see the module.
 
     Args:
-        history: what clients were told.
+        history: the history to check.
         reads: `store` if a read tells the revision of the whole store, `key` if it may be that of its key.
 
     Raises:
@@ -56,25 +56,25 @@ def check_revisions(history: History, *, reads: str = "key") -> Verdict:
     if reads not in ("key", "store"):
         raise CheckerCallError(f"option reads of checker {NAME} is {reads!r}; give key or store")
     calls = calls_of(history)
-    told = [call for call in calls if call.status == "ok" and call.complete.revision is not None]
+    with_revision = [call for call in calls if call.status == "ok" and call.complete.revision is not None]
     findings = Findings()
     made: dict[int, Call] = {}
-    for call, before in _with_the_highest_before(told, by_key=reads == "key"):
+    for call, before in _with_the_highest_before(with_revision, by_key=reads == "key"):
         revision, changes = _revision(call), _changes(call)
         if changes and made.setdefault(revision, call) is not call:
-            sentence = f"{_who(call)} created revision {revision}, and so did {_who(made[revision])}"
-            findings.add("repeated", call.complete.index, sentence)
+            message = f"{_who(call)} created revision {revision}, and so did {_who(made[revision])}"
+            findings.add("repeated", call.complete.index, message)
         elif before and revision < _revision(before) + changes:
             what = "created" if changes else "saw"
             known = f"{_who(before)} had already returned revision {_revision(before)}"
-            sentence = f"{_who(call)} {what} revision {revision}, after {known}"
-            findings.add("backwards", call.complete.index, sentence)
-    cause = "" if told else "no response has a revision: there is nothing to check"
+            message = f"{_who(call)} {what} revision {revision}, after {known}"
+            findings.add("backwards", call.complete.index, message)
+    cause = "" if with_revision else "no response has a revision: there is nothing to check"
     return findings.verdict(NAME, len(calls), len({hashable(call.key) for call in calls}), cause)
 
 
 def _with_the_highest_before(calls: list[Call], *, by_key: bool) -> Iterator[tuple[Call, Call | None]]:
-    """Each operation, with the one that was told the highest revision of those that had ended when it began.
+    """Yield each operation with the one that has the highest revision among those that ended before it began.
 
     Args:
         calls: in the order in which they began.

@@ -1,6 +1,6 @@
-"""What must hold in every state of a search: Figure 3, and that no read misses what was acknowledged.
+"""The safety properties of Figure 3 of the Raft paper, checked in every state of a search.
 
-Most of it is a property of two values (a node and the world, two nodes), and each pair is looked at once.
+Most depend on only two values (a node and the world, or two nodes), so the result is cached for each pair.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class Committed(NamedTuple):
 
 
 class World(NamedTuple):
-    """What is not a node's: what the bounds count, and what the properties remember."""
+    """The state outside the nodes: counters for the bounds, and history for the properties."""
 
     writes: int = 0
     crashes: int = 0
@@ -29,12 +29,12 @@ class World(NamedTuple):
     changes: int = 0
     heartbeats: int = 0
     committed: tuple[Committed, ...] = ()  # everything that was ever committed anywhere, in order
-    led: tuple[tuple[int, str], ...] = ()  # who has led which term
+    led: tuple[tuple[int, str], ...] = ()  # (term, leader)
     passes: int = 0
 
 
 class Properties:
-    """Judges states."""
+    """Checks the properties of interned states, and caches the results."""
 
     def __init__(self, nodes: Table, worlds: Table) -> None:
         self._nodes = nodes.values
@@ -44,7 +44,7 @@ class Properties:
         self._pairs: dict[tuple[int, int], str | None] = {}
 
     def violation(self, nodes: tuple[int, ...], world: int) -> str | None:
-        """What does not hold, if anything."""
+        """Return a message about a violated property, or None."""
         if world not in self._alone:
             self._alone[world] = _wrong_world(self._worlds[world])
         wrong = self._alone[world]
@@ -63,7 +63,7 @@ class Properties:
 def with_committed(
     known: tuple[Committed, ...], entries: Iterable[Entry], term: int
 ) -> tuple[Committed, ...]:
-    """What is committed once these are too, in the order of the log."""
+    """Merge entries that were committed in `term` into the known ones, in log order."""
     terms = {one.entry: one.term for one in known}
     for entry in entries:
         terms[entry] = min(term, terms.get(entry, term))
@@ -107,7 +107,7 @@ def _wrong_logs(one: NodeState, other: NodeState) -> str | None:
 
 
 def sights(nodes: Sequence[NodeState], world: World) -> Iterator[str]:
-    """What a search should have come by, or its silence would mean nothing."""
+    """Yield the notable situations in a state. A search that never reaches them has tested little."""
     roles = [node.role for node in nodes]
     if "leader" in roles:
         yield "a leader"

@@ -1,19 +1,17 @@
-"""Every order of events of a small cluster, by breadth-first search over the real core.
+"""A model checker: breadth-first search over every order of events in a small cluster of real cores.
 
 Theory of operation
-    A state of the search is the states of all nodes, the messages under way, and what has happened that the
-    properties speak of: what was committed, who has led. From a state, the explorer takes every step that could come
-    next: a message arrives, a node's election timeout passes, a leader sends heartbeats, a client writes or reads,
-    an operator changes the membership, a node crashes, before its disk has finished or after; where there are clocks,
-    time passes. The properties are
-    checked in every state. The first violation has the shortest path to it, which is the counter-example.
+    A state consists of the nodes' states, the messages in flight, and the history that the properties need: the
+    committed entries and past leaders. The search takes every possible next step: a message arrives, an election
+    timeout fires, a leader sends heartbeats, a client writes or reads, the membership changes, a node crashes before or
+    after its sync, or, with clocks, time passes. The properties are checked in every state, so the first violation has
+    a shortest counterexample.
 
-    The network loses, repeats, delays and reorders: what was sent may arrive at any later time, any number of times,
-    or never. A message therefore stays where it is after it has arrived, since a state with one more message under
-    way can do all that the state without it can; so what is lost is what is never taken. Each link in each direction
-    keeps the newest `kept_per_link` messages; older ones are lost for good.
+    The network loses, duplicates, delays and reorders: a message may arrive at any later time, any number of times, or
+    never. It therefore stays in flight after delivery, since a state with an extra message can do everything that the
+    state without it can. Each direction of a link keeps its newest `kept_per_link` messages, and loses older ones.
 
-    The bounds are what makes it finish: so many terms, writes, crashes, messages. Within them the search is complete.
+    Bounds on terms, writes, crashes and messages make the search finite. Within them it is complete.
 
     Nodes are interchangeable but for their names: of the states that differ by a renaming only one is searched.
     States that were seen are remembered by 64-bit hashes: among ten million, the chance that two share one, and a
@@ -36,14 +34,16 @@ from splitbrain.raft.explore.model import NOTHING, Automaton, NodeState, Outcome
 from splitbrain.raft.explore.properties import Properties, World, sights, with_committed
 from splitbrain.raft.explore.symmetry import Renaming
 
-_PACE = 1 << 12  # states between two looks at the clock
+_PACE = 1 << 12  # states between two checks of the limits
 
-State: TypeAlias = tuple[tuple[int, ...], tuple[int, ...], int]  # nodes, messages under way, world: by number
+State: TypeAlias = tuple[
+    tuple[int, ...], tuple[int, ...], int
+]  # interned nodes, messages in flight, and world
 Trail: TypeAlias = "tuple[_Step, Trail] | None"
 
 
 class _Step(NamedTuple):
-    """What leads from one state to the next."""
+    """A transition: an event at the node with the index `at`, which may crash before its sync."""
 
     at: int
     event: Any
@@ -52,20 +52,20 @@ class _Step(NamedTuple):
 
 @dataclass(slots=True)
 class Report:
-    """What a search has found. `violation` is the sentence and the steps that lead to it."""
+    """The result of a search. `violation` is a message and the steps that lead to it."""
 
     states: int = 0
     steps: int = 0
     depth: int = 0
     complete: bool = False
     seconds: float = 0.0
-    reactions: int = 0  # questions that the core itself was asked
+    reactions: int = 0  # events that the core had to compute
     violation: tuple[str, tuple[str, ...]] | None = None
-    sights: dict[str, int] = field(default_factory=dict)  # states in which something worth reaching was so
+    sights: dict[str, int] = field(default_factory=dict)  # coverage: the number of states in each situation
 
 
 class _Found(Exception):
-    """A step that leads to what must not be."""
+    """Ends the search at a violation, and carries the path to it."""
 
     def __init__(self, wrong: str, step: _Step, trail: Trail) -> None:
         super().__init__(wrong)
@@ -76,15 +76,15 @@ class _Found(Exception):
 def explore(
     bounds: Bounds, *, bug: str | None = None, progress: Callable[[int, int, float], None] | None = None
 ) -> Report:
-    """Searches everything within the bounds, or until something is wrong.
+    """Search all states within the bounds, stopping at the first violation.
 
-    `progress`, if given, is told depth, states and seconds after each level.
+    After each level, `progress` is called with the depth, the number of states and the elapsed seconds.
     """
     return Search(bounds, bug).run(progress)
 
 
 class Search:
-    """One search."""
+    """The tables and caches of one exploration, optionally of a core with a seeded bug."""
 
     def __init__(self, bounds: Bounds, bug: str | None = None) -> None:
         self.bounds = bounds
@@ -104,12 +104,12 @@ class Search:
         self._sights: dict[tuple[int, ...], tuple[str, ...]] = {}
 
     def run(self, progress: Callable[[int, int, float], None] | None = None) -> Report:
-        """Breadth first."""
+        """Search level by level until no state is left, a limit is reached, or a property fails."""
         report, began = Report(), time.monotonic()
-        frontier: list[tuple[State, Trail]] = [(self._first(), None)]
+        frontier: list[tuple[State, Trail]] = [(self._initial_state(), None)]
         seen = {self._fingerprint(frontier[0][0])}
         try:
-            while frontier and not self._is_enough(seen, began):
+            while frontier and not self._is_over_limit(seen, began):
                 frontier = self._level(frontier, seen, report, began)
                 report.depth += bool(frontier)
                 if progress is not None:
@@ -125,13 +125,11 @@ class Search:
     def _level(
         self, frontier: list[tuple[State, Trail]], seen: set[int], report: Report, began: float
     ) -> list[tuple[State, Trail]]:
-        """All states one step further; what is left of the level where the bounds of time or space are reached."""
+        """Return the next level; if a limit is reached, return the unexpanded rest of this one."""
         following: list[tuple[State, Trail]] = []
-        met: set[State] = (
-            set()
-        )  # on this level, as they are: most steps lead to what was met, and cost no renaming
+        met: set[State] = set()  # exact duplicates on this level are common, and can skip the renamings
         for count, (state, trail) in enumerate(frontier):
-            if not count % _PACE and self._is_enough(seen, began):
+            if not count % _PACE and self._is_over_limit(seen, began):
                 return frontier[count:]
             for step, after in chain(self._steps(state, trail), self._passes(state)):
                 report.steps += 1
@@ -149,11 +147,11 @@ class Search:
                 following.append((after, (step, trail)))
         return following
 
-    def _is_enough(self, seen: set[int], began: float) -> bool:
+    def _is_over_limit(self, seen: set[int], began: float) -> bool:
         bounds = self.bounds
         return len(seen) > bounds.states_max or time.monotonic() - began > bounds.seconds_max
 
-    def _first(self) -> State:
+    def _initial_state(self) -> State:
         size = self.bounds.nodes
         logs = self.bounds.logs or ((),) * size
         nodes = tuple(self.automaton.initial(at, terms) for at, terms in enumerate(logs))
@@ -166,9 +164,9 @@ class Search:
     # -- steps -------------------------------------------------------------------------------------
 
     def _steps(self, state: State, trail: Trail) -> Iterator[tuple[_Step, State]]:
-        nodes, under_way, world = state
+        nodes, in_flight, world = state
         automaton = self.automaton
-        for message in under_way:
+        for message in in_flight:
             if message != NOTHING:
                 at = automaton.dst[message]
                 outcome = automaton.react(at, nodes[at], message)
@@ -180,7 +178,7 @@ class Search:
             if events is None:
                 events = self._events[key] = [
                     (event, self.worlds.number(changed))
-                    for event, changed in self._may_happen(
+                    for event, changed in self._local_events(
                         automaton.nodes.values[node], self.worlds.values[world]
                     )
                 ]
@@ -190,8 +188,8 @@ class Search:
                     yield from self._after(state, changed, _Step(at, event), outcome, trail)
 
     def _passes(self, state: State) -> Iterator[tuple[_Step, State]]:
-        """Time passes for all, and most slowly for one of them."""
-        nodes, under_way, world = state
+        """Yield the steps in which time passes, with each node in turn having the slow clock."""
+        nodes, in_flight, world = state
         value = self.worlds.values[world]
         if self.clocks is None or value.passes >= self.bounds.passes:
             return
@@ -199,10 +197,10 @@ class Search:
         for slow in range(len(nodes)):
             ticks = [self.bounds.slow_ticks if at == slow else FAST_TICKS for at in range(len(nodes))]
             later = tuple(map(self.clocks.later, range(len(nodes)), nodes, ticks))
-            yield _Step(slow, "pass"), (later, under_way, changed)
+            yield _Step(slow, "pass"), (later, in_flight, changed)
 
-    def _may_happen(self, node: NodeState, world: World) -> Iterator[tuple[Any, World]]:
-        """What may happen to a node by itself, and what is counted of it."""
+    def _local_events(self, node: NodeState, world: World) -> Iterator[tuple[Any, World]]:
+        """Yield a node's possible events other than messages, each with the world that has counted it."""
         bounds = self.bounds
         if node.role == "leader":
             if world.heartbeats < bounds.heartbeats:
@@ -224,7 +222,7 @@ class Search:
         self, state: State, world: int, step: _Step, outcome: Outcome, trail: Trail
     ) -> Iterator[tuple[_Step, State]]:
         """The state after an event at a node, and the one where the node crashes before its disk has finished."""
-        nodes, under_way, _ = state
+        nodes, in_flight, _ = state
         at = step.at
         wrong = outcome.wrong or _wrong_reads(outcome)
         if wrong is not None:
@@ -232,7 +230,7 @@ class Search:
         after = self._remember(world, at, outcome.node, outcome.committed)
         yield (
             step,
-            ((*nodes[:at], outcome.node, *nodes[at + 1 :]), self._send(under_way, outcome.sent), after),
+            ((*nodes[:at], outcome.node, *nodes[at + 1 :]), self._send(in_flight, outcome.sent), after),
         )
         crashed = outcome.crashed
         if crashed is not None and self.worlds.values[world].crashes < self.bounds.crashes:
@@ -241,14 +239,14 @@ class Search:
             after = self._remember(world, at, crashed.node, crashed.committed)
             yield (
                 step._replace(crashes=True),
-                ((*nodes[:at], crashed.node, *nodes[at + 1 :]), self._send(under_way, crashed.sent), after),
+                ((*nodes[:at], crashed.node, *nodes[at + 1 :]), self._send(in_flight, crashed.sent), after),
             )
 
-    def _send(self, under_way: tuple[int, ...], sent: tuple[int, ...]) -> tuple[int, ...]:
-        """What is under way once these are too: each pushes the oldest off its link."""
+    def _send(self, in_flight: tuple[int, ...], sent: tuple[int, ...]) -> tuple[int, ...]:
+        """Add messages to those in flight; each new one evicts the oldest of its link."""
         if not sent:
-            return under_way
-        after = list(under_way)
+            return in_flight
+        after = list(in_flight)
         kept = self.bounds.kept_per_link
         for message in sent:
             first = self.automaton.link[message] * kept
@@ -257,7 +255,7 @@ class Search:
         return tuple(after)
 
     def _remember(self, world: int, at: int, node: int, committed: tuple[Entry, ...]) -> int:
-        """The world's number, with what is to be remembered of a node's new state."""
+        """Record a node's leadership and newly committed entries in the world, and return its number."""
         key = (world, at, node, committed)
         found = self._remembered.get(key)
         if found is None:
@@ -271,16 +269,16 @@ class Search:
             found = self._remembered[key] = self.worlds.number(value)
         return found
 
-    # -- what is told ------------------------------------------------------------------------------
+    # -- fingerprints and reports ------------------------------------------------------------------
 
     def _fingerprint(self, state: State) -> int:
-        """A number that all states have that differ from this one by a renaming."""
-        nodes, under_way, world = state
+        """Return a hash that is the same for all renamings of the state."""
+        nodes, in_flight, world = state
         renamed = [renaming.nodes(nodes) for renaming in self._renamings]
         least = min(renamed)
         return hash(
             min(
-                (*least, *renaming.messages(under_way), renaming.world(world))
+                (*least, *renaming.messages(in_flight), renaming.world(world))
                 for candidate, renaming in zip(renamed, self._renamings, strict=True)
                 if candidate == least
             )
@@ -297,14 +295,14 @@ class Search:
             counts[sight] = counts.get(sight, 0) + 1
 
     def _unwind(self, trail: Trail) -> list[str]:
-        """The steps of a trail, in order and in words."""
+        """Describe the steps of a trail, first to last."""
         steps: list[str] = []
         while trail is not None:
             step, trail = trail
-            steps.insert(0, self._words(step))
+            steps.insert(0, self._describe_step(step))
         return steps
 
-    def _words(self, step: _Step) -> str:
+    def _describe_step(self, step: _Step) -> str:
         name, event = self.names[step.at], step.event
         match event:
             case int():

@@ -1,4 +1,4 @@
-"""Renamings of the nodes, as tables from number to number that fill on demand."""
+"""Symmetry reduction: permutations of the nodes' names, applied to interned values and cached."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from splitbrain.raft.explore.properties import Committed
 
 
 class Renaming:
-    """One way to call the nodes otherwise. `order[new]` is the position of the node that moves to `new`."""
+    """A permutation of the nodes. `order[new]` is the position of the node that moves to `new`."""
 
     def __init__(
         self, automaton: Automaton, worlds: Table, order: tuple[int, ...], kept_per_link: int
@@ -41,21 +41,21 @@ class Renaming:
                     table[node] = known.number(_rename_node(known.values[node], self._names))
             return self.nodes(nodes)
 
-    def messages(self, under_way: tuple[int, ...]) -> list[int]:
+    def messages(self, in_flight: tuple[int, ...]) -> list[int]:
         """The messages, in the order of the new links."""
         table = self._messages
         try:
-            return [table[under_way[slot]] for slot in self._slots]
+            return [table[in_flight[slot]] for slot in self._slots]
         except KeyError:
             automaton = self._automaton
-            for message in under_way:
+            for message in in_flight:
                 if message not in table:
                     renamed = _rename_message(automaton.messages.values[message], self._names)
                     table[message] = automaton.number(renamed)
-            return self.messages(under_way)
+            return self.messages(in_flight)
 
     def world(self, world: int) -> int:
-        """What has happened, under the new names."""
+        """Return the number of the renamed world."""
         found = self._worlds.get(world)
         if found is None:
             value = self._values.values[world]
@@ -68,7 +68,6 @@ class Renaming:
 
 
 def _rename_node(state: NodeState, names: dict[str, str]) -> NodeState:
-    """The same state of the node that is called otherwise."""
     hard_state, entries = state.durable
     return state._replace(
         voted_for=names.get(state.voted_for or ""),
@@ -84,7 +83,6 @@ def _rename_node(state: NodeState, names: dict[str, str]) -> NodeState:
 
 
 def _rename_message(message: Message, names: dict[str, str]) -> Message:
-    """The same message between nodes that are called otherwise."""
     changes: dict[str, Any] = {"src": names[message.src], "dst": names[message.dst]}
     if isinstance(message, AppendEntries):
         changes["entries"] = rename_entries(message.entries, names)
@@ -92,7 +90,7 @@ def _rename_message(message: Message, names: dict[str, str]) -> Message:
 
 
 def rename_entries(entries: tuple[Entry, ...], names: dict[str, str]) -> tuple[Entry, ...]:
-    """The same entries: memberships name nodes."""
+    """Rename the members in configuration entries."""
     if not any(entry.kind is EntryKind.CONFIG for entry in entries):
         return entries
     return tuple(

@@ -1,4 +1,4 @@
-"""One history: what it is checked with, the verdict, and how that is told."""
+"""Reads and judges one history for `splitbrain check`, and prints, draws or renders its verdict."""
 
 from __future__ import annotations
 
@@ -50,9 +50,9 @@ class Task(msgspec.Struct, frozen=True):
     """A history to check, with what a list of expectations says about it.
 
     Attributes:
-        path: where it is, for people.
-        files: it is in these together; none where the path says it.
-        model, initial, expected: see there.
+        path: its name in messages.
+        files: the files that hold it; empty if `path` is the file.
+        model, initial, expected: its row in the table of ``--expect``.
         joined: the paths that the user has joined into this history.
     """
 
@@ -84,13 +84,13 @@ class Checked(msgspec.Struct, frozen=True):
 
     @property
     def exit_code(self) -> int:
-        """Of the command."""
+        """The exit code of the command."""
         if self.verdict.has_disagreement:
             return EXIT_INTERNAL
         return EXIT_BAD_INPUT if self.cut_short else EXIT_CODES[self.verdict.valid]
 
     def to_json(self) -> dict[str, Any]:
-        """For programs."""
+        """Return the object that ``--json`` prints."""
         order = {"order": list(self.order)} if self.order else {}
         choice = {"choice": self.why} if self.why else {}
         return (
@@ -103,7 +103,7 @@ class Checked(msgspec.Struct, frozen=True):
 
 
 def check(args: argparse.Namespace, task: Task) -> Checked:
-    """Read it and judge it.
+    """Read and judge the history of a task.
 
     Raises:
         ConfigError: the options do not fit each other, or the history.
@@ -187,7 +187,7 @@ def _read(args: argparse.Namespace, task: Task, model: str | Model | None) -> Hi
 
 
 def _hinted(verdicts: Sequence[Verdict], history: History, model: Model | None) -> list[Verdict]:
-    """With notes on what may be behind the first invalid verdict."""
+    """Add notes on possible recording mistakes to the first invalid verdict."""
     wrong = next((verdict for verdict in verdicts if verdict.valid == "invalid"), None)
     if wrong is None:
         return list(verdicts)
@@ -233,7 +233,7 @@ def _order(history: History, model: Model | None, budget: Budget) -> Iterator[st
 def _judged(
     args: argparse.Namespace, task: Task, history: History, model: str | Model | None, budget: Budget
 ) -> Judgement:
-    """What the checkers or the model say that the user names, or the table of expectations, or the history."""
+    """Apply ``--initial`` and ``--checker``, and call the judge."""
     named = args.model if args.model is not None else task.model
     if args.checker not in (None, [SEQUENTIAL]) and named is not None:
         raise ConfigError("--checker and --model cannot both be given; give one of them")
@@ -277,7 +277,7 @@ def json_value(text: str | None) -> Any:
     """The value of --initial.
 
     Raises:
-        ConfigError: it is none.
+        ConfigError: it is not JSON.
     """
     if text is None:
         return None
