@@ -20,7 +20,7 @@ admin.enableServer=false
 
 
 class ZooKeeper(Znodes, System):
-    """An ensemble of three or more members.
+    """An ensemble, or one standalone server.
 
     Attributes:
         jars: the class path, which selects the version.
@@ -50,7 +50,7 @@ class ZooKeeper(Znodes, System):
         ]
 
     def leads(self, node: Node) -> bool:
-        return {"leader": True, "follower": False}[self._status(node, "Mode")]
+        return {"leader": True, "standalone": True, "follower": False}[self._status(node, "Mode")]
 
     def server_version(self, node: Node) -> str:
         return self._status(node, "Zookeeper version").rstrip(",")
