@@ -128,8 +128,7 @@ def run(
         runner.result.problems.append(str(error))
     if isinstance(cluster, Leaving):
         runner.result.problems += cluster.left()
-    is_incomplete = runner.lacks_final_reads or runner.has_unread_keys
-    if is_incomplete and any(is_own(call.name) for call in components.checkers):
+    if runner.lacks_final_reads and any(is_own(call.name) for call in components.checkers):
         recorder.record("nemesis", "info", NO_FINAL_READS)
     runner.injector.close()
     runner.result.problems += runner.injector.problems
@@ -208,11 +207,6 @@ class _Runner:
         self.result = RunRecord(faults=self.injector.faults)
         self.client_nodes = plan.nodes
         self.settling = Settling(plan, components)
-        # A plan may have been edited, or shrunk by an earlier version.
-        self.has_unread_keys = bool(
-            getattr(components.workload, "final", "")
-            and {str(op.key) for op in plan.ops} - {str(op.key) for op in plan.final}
-        )
         self.lacks_final_reads = bool(plan.final)
         self.limit_ns = int(plan.config.time_limit_s * 1e9)
         self.live: Any = None

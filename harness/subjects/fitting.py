@@ -144,6 +144,16 @@ def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -
         return config
     system = system_of(config)
     reasons, layout = dict(system.unfelt), layout_of(config)
+    is_undeclared = system.adapter is not None and system.adapter.is_application is None
+    if (
+        is_undeclared
+        and not layout.is_application
+        and 1 < len(set(layout.roles.values())) < len(layout.roles)
+    ):
+        log(
+            "note: the roles are tested as one replicated database; if they depend on each other, as a proxy "
+            "and its servers do, set is_application = True in the adapter"
+        )
     if layout.is_application and system.service is not None:
         added = (name for name in APPLICATION_FAULTS if name not in system.service.faults)
         config = replace(

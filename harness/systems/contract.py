@@ -192,7 +192,8 @@ class System:
         client_files: files and directories that clients need if they run in a container, such as certificates.
         retries_safely: whether the client may repeat a write, because the server recognizes duplicates.
         is_application: whether the roles depend on each other, as an API, a database and workers do. By default this is
-            true if there are several roles; see docs/applications.md.
+            true if there are several roles, and either no failover or one of the next two attributes; see
+            docs/applications.md.
         client_roles: the roles that serve clients. In an application, by default those that listen on `port`.
         supervised_roles: the roles that are restarted whenever they exit. A Compose file has its own restart policies.
         settle_s: how long an acknowledged operation may take to have its effect. An adapter may also define

@@ -76,11 +76,17 @@ class ExternalService(Service):
             raise ConfigError(
                 f"the system {system.name} has the settle_s {settle_s!r:.60}; give {SETTINGS['settle_s'].allowed}"
             )
-        self.is_application = system.is_application
         self.client_roles = _role_names(system, "client_roles")
         self.supervised_roles = _role_names(system, "supervised_roles")
         self.has_leader = type(system).leads is not System.leads or bool(
             system.client_command and not self.client_roles
+        )
+        # A database may have roles too, such as routers and shards.
+        is_database = (
+            self.has_leader and system.failover_s != 0 and not (self.client_roles or self.supervised_roles)
+        )
+        self.is_application = (
+            False if system.is_application is None and is_database else system.is_application
         )
         self.calls_kernel = system.calls_kernel
         self.has_unique_terms = system.has_unique_terms

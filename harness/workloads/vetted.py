@@ -44,7 +44,6 @@ class VettedWorkload:
         self.name = str(workload.name)
         self.summary = str(getattr(workload, "summary", ""))
         self.contract = str(getattr(workload, "contract", "") or "")
-        self.final = str(getattr(workload, "final", "") or "")
         self.model = self._model(workload.model or "")
         self.options: Mapping[str, Option] = self._options(workload.options)
         self.faults = self._names("faults", workload.faults)

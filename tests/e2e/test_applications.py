@@ -131,3 +131,21 @@ def test_the_failover_is_measured_on_a_cluster_that_has_settled(run, tmp_path, m
 def test_verify_accepts_only_declared_delays(cli, adapter, code):
     done = cli("verify", f"{FILE}:{adapter}", "--cluster", "virtual")
     assert (done.returncode, "settle_s" in done.stdout) == (code, bool(code)), done.stdout
+
+
+def test_roles_alone_do_not_change_the_plan_of_a_database():
+    one, other = (
+        splitbrain.draw_plan(splitbrain.Config(system=f"{FILE}:{name}", cluster="virtual", workload="set"), 1)
+        for name in ("Database", "WithoutRoles")
+    )
+    assert replace(one, config=other.config) == other
+
+
+def test_a_checker_still_judges_a_plan_that_has_no_final_reads(tmp_path):
+    config = splitbrain.Config(
+        system=f"{FILE}:Shop", cluster="virtual", workload=OWN[1], checkers=OWN[3:], faults=(), time_limit_s=1
+    )
+    assert (
+        splitbrain.run(replace(splitbrain.draw_plan(config, 1), final=()), store_in=tmp_path).valid
+        == "invalid"
+    )

@@ -95,6 +95,19 @@ class LateStandby(Declared):
         return is_standby and time.monotonic() - self._last_s > 2 and 2
 
 
+class Database(Shop):
+    """Roles and a failover, as adapters for sharded databases have had since version 0.4.0."""
+
+    failover_s = 2
+
+    def leads(self, node):
+        return node.number == 1
+
+
+class WithoutRoles(Database):
+    roles, node_count = (), 4
+
+
 class Payments(splitbrain.Workload):
     final = "elements"
 
