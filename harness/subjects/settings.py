@@ -13,7 +13,6 @@ from splitbrain.harness.config import Config, own_code
 from splitbrain.harness.config.flags import command_of
 from splitbrain.harness.config.resolve import FIXED_BY_TEST, Resolved, resolve
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.plan.model import layout_of
 
 SCENARIO_SEEDS = 20  # of a function without a decorator
 
@@ -97,6 +96,8 @@ def rerun_command(config: Config, seed: int, fault_plan: Path | None = None) -> 
     pinned: tuple[str, ...] = ()
     if config.scenario is not None and config.scenario.on_cluster:
         pinned = ("system", "cluster", "nodes", *FIXED_BY_TEST, *load_test(config.scenario.test).settings)
-    elif layout_of(config).is_application:  # which has another default
-        pinned = ("rate_hz",)
+    elif config.scenario is None:
+        from splitbrain.harness.plan.model import layout_of  # noqa: PLC0415 - slow to load
+
+        pinned = ("rate_hz",) if layout_of(config).is_application else ()  # it has another default
     return command_of(config, seed, pinned=pinned, fault_plan=fault_plan)

@@ -37,6 +37,7 @@ NONDETERMINISTIC = {
     "nemesis/linux/fuse/sentinel.py",
     "nemesis/linux/power.py",
     "nemesis/linux/fuse/server.py",
+    "nemesis/linux/network.py",
     "nemesis/linux/nfqueue.py",
     "nemesis/linux/prober.py",
     "nemesis/linux/programs.py",
