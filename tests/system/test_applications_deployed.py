@@ -37,7 +37,7 @@ def test_an_ordinary_compose_file_works_unchanged(run, monkeypatch):
     assert results["valid"] is True, results["report"]
     assert list(results["facts"]["services"]) == ["api-1", "api-2", "db", "worker"]
     assert results["facts"]["client_nodes"] == ["api-1", "api-2"]
-    assert results["facts"]["restarts_by_policy"]["worker"] > 0
+    assert results["checks"]["exercised"]["excused_exits"] > 0
 
 
 @pytest.mark.long
