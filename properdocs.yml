@@ -19,46 +19,47 @@ validation:
   links: {not_found: warn, anchors: warn, absolute_links: warn, unrecognized_links: warn}
 nav:
   - Home: index.md
-  - Start:
+  - Start here:
       - install.md
       - tutorial.md
-      - first-system.md
-      - coming-from.md
-  - How to:
+      - clusters.md
       - own-system.md
+  - What to test:
       - applications.md
-      - virtual.md
-      - failpoints.md
+      - docker.md
+      - own-client.md
       - simulator.md
       - maelstrom.md
+      - first-system.md
       - history-format.md
-      - nightly.md
-      - secrets.md
+  - How to:
       - sweeps.md
+      - nightly.md
       - shrinking.md
-      - own-client.md
+      - virtual.md
+      - failpoints.md
+      - secrets.md
       - own-workload.md
       - own-model.md
-      - docker.md
-  - Concepts:
-      - verdicts.md
-      - algorithms.md
-      - transactions.md
-      - simulated.md
+      - coming-from.md
   - Reference:
+      - glossary.md
       - commands.md
       - settings.md
       - python.md
-      - workloads.md
-      - models.md
-      - nemesis.md
-      - disks.md
-      - fault-plans.md
-      - clusters.md
+      - adapters.md
       - systems.md
       - store.md
       - limits.md
-      - platforms.md
+      - verdicts.md
+      - workloads.md
+      - models.md
+      - transactions.md
+      - algorithms.md
+      - nemesis.md
+      - disks.md
+      - fault-plans.md
+      - simulated.md
   - Raft store:
       - raft.md
       - raft-http.md

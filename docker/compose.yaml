@@ -1,4 +1,4 @@
-# Five nodes and a load balancer, for looking around by hand: see docs/docker.md.
+# Five nodes and a load balancer, for looking around by hand: see docker/README.md.
 #
 #     splitbrain images build
 #     docker-compose -f docker/compose.yaml up -d        (or: docker compose)

@@ -1,4 +1,4 @@
-"""Adapter mixins that derive the operations of many workloads from a few requests; see docs/own-system.md."""
+"""Adapter mixins that derive the operations of many workloads from a few requests; see docs/adapters.md."""
 
 from splitbrain.harness.systems.adapters.guarded import Guarded, OneKey
 from splitbrain.harness.systems.adapters.leases import Leases

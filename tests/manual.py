@@ -25,7 +25,7 @@ PAGES = (
 )  # fmt: skip
 #: The extra or the package that a page tells its reader to install.
 INSTALLS = {
-    "README.md": "{wheel}[databases]",
+    "README.md": "{wheel}[found]",
     "docs/sweeps.md": "{wheel}[dask]",
     "docs/simulator.md": "pytest",
 }
@@ -38,7 +38,7 @@ SHORTER = {
     "--test-count": "--test-count 1 --time-limit 20",
 }
 #: The commands that end with exit code 1; all others must end with 0.
-INVALID = re.compile(r"--bug |--system redis |splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log")
+INVALID = re.compile(r"--bug |examples/found/|splitbrain (replay|shrink) |\./broadcast\.py|etcd\.log")
 TRANSACTION = "{{:process 0, :type :{}, :f :txn, :value [[:append 1 1]]}}\n"
 STALE_READ = (("write", 1, 1), ("write", 2, 2), ("read", "nil", 1))
 
@@ -106,11 +106,11 @@ def servers(page, cwd, scripts):
     """Provide the servers that the page assumes its reader has; yield the values of the page's placeholders."""
     match Path(page).stem:
         case "own-system":
-            with mydb.installed(cwd, scripts) as prefix:
-                yield {"shop-": f"{prefix}-"}
+            with mydb.installed(cwd, scripts):
+                yield {}
         case "docker":
-            with mydb.image(cwd, scripts) as name:
-                yield {"registry.example.com/mydb:1.4": name}
+            with mydb.installed(cwd, scripts) as prefix, mydb.image(cwd, scripts) as name:
+                yield {"shop-": f"{prefix}-", "registry.example.com/mydb:1.4": name}
         case "sweeps":
             with dask_cluster(cwd, workers=1, threads=1, python=scripts / "python") as (address, _):
                 yield {"tcp://scheduler:8786": address}
@@ -132,6 +132,7 @@ def run_commands(page, cwd, scripts, placeholders):
         (cwd / name).write_text(text)
         (cwd / name).chmod(0o755)
     examples = shutil.copytree(ROOT / "examples/maelstrom", cwd / "examples")
+    shutil.copytree(ROOT / "examples/found", examples / "found")
     environment = os.environ | {"PATH": f"{scripts}{os.pathsep}{os.environ['PATH']}"}
     (cwd / "store").mkdir()
     wrong = []

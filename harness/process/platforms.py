@@ -1,4 +1,4 @@
-"""Reject what needs Linux or macOS, on Windows; see docs/platforms.md."""
+"""Reject what needs Linux or macOS, on Windows; see docs/install.md."""
 
 from __future__ import annotations
 

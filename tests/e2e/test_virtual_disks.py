@@ -1,4 +1,4 @@
-"""The conformance tables of docs/disks.md, on a virtual cluster."""
+"""The conformance tables of tests/support/durability.md, on a virtual cluster."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""The transcript in docs/docker.md: five nodes behind the load balancer, and the leader killed."""
+"""The transcript in docker/README.md: five nodes behind the load balancer, and the leader killed."""
 
 import os
 import re
@@ -23,7 +23,7 @@ PORTS = range(8000, 8006)
 
 def transcript():
     """Commands, each with what it is to print."""
-    block = (ROOT / "docs" / "docker.md").read_text().partition(MARK)[2].split("```")[1]
+    block = (ROOT / "docker" / "README.md").read_text().partition(MARK)[2].split("```")[1]
     steps = []
     for line in block.splitlines()[1:]:
         if line.startswith("$ "):

@@ -1,4 +1,4 @@
-"""The conformance table of docs/disks.md, on the FUSE disk and on the shim."""
+"""The conformance table of tests/support/durability.md, on the FUSE disk and on the shim."""
 
 import json
 import re

@@ -496,5 +496,5 @@ def check_interpreter() -> None:
         raise SetupError(
             f"asyncio programs cannot be simulated on {platform.python_implementation()} {platform.python_version()}, "
             f"where these assumptions of the simulator do not hold: {'; '.join(broken)}. Use a version of CPython that "
-            "docs/platforms.md lists, or update splitbrain"
+            "docs/install.md lists, or update splitbrain"
         )

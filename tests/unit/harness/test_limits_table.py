@@ -1,4 +1,4 @@
-"""The table in docs/limits.md agrees with the constants."""
+"""The tables in docs/limits.md and docs/raft-http.md agree with the constants."""
 
 import pkgutil
 import re
@@ -9,11 +9,13 @@ import pytest
 from splitbrain.raft import limits, memory, sessions
 from splitbrain.raft.core import Options
 
-PAGE = (Path(__file__).parents[3] / "docs" / "limits.md").read_text(encoding="utf-8")
+DOCS = Path(__file__).parents[3] / "docs"
+PAGE = (DOCS / "limits.md").read_text(encoding="utf-8")
+PAGE += (DOCS / "raft-http.md").read_text(encoding="utf-8").partition("## Limits")[2]
 ROWS = [
     [cell.strip() for cell in line.split("|")[1:-1]] for line in PAGE.splitlines() if line.startswith("| ")
 ]
-VALUES = {constant.strip("`"): value for _, value, _, constant in ROWS[1:] if value}
+VALUES = {constant.strip("`"): value for _, value, _, constant in ROWS if value not in ("", "value")}
 UNITS = {"": 1, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
 
 

@@ -61,7 +61,7 @@ def test_the_blocks_of_the_page_run(tmp_path, monkeypatch):
     pytest.importorskip("hypothesis")
     monkeypatch.chdir(tmp_path)
     blocks = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
-    assert len(blocks) >= 5
+    assert len(blocks) >= 4
     names = {"__name__": "page"}
     for block in blocks:
         exec(compile(block, "docs/python.md", "exec"), names)

@@ -1,4 +1,4 @@
-"""The conformance table of docs/disks.md, in the simulator."""
+"""The conformance table of tests/support/durability.md, in the simulator."""
 
 import asyncio
 import contextlib
