@@ -9,6 +9,7 @@ from __future__ import annotations
 import io
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 
@@ -92,11 +93,13 @@ class _Parts:
 
     def scanned(self, order: str) -> History | None:
         """Read the files into columns; None if they need the general reader."""
-        order = "time" if order == "auto" else order
+        is_joined, order = order == "auto", "time" if order == "auto" else order
         reading = scanning.scan(*self._concatenated(), self._where, self._mapping, order)
         with suppress(HistoryError):  # the general reader finds it again
             if reading is not None and reading.names_processes:
-                history = history_from(reading, self._source, order, self._mapping)
+                history = history_from(
+                    replace(reading, is_joined=is_joined), self._source, order, self._mapping
+                )
                 return history if history.names_processes else None
         return None
 
@@ -143,7 +146,7 @@ class _Parts:
                 not reading.numbered or len({op.index for op in reading.lines}) < len(reading.lines)
             ):
                 raise _without_order(self._source)
-            order = "time" if has_times else "index"
+            reading, order = replace(reading, is_joined=has_times), "time" if has_times else "index"
         return history_from(reading, self._source, order, self._mapping)
 
     def _records(self, name: str, part: Parsed, order: str) -> Sequence[Record]:

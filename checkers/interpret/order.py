@@ -6,18 +6,23 @@ Rules of this module
        An order in which a process completes what it has not invoked is no candidate.
     3. Neither is that of lines that are clearly arranged by something else: newest first, or in runs of rising times
        that share no process, key, f, type or node.
-    4. If both remain and differ, the choice is an assumption.
+    4. If both remain and differ, the choice is an assumption. A pass in the order of the lines stands if the times go
+       back again and again, and by them a value is read before it is written.
     5. Joined logs may use the same process numbers. Where that keeps the times from being an order, a process whose
        times start again gets a new number.
+    6. Joined logs may have different clocks (`checkers.interpret.clocks`). Machines do not share that of ``time_ns``,
+       so a violation by those times must also be one in the order of the lines. A log that was sorted by a field has
+       one clock.
 """
 
 from __future__ import annotations
 
+import operator
 import re
 from array import array
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from functools import cached_property
-from itertools import chain, pairwise
+from itertools import groupby, pairwise
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -36,15 +41,14 @@ from splitbrain.checkers.history import HistoryError, Op
 from splitbrain.checkers.history.assumptions import EITHER, INVALID, Alternative, Assumption
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.values import freeze
+from splitbrain.checkers.interpret.clocks import assumptions_on_units, early_read
 from splitbrain.checkers.interpret.records import is_client
 from splitbrain.checkers.interpret.vocabulary import may_hold_times
 
 ORDERS = ("auto", "index", "time", "lines")
 _UNUSED_FIELD = re.compile(r'the field "([^"]+)"')
-#: A time since 1970 is at least this, in any unit.
-_EPOCH_SECONDS_MIN = 1_200_000_000
-_SAMPLE = 256
-_UNIT_RATIOS = (10**3, 10**6, 10**9)
+#: Times that go back so often are not those of a few joined logs.
+_FALLS_MIN = 3
 _BY_TIME = Alternative(order="time", meaning="if all times are from one clock")
 _BY_LINES = Alternative(order="lines", meaning="if each line was written when its event happened")
 
@@ -55,6 +59,7 @@ class Ordered(NamedTuple):
     Attributes:
         timed: whether that is the order of their ``time_ns``.
         is_renumbered: whether their indexes were replaced with their places in the file.
+        is_joined: whether they were sorted as logs that may have clocks of their own.
     """
 
     lines: Sequence[Op]
@@ -62,6 +67,7 @@ class Ordered(NamedTuple):
     notes: tuple[str, ...] = ()
     assumptions: tuple[Assumption, ...] = ()
     is_renumbered: bool = False
+    is_joined: bool = False
 
 
 class FileOrder:
@@ -104,7 +110,7 @@ class FileOrder:
         known = times if isinstance(times, array) else [time for time in times if time is not None]
         if len(known) == len(self._lines):
             ordered = self._by_time(known, is_chosen=order == "time")
-            return ordered._replace(assumptions=(*ordered.assumptions, *_on_units(known)))
+            return ordered._replace(assumptions=(*ordered.assumptions, *assumptions_on_units(known)))
         if order != "auto":
             raise HistoryError(f"{self._source}: not every line has a unique {order}: choose another --order")
         return self._partly_timed(times) if known else self._unmoved()
@@ -230,18 +236,36 @@ class FileOrder:
         subject = _subject(times, fall)
         if lines_pair and not times_pair and not is_chosen:
             chosen = "was taken from the lines, because by its times a process would complete what it has not invoked"
-            return self._unmoved(Assumption(subject, chosen=chosen))
+            overturns: tuple[str, ...] = EITHER if self._has_seam(keys) else ()
+            remedy = f"correct the times, or give {_BY_LINES.option} {_BY_LINES.meaning}"
+            return self._unmoved(Assumption(subject, overturns, (), remedy, chosen))
         is_clear = is_chosen or (times_pair and not lines_pair)
         is_clear = is_clear or (split is None and (is_reversed or self._is_grouped(keys)))
         if not is_clear and not self._timed:
+            is_skewed = _count_falls(keys) >= _FALLS_MIN and early_read(self._moved(order, times).lines)
+            verdicts = INVALID if is_skewed else EITHER
             return self._unmoved(
-                Assumption(subject, EITHER, (_BY_TIME,), _BY_LINES.option, "was taken from the lines")
+                Assumption(subject, verdicts, (_BY_TIME,), _BY_LINES.option, "was taken from the lines")
             )
-        doubt = Assumption(subject, EITHER, (_BY_LINES,), _BY_TIME.option, "was taken from the times")
+        is_joined = not (is_chosen or is_reversed or self._is_in_blocks(keys))
+        overturns = EITHER if not is_clear else INVALID if is_joined and lines_pair and self._timed else ()
+        doubt = Assumption(subject, overturns, (_BY_LINES,), _BY_TIME.option, "was taken from the times")
         notes = [] if is_chosen else [self._note("time", times, fall)]
         notes += [] if split is None else ["a process whose times start again got a new number from there on"]
         moved = self._moved(order, times, split)
-        return moved._replace(timed=True, notes=tuple(notes), assumptions=() if is_clear else (doubt,))
+        return moved._replace(
+            timed=True, notes=tuple(notes), assumptions=(doubt,) if overturns else (), is_joined=is_joined
+        )
+
+    def _has_seam(self, keys: Column) -> bool:
+        """Whether the times go back at a line that no process has events on both sides of, as between two logs."""
+        clients = [place for place, label in enumerate(self._labels) if not label & events.NOTE]
+        last, horizon = {self._processes[place]: place for place in clients}, -1
+        for place, following in pairwise(clients):
+            horizon = max(horizon, last[self._processes[place]])
+            if horizon == place and keys[following] < keys[place]:
+                return True
+        return False
 
     def _pairing(self, order: Column, keys: Column) -> tuple[bool, Column | None]:
         """Return whether the events pair in the order of their times, and the processes if that needs rule 5."""
@@ -263,32 +287,37 @@ class FileOrder:
                 "was taken from the lines",
             )
 
+    @cached_property
+    def _client_places(self) -> Column:
+        lines = self._lines
+        if not isinstance(lines, Events):
+            return array("q", (place for place, op in enumerate(lines) if is_client(op)))
+        notes = {place for place, op in lines.encoded.items() if not is_client(op)}
+        return array("q", (n for n in range(len(lines)) if n not in notes)) if notes else self._places()
+
+    def _groupings(self) -> Iterator[tuple[Column, int]]:
+        """Yield each field of rule 3 for the events of clients, as a column and a mask."""
+        places, table = self._client_places, self._table
+        if table is None:
+            for name in ("process", "key", "f", "type", "node"):
+                yield _codes(freeze(getattr(self._lines[place], name)) for place in places), -1
+            return
+        yield take(self._processes, places), -1
+        labels = take(self._labels, places)
+        yield labels, events.WORD_MASK << events.F_SHIFT
+        yield labels, events.TYPE_MASK
+        yield labels, events.WORD_MASK << events.NODE_SHIFT
+        yield array("q", map(table.identity, take(table.key.column(), places))), -1
+
     def _is_grouped(self, keys: Column) -> bool:
         """Apply rule 3 to the events of clients."""
-        lines, table = self._lines, self._table
-        if table is None or not isinstance(lines, Events):
-            places = array("q", (place for place, op in enumerate(lines) if is_client(op)))
-            names = ("process", "key", "f", "type", "node")
-            columns: Iterable[tuple[Column, int]] = (
-                (_codes(freeze(getattr(op, name)) for op in lines), -1) for name in names
-            )
-        else:
-            notes = {place for place, op in lines.encoded.items() if not is_client(op)}
-            places = array("q", (n for n in range(len(lines)) if n not in notes)) if notes else self._places()
-            masks = (
-                events.WORD_MASK << events.F_SHIFT,
-                events.TYPE_MASK,
-                events.WORD_MASK << events.NODE_SHIFT,
-            )
-            columns = chain(
-                [(self._processes, -1)],
-                ((self._labels, mask) for mask in masks),
-                ((array("q", map(table.identity, codes)), -1) for codes in [table.key.column()]),
-            )
-        times = take(keys, places)
-        return not is_rising(times, 0) and any(
-            is_grouped(times, take(column, places), mask) for column, mask in columns
-        )
+        times = take(keys, self._client_places)
+        return not is_rising(times, 0) and any(is_grouped(times, *field) for field in self._groupings())
+
+    def _is_in_blocks(self, keys: Column) -> bool:
+        """Whether the lines were sorted by a field, so that each of its values has one block of rising times."""
+        times = take(keys, self._client_places)
+        return any(is_grouped(times, *field) and _stands_in_blocks(*field) for field in self._groupings())
 
     def _partly_timed(self, times: Sequence[int | None]) -> Ordered:
         """Keep the order of the lines, unless the lines that have a time show that it is another one."""
@@ -314,6 +343,19 @@ class FileOrder:
         return self._unmoved()._replace(notes=(note,))
 
 
+def _stands_in_blocks(column: Column, mask: int) -> bool:
+    seen = set()
+    for value, _ in groupby(column, mask.__and__):
+        if value in seen:
+            return False
+        seen.add(value)
+    return len(seen) > 1
+
+
+def _count_falls(keys: Column) -> int:
+    return sum(map(operator.gt, keys, keys[1:]))
+
+
 def _subject(times: Sequence[int], fall: int) -> str:
     return f"the order of events (time {times[fall]} stands below time {times[fall - 1]})"
 
@@ -324,16 +366,6 @@ def assumptions_on_times(unused: Iterable[Assumption]) -> Iterator[Assumption]:
     others = tuple(replace(_BY_TIME, fields=(f"time={name}",)) for name in names if may_hold_times(name))
     if others:
         yield Assumption("the order of events", EITHER, others, _BY_LINES.option, "was taken from the lines")
-
-
-def _on_units(times: Sequence[int]) -> Iterator[Assumption]:
-    """Yield a doubt if a sample of the times has the same date in two units, as the logs of two programs may."""
-    for low, high in pairwise(sorted(times[:: 1 + len(times) // _SAMPLE])):
-        if low >= _EPOCH_SECONDS_MIN and any(
-            abs(high // ratio - low) < low // 10_000 for ratio in _UNIT_RATIOS
-        ):
-            subject = f"the jump from time {low} to {high}, which looks like a change of unit,"
-            yield Assumption(subject, EITHER, (), "write all times in one unit", "was taken for a pause")
 
 
 def _comparable(values: Sequence[int]) -> Column:

@@ -15,6 +15,7 @@ from splitbrain.checkers.history import CheckerCall, History, HistoryError, Op
 from splitbrain.checkers.history.assumptions import Assumption
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.interpret.clients import number_clients
+from splitbrain.checkers.interpret.clocks import assumptions_on_clocks
 from splitbrain.checkers.interpret.errors import (
     assumptions_on_errors,
     assumptions_on_sentinels,
@@ -69,6 +70,7 @@ class Reading:
         has_statuses: whether the file states the outcomes of operations.
         is_skimmed: whether the file has extra fields whose values were not kept.
         is_complete: whether the lines are `Events` that are complete, with a number for each client.
+        is_joined: whether the lines were sorted by time from logs that may have clocks of their own.
     """
 
     lines: Sequence[Op]
@@ -90,6 +92,7 @@ class Reading:
     has_statuses: bool = True
     is_skimmed: bool = False
     is_complete: bool = False
+    is_joined: bool = False
 
     def history(self, source: str, order: str, mapping: FieldMapping = NO_MAPPING) -> History:
         """Interpret the events: apply extra fields, order them, fill in omissions, and examine their errors."""
@@ -131,6 +134,8 @@ class Reading:
             flags = {name.removeprefix(RESERVED) for name in self.extras}
             history.assumptions += tuple(assumptions_on_errors(history, flags, has_statuses=has_statuses))
             history.assumptions += () if mapping.terms else tuple(assumptions_on_sentinels(history))
+        if reading.is_joined and reading.timed:
+            history.assumptions += tuple(assumptions_on_clocks(history))
         has_order = self.numbered or self.timed or any(time is not None for time in self.times or ())
         if order == "auto" and not has_order:
             history.assumptions += tuple(assumptions_on_times(history.assumptions))
@@ -210,6 +215,7 @@ class Reading:
             self,
             lines=found.lines,
             timed=found.timed,
+            is_joined=self.is_joined or found.is_joined,
             notes=(*self.notes, *found.notes),
             assumptions=(*self.assumptions, *found.assumptions),
         )
