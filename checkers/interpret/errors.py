@@ -18,7 +18,7 @@ from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.synonyms import REMOVALS, TAKES
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.interpret.fields import FieldMapping
-from splitbrain.checkers.interpret.vocabulary import hints_at, is_unrelated_error, mentions_data, outcome_of
+from splitbrain.checkers.interpret.vocabulary import hints_at, is_unrelated_error, outcome_of
 
 #: The names of these assumptions in ``--field ignore=``.
 REASONS, SENTINELS = "reasons", "sentinels"
@@ -63,13 +63,12 @@ def _matches(error: str, pattern: str) -> bool:
 
 
 def may_be_answer(op: Op, *, needs_hint: bool = True) -> bool:
-    """Whether the error of a completion may have one of the meanings. A stated failure must name the data."""
+    """Whether the error of a completion may have one of the meanings."""
     meaning = next((meaning for meaning, (fs, _) in _MEANINGS.items() if op.f in fs), None)
     if meaning is None or not _has_error(op) or (op.type == "fail" and is_mismatch(op, bare=False)):
         return False
     error = str(op.error)
-    is_clear = op.type != "fail" or mentions_data(error) or outcome_of(error) == meaning
-    return not is_unrelated_error(error) and (not needs_hint or (is_clear and hints_at(meaning, error)))
+    return not is_unrelated_error(error) and (not needs_hint or hints_at(meaning, error))
 
 
 def assumptions_on_errors(

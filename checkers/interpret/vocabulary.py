@@ -39,13 +39,14 @@ _TELLING = re.compile("key|found|exist|enoent|mismatch|precondition|version|nil|
 _DATA = re.compile(r"""(?<![a-z])'[^']*'|"[^"]*"|[a-z]*\d[a-z\d]*|(?<=key_)[^_]+(?=_(?:not|does))""")
 _COMPONENT = (
     r"(?:leader|primary|master|quorum|majority|replica|shard|region|cluster|partition|peer|member|host|server|route|"
-    r"session|checksum|protocol|(?<![a-z])(?:term|epoch)(?![a-z]))"
+    r"upstream|backend|service|endpoint|session|checksum|protocol|(?<![a-z])(?:term|epoch)(?![a-z]))"
 )
 #: Errors of the network, the cluster or the client, which say nothing about the data.
 _TRANSIENT = (
     r"time_?d?_?out|deadline|connect|conn(?:_|re)|socket|pipe|eof|network|unreach|unavail|transport|dial|reset|closed|"
     r"(?<!s)elect|(?<![a-z])(?:io|dns|tls)(?![a-z])|interrupt|crash|kill|shut|stopped|down|busy|overload|throttl|"
-    r"limit|too_many|maybe|indeterm|refused|denied|auth|locked|pointer|not_ready|(?:no|empty)_(?:response|reply|answer)"
+    r"limit|quota|too_many|maybe|indeterm|refused|denied|auth|locked|pointer|not_ready|bad_request|"
+    r"(?:no|empty)_(?:response|reply|answer)"
 )
 _UNRELATED = re.compile(
     rf"{_TRANSIENT}|{_COMPONENT}|(?<![a-z])node(?![a-z])|cancel|abort|retry|again|internal|(?<!\d)5\d\d(?!\d)|"
@@ -62,10 +63,9 @@ _HINTS = {
         r"no_?(?:value|row|node(?!s|_av)|data|doc|entry|item|record|result)|key_?error|unknown_?key|(?<!\d)404(?!\d)"
     ),
     "mismatch": re.compile(
-        r"match|condition|compar|(?<!un)expect|differ|(?<![a-z])cas(?![te])|version|(?<!\d)412(?!\d)"
+        r"match|condition|compar|(?<!un)expect|differ|(?<![a-z])cas(?![te])|version|^exists$|(?<!\d)412(?!\d)"
     ),
 }
-_DATA_WORD = re.compile(f"{_ITEM}|queue|compar|condition")
 _FAILURE = re.compile(
     r"^[45]\d\d$|^_\d+$|fail|err|abort|roll_?(?:ed_?)?back|reject|refus|den(?:y|ied)|conflict|cancel|discard|drop|"
     r"expire|unavailable|deadline|exceeded|time_?d?_?out|^(?:no|not)_|^n[oa]c?k$"
@@ -140,11 +140,6 @@ def is_unrelated_error(text: str) -> bool:
 def hints_at(meaning: str, text: str) -> bool:
     """Whether an error has a word that goes with the meaning ``absent`` or ``mismatch``."""
     return outcome_of(text) == meaning or _HINTS[meaning].search(field_of(text)) is not None
-
-
-def mentions_data(text: str) -> bool:
-    """Whether an error names a key, a value or a comparison."""
-    return _DATA_WORD.search(field_of(text)) is not None
 
 
 def is_acknowledgment(result: Any) -> bool:
