@@ -12,19 +12,20 @@ of the operations of one name are of one of three kinds:
 from __future__ import annotations
 
 import math
-from bisect import bisect_left
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
+from splitbrain.checkers.budget import Budget
 from splitbrain.checkers.history import WRITES, History, Op, collector_paused
 from splitbrain.checkers.history.assumptions import EITHER, VALID, Alternative, Assumption
-from splitbrain.checkers.history.calls import Call, calls_of, hashable
+from splitbrain.checkers.history.calls import calls_of, hashable
 from splitbrain.checkers.history.events import Events, pairs_of
-from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, REMOVALS, TAKES
+from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, REMOVALS
 from splitbrain.checkers.history.values import FALSE, TRUE, freeze, same, show
 from splitbrain.checkers.interpret.vocabulary import is_acknowledgment, outcome_of
+from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import model_by_name, uses_of
 from splitbrain.checkers.models.effects import Use
 from splitbrain.checkers.models.registers import NO_RESULT, REPORTING_KV
@@ -42,6 +43,7 @@ _FULLER_MODELS = {
     "reentrant-mutex": ("reentrant-fenced-mutex",),
 }
 _MODELS_WITH_OWNERS = ("owned-mutex", "fenced-mutex")
+_LENGTHS_BUDGET = Budget(seconds=10.0)
 _SPELLINGS_MAX = 4  # of acknowledgments that are recognized on columns
 
 
@@ -247,10 +249,10 @@ def _are_receipts(
 ) -> bool:
     """Whether all results have one type, and most differ from each other and from the written values."""
     f, kinds = answers[0].completion.f, {type(one.completion.value) for one in answers}
-    if (
-        f in {"delete", "cas"} and len(answers) == 1
-    ):  # too few to show a pattern, so they must share that of writes
-        answers = _answers(history, *WRITES, f)
+    if kinds == {dict} and all(hashable(one.completion.value) not in written for one in answers):
+        return True
+    if f in {*WRITES, "delete", "cas"} and len(answers) == 1:  # too few to show a pattern of their own
+        answers = _answers(history, *WRITES, "delete", "cas")
         others, kinds = (
             [one for one in answers if not one.is_silent],
             {type(one.completion.value) for one in answers},
@@ -268,22 +270,12 @@ def _are_receipts(
 
 
 def _are_lengths(history: History, f: str) -> bool:
-    """Whether each put returns a length that its queue or stack may have had, by the numbers of puts and takes."""
-    by_key: dict[Hashable, list[Call]] = {}
-    for call in calls_of(history):
-        if call.status == "info" or (call.status == "ok" and (call.f == f or call.result is not None)):
-            by_key.setdefault(hashable(call.key), []).append(call)
-    start = len(history.initial) if isinstance(history.initial, list | tuple) else 0
-    for calls in by_key.values():
-        puts, takes = ([call for call in calls if call.f in fs] for fs in ({f}, TAKES))
-        put_calls, take_calls = (sorted(call.call for call in some) for some in (puts, takes))
-        put_rets, take_rets = (sorted(call.ret or math.inf for call in some) for some in (puts, takes))
-        for put in (put for put in puts if put.status == "ok"):
-            least = bisect_left(put_rets, put.call) + 1 - bisect_left(take_calls, put.ret or 0)
-            most = bisect_left(put_calls, put.ret or 0) - bisect_left(take_rets, put.call)
-            if not least <= put.result - start <= most:
-                return False
-    return True
+    """Whether each put returns the length of its queue or stack in one order of all puts and takes."""
+    from splitbrain.checkers.linear.observed_containers import with_lengths  # noqa: PLC0415 - few histories have lengths
+
+    model = with_lengths(f, len(history.initial) if isinstance(history.initial, list | tuple) else 0)
+    counted = history.with_lines([op for op in history.lines if op.f in model.steps])
+    return check_linearizable(counted, model, budget=_LENGTHS_BUDGET, explain=False).valid == "valid"
 
 
 def _are_current_values(history: History, answers: Sequence[_Answer], others: Sequence[_Answer]) -> bool:

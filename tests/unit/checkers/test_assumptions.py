@@ -91,7 +91,13 @@ def test_times_and_lines_must_agree(rows, by_time, by_lines):
         (op("delete", error="key not found"), "absent"),
         (op("cas", [1, 2], error="server: compare failed"), "mismatch"),
         (op("cas", [1, 2], error="ConditionalCheckFailed", status="fail"), "mismatch"),
+        (op("cas", [1, 2], error="BadVersion", status="fail"), "mismatch"),
+        (op("cas", [1, 2], error="cas failed", status="fail"), "mismatch"),
+        (op("cas", [1, 2], error="EXISTS", status="fail"), "mismatch"),
+        (op("get", error="NoNode", status="fail"), "absent"),
+        (op("get", error="user not found", status="fail"), "absent"),
         (op("get", error="upstream not found", status="fail"), "valid"),
+        (op("get", error="quota exceeded"), "valid"),
         (op("get", error="table not found"), "absent"),
         (op("get", error="E17"), "absent"),
         (op("cas", [1, 2], error="term mismatch"), "valid"),
@@ -167,6 +173,9 @@ def test_a_stated_status_beats_the_presence_of_an_error():
         ([op("put", 5), op("delete", result="DELETED"), op("delete", result="NOT_FOUND")], "valid"),
         ([op("put", 5), op("delete", rc="not_found")], "invalid"),
         ([op(f, 5, result={"rev": n}) for n, f in enumerate(("put", "put", "delete"))], "valid"),
+        ([op("put", 5, result={"rev": 1}), op("get", 5)], "valid"),
+        ([op("put", 5, result=1004), op("delete", result=1005)], "valid"),
+        ([op("put", 5, result=1004), op("get", 5)], "rejected"),
         ([op("put", 5), op("cas", [5, 6], result=6), op("get", 6)], "valid"),
         ([op("put", 5), op("cas", [5, 6], result=5), op("get", 6)], "valid"),
         (
@@ -183,6 +192,20 @@ def test_the_results_of_updates(operations, expected):
     assert outcome_of(in_turn(*operations)) == expected
     if expected == "rejected":
         assert check(in_turn(*operations), fields=["ignore=results"]).valid == "valid"
+
+
+@pytest.mark.parametrize(("seen", "expected"), [(5, "valid"), (6, "invalid")])
+def test_a_cas_may_return_a_flag_where_writes_return_revisions(seen, expected):
+    writes = [op("put", n, result=100 + n) for n in (3, 4, 5)]
+    assert outcome_of(in_turn(*writes, op("cas", [4, 6], result=False), op("get", seen))) == expected
+
+
+@pytest.mark.parametrize(
+    ("lengths", "expected"), [((1, 2, 2), "rejected"), ((2, 1, 3), "valid"), ((1, 1, 3), "rejected")]
+)
+def test_the_lengths_that_concurrent_puts_return_must_fit_together(lengths, expected):
+    puts = [op("offer", 5 + n, result=length, process=n, end=35) for n, length in enumerate(lengths)]
+    assert outcome_of(in_turn(*puts, op("poll", result=6), op("offer", 9, result=3))) == expected
 
 
 @pytest.mark.parametrize(("swapped", "kept"), [(1, 0), (5, 6), (6, 6)])
@@ -233,6 +256,70 @@ def test_joined_logs_must_have_one_unit():
     logs = ((FIRST_MACHINE, 1), (SECOND_MACHINE, 1000))
     with pytest.raises(HistoryError, match="write all times in one unit"):
         check([row | {"time": (1_790_000_000 + row["time"]) * unit} for log, unit in logs for row in log])
+
+
+def shifted(rows, offset):
+    return [row | {"time": row["time"] + offset} for row in rows]
+
+
+@pytest.mark.parametrize("is_one_file", [True, False])
+@pytest.mark.parametrize(
+    ("logs", "sign", "by_time"),
+    [
+        (
+            (FIRST_MACHINE, pair(2, "read", 1, -9, -8)),
+            "returns what process 0 begins to write",
+            "invalid",
+        ),
+        (
+            (shifted(FIRST_MACHINE, 86_400), pair(2, "read", None, 3, 4)),
+            "change of clock",
+            "valid",
+        ),
+    ],
+)
+def test_joined_logs_must_have_one_clock(tmp_path, logs, sign, by_time, is_one_file):
+    for number, log in enumerate([logs[0] + logs[1]] if is_one_file else logs):
+        (tmp_path / f"{number}.jsonl").write_text(as_json_lines(log))
+    given = tmp_path / "0.jsonl" if is_one_file else [tmp_path]
+    with pytest.raises(HistoryError, match=f"{sign}.*--order time"):
+        check(given)
+    assert check(given, order="time").valid == by_time
+
+
+def test_a_shared_log_keeps_its_order_if_its_clocks_contradict_each_other():
+    def log(*results):
+        turns = ((100 * n, n, result) for n, result in enumerate(results, 1))
+        return [
+            row
+            for time, written, result in turns
+            for row in pair(0, "write", written, time, time + 1) + pair(1, "read", result, time - 9, time - 8)
+        ]
+
+    assert [outcome_of(log(1, 2, 3)), outcome_of(log(1, 2, 2))] == ["valid", "invalid"]
+    assert outcome_of(log(None, 1, 2)) == "rejected", "these times may be right"
+
+
+def test_a_value_that_is_never_written_is_no_sign_of_another_clock():
+    assert check(FIRST_MACHINE + pair(2, "read", 7, -9, -8)).valid == "invalid"
+
+
+@pytest.mark.parametrize("write", [as_json_lines, as_csv])
+def test_machines_do_not_share_a_monotonic_clock(write):
+    def outcome(rows, **options):
+        renamed = [{name.replace("time", "time_ns"): row[name] for name in row} for row in rows]
+        return outcome_of(io.StringIO(write(renamed)), **options)
+
+    stale = FIRST_MACHINE + SECOND_MACHINE
+    assert [outcome(stale), outcome(stale, order="time")] == ["rejected", "invalid"]
+    assert outcome(sorted(stale, key=lambda row: row["process"])) == "invalid", "one log, sorted by process"
+    assert outcome(FIRST_MACHINE[:4] + pair(0, "read", 2, 60, 61) + SECOND_MACHINE) == "valid"
+
+
+def test_a_clock_that_steps_back_does_not_hide_that_logs_were_joined():
+    with pytest.raises(HistoryError, match="correct the times, or give --order lines"):
+        check(FIRST_MACHINE + pair(2, "write", 2, 11, 10))
+    assert check(FIRST_MACHINE + pair(0, "write", 2, 71, 70)).valid == "valid"
 
 
 def test_a_duration_without_a_unit_must_fit_between_the_starts():
