@@ -1,10 +1,11 @@
-"""Signs that joined logs have no common clock, so that sorting them by time does not give the order of events.
+"""Signs that the processes of a history have no common clock, so that times do not give the order of events.
 
 Clocks that differ by less than any of these signs can show are taken to agree.
 """
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
 from itertools import pairwise
 
@@ -22,6 +23,8 @@ _TIMES_SAMPLE = 256
 _EVENTS_SAMPLE = 1000
 #: A pause that is so many times longer than the rest of a history is rather an offset between clocks.
 _PAUSE_RATIO = 100
+#: Clocks are few, so their offsets are found in few rounds.
+_ROUNDS_MAX = 16
 _REMEDY = "record all times on one clock, or give --order time if they are"
 
 
@@ -47,6 +50,29 @@ def assumptions_on_clocks(history: History) -> Iterator[Assumption]:
             f"{write.process} begins to write at time {write.time_ns},"
         )
         yield Assumption(subject, INVALID, (), _REMEDY, "was taken to agree with the others")
+
+
+def has_constant_offsets(processes: Sequence[int], times: Sequence[int]) -> bool:
+    """Whether times go back repeatedly between the same processes, and one offset for each process explains them all.
+
+    The lines of buffered or joined logs admit no such offsets. They are shortest distances, found by Bellman-Ford.
+    """
+    steps: dict[tuple[int, int], int] = {}
+    falls: Counter[tuple[int, int]] = Counter()
+    for edge, (before, after) in zip(pairwise(processes), pairwise(times), strict=True):
+        steps[edge] = min(after - before, steps.get(edge, after - before))
+        if after < before:
+            falls[edge] += 1
+    if max(falls.values(), default=0) < 2:
+        return False
+    leads = dict.fromkeys(processes, 0)
+    for _ in range(_ROUNDS_MAX):
+        earlier = dict(leads)
+        for (first, second), step in steps.items():
+            leads[second] = min(leads[second], leads[first] + step)
+        if leads == earlier:
+            return True
+    return False
 
 
 def _separating_pause(lines: Sequence[Op]) -> tuple[int, int] | None:

@@ -6,8 +6,8 @@ Rules of this module
        An order in which a process completes what it has not invoked is no candidate.
     3. Neither is that of lines that are clearly arranged by something else: newest first, or in runs of rising times
        that share no process, key, f, type or node.
-    4. If both remain and differ, the choice is an assumption. A pass in the order of the lines stands if the times go
-       back again and again, and by them a value is read before it is written.
+    4. If both remain and differ, the choice is an assumption. A pass in the order of the lines stands if the times
+       show that the processes have different clocks.
     5. Joined logs may use the same process numbers. Where that keeps the times from being an order, a process whose
        times start again gets a new number.
     6. Joined logs may have different clocks (`checkers.interpret.clocks`). Machines do not share that of ``time_ns``,
@@ -41,7 +41,7 @@ from splitbrain.checkers.history import HistoryError, Op
 from splitbrain.checkers.history.assumptions import EITHER, INVALID, Alternative, Assumption
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.values import freeze
-from splitbrain.checkers.interpret.clocks import assumptions_on_units, early_read
+from splitbrain.checkers.interpret.clocks import assumptions_on_units, early_read, has_constant_offsets
 from splitbrain.checkers.interpret.records import is_client
 from splitbrain.checkers.interpret.vocabulary import may_hold_times
 
@@ -242,8 +242,7 @@ class FileOrder:
         is_clear = is_chosen or (times_pair and not lines_pair)
         is_clear = is_clear or (split is None and (is_reversed or self._is_grouped(keys)))
         if not is_clear and not self._timed:
-            is_skewed = _count_falls(keys) >= _FALLS_MIN and early_read(self._moved(order, times).lines)
-            verdicts = INVALID if is_skewed else EITHER
+            verdicts = INVALID if self._has_skew(keys, order, times) else EITHER
             return self._unmoved(
                 Assumption(subject, verdicts, (_BY_TIME,), _BY_LINES.option, "was taken from the lines")
             )
@@ -256,6 +255,15 @@ class FileOrder:
         return moved._replace(
             timed=True, notes=tuple(notes), assumptions=(doubt,) if overturns else (), is_joined=is_joined
         )
+
+    def _has_skew(self, keys: Column, order: Column, times: Sequence[int]) -> bool:
+        """Whether the times go back because one log has several clocks; `order` is that of the times."""
+        if sum(map(operator.gt, keys, keys[1:])) >= _FALLS_MIN and early_read(
+            self._moved(order, times).lines
+        ):
+            return True
+        places = self._client_places
+        return has_constant_offsets(take(self._processes, places), take(keys, places))
 
     def _has_seam(self, keys: Column) -> bool:
         """Whether the times go back at a line that no process has events on both sides of, as between two logs."""
@@ -350,10 +358,6 @@ def _stands_in_blocks(column: Column, mask: int) -> bool:
             return False
         seen.add(value)
     return len(seen) > 1
-
-
-def _count_falls(keys: Column) -> int:
-    return sum(map(operator.gt, keys, keys[1:]))
 
 
 def _subject(times: Sequence[int], fall: int) -> str:
