@@ -40,6 +40,7 @@ from splitbrain.checkers.verdict import Verdict
 _HELD_MAX = 1_000
 #: As for a stored history of reads and writes in JSON lines.
 _DEFAULT_MODEL = "etcd-register"
+_OF_REGISTERS = READS | WRITES | {"cas"}
 _ROLES = ("process", "type", "f", "key", "value", "index", "time", "node", "revision")
 
 
@@ -76,7 +77,8 @@ def check_stream(
     for number, line in enumerate(lines, 1):
         stream.take(number, line)
         is_over = stream.check is not None and (stream.check.evidence or stream.check.unfit)
-        if is_over and (stream.reader.is_order_certain or not is_finite):
+        is_certain = stream.reader.is_order_certain and (stream.model is not None or stream.has_writes)
+        if is_over and (is_certain or not is_finite):
             break
     return stream.verdict()
 
@@ -98,6 +100,7 @@ class _Stream:
     held: list[Op] = field(default_factory=list)
     before: Op | None = None
     headed: bool = False
+    has_writes: bool = False
     running: dict[int | str, Op] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
     doubts: dict[str, str] = field(default_factory=dict)
@@ -120,6 +123,7 @@ class _Stream:
             )
         op, has_time = self.reader.read(number, line)
         if type(op.process) is int:
+            self._note_kind(op, number)
             self._note_doubt(op, number)
             self._pair(op, number)
             if self.model is None and self.initial is None and op.value == "" and op.f in {"get", "put"}:
@@ -146,6 +150,15 @@ class _Stream:
             self.notes.append(
                 "the revisions checker named in the header was skipped, because --online does not keep "
                 "the whole history"
+            )
+
+    def _note_kind(self, op: Op, number: int) -> None:
+        """Without a model the object is taken for a register, although its first reads fit a counter too."""
+        self.has_writes = self.has_writes or op.f in WRITES
+        if self.model is None and op.f not in _OF_REGISTERS and "invalid" not in self.doubts:
+            self.doubts["invalid"] = (
+                f"{self.source}: line {number} has the operation {op.f}, which a register lacks: check the history "
+                "without --online"
             )
 
     def _note_doubt(self, op: Op, number: int) -> None:

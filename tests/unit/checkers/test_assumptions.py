@@ -287,17 +287,26 @@ def test_joined_logs_must_have_one_clock(tmp_path, logs, sign, by_time, is_one_f
     assert check(given, order="time").valid == by_time
 
 
-def test_a_shared_log_keeps_its_order_if_its_clocks_contradict_each_other():
-    def log(*results):
-        turns = ((100 * n, n, result) for n, result in enumerate(results, 1))
+def test_a_shared_log_keeps_its_order_if_its_times_show_different_clocks():
+    def log(results, lags):
         return [
             row
-            for time, written, result in turns
-            for row in pair(0, "write", written, time, time + 1) + pair(1, "read", result, time - 9, time - 8)
+            for n, (result, lag) in enumerate(zip(results, lags, strict=True), 1)
+            for row in pair(0, "write", n, 100 * n, 100 * n + 1)
+            + pair(1, "read", result, 100 * n - lag, 100 * n - lag + 1)
         ]
 
-    assert [outcome_of(log(1, 2, 3)), outcome_of(log(1, 2, 2))] == ["valid", "invalid"]
-    assert outcome_of(log(None, 1, 2)) == "rejected", "these times may be right"
+    def additions(rows):
+        return [row | {"f": "add", "value": 1} if row["f"] == "write" else row for row in rows]
+
+    constant, varying = (9, 9, 9, 9), (9, -90, 9, 9)
+    assert outcome_of(additions(log((1, 2, 3, 4), constant))) == "valid", "one offset explains the times"
+    assert outcome_of(additions(log((1, 2, 3, 4), varying))) == "rejected"
+    assert outcome_of(log((1, 2, 3, 4), varying)) == "valid", (
+        "by the times, values are read before they are written"
+    )
+    assert outcome_of(log((1, 2, 3, 3), constant)) == "invalid"
+    assert outcome_of(log((None, 1, 2, 3), constant)) == "rejected"
 
 
 def test_a_value_that_is_never_written_is_no_sign_of_another_clock():
@@ -339,6 +348,15 @@ def test_online_leaves_only_a_doubtful_verdict_to_the_judge(cli, tmp_path):
         (tmp_path / "h").write_text(as_json_lines(rows + pair(1, "read", value, 5, 6)))
         done = cli("check", tmp_path / "h", "--online")
         assert (done.returncode, "checked as a whole" in done.stderr) == (code, code == 0)
+
+
+@pytest.mark.parametrize("is_numbered", [True, False])
+def test_online_does_not_take_a_counter_for_a_register(cli, tmp_path, is_numbered):
+    rows = pair(0, "read", 0, 1, 2) + pair(1, "read", 0, 3, 4) + pair(0, "add", 2, 5, 6)
+    (tmp_path / "h").write_text(
+        as_json_lines([row | {"index": n} if is_numbered else row for n, row in enumerate(rows)])
+    )
+    assert cli("check", tmp_path / "h", "--online").returncode == 0
 
 
 def test_explain_shows_a_convention(cli, tmp_path):
