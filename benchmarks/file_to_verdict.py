@@ -420,6 +420,7 @@ def main():
     parser.add_argument("--seconds", type=int, default=30, help="the CPU time after which a peer is stopped")
     parser.add_argument("--folder", type=Path, help="keep the files here, and use those that are there")
     options = parser.parse_args()
+    os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # else each run would compile the modules again
     with tempfile.TemporaryDirectory() as scratch:
         folder = options.folder or Path(scratch)
         folder.mkdir(parents=True, exist_ok=True)
