@@ -32,8 +32,6 @@ from splitbrain.harness.systems.base import (
 )
 from splitbrain.nemesis.node_exits import unexcused
 
-READY_POLL_S = 0.05
-APPLICATION_POLL_S = 0.3  # each poll inspects every container
 RECENT_S = 0.01  # a status is reused for so long
 SAMPLE_INTERVAL_S = 1.0
 SHARD_ELECTION_S = 1.0  # by which the first election of one shard may follow that of another
@@ -57,7 +55,7 @@ class Monitor:
     ) -> None:
         self._machines, self._service, self._nodes = machines, machines.service, machines.nodes
         self._access, self._supervisor, self._events, self._now_ns = access, supervisor, events, now_ns
-        self.readiness = Readiness(machines, supervisor.restarts)
+        self.readiness = Readiness(machines, supervisor)
         self.claims = leaders.Claims(self._service.leader_term)
         self.versions = Versions(access.version, now_ns)
         self.replicas: ReplicaWatch | None = None
@@ -168,13 +166,7 @@ class Monitor:
         """Poll one node by itself, so that a silent node does not delay the events of the others."""
         node = self._nodes[name]
         recorder = leaders.ClaimRecorder(node, self._events)
-        plan = self._machines.plan
-        is_fixed = plan.config.failover_s == 0 and not any(
-            event.when and not event.is_at_site for event in plan.faults
-        )
-        interval_s = (
-            leaders.FIXED_LEADER_INTERVAL_S if is_fixed or plan.is_application else leaders.INTERVAL_S
-        )
+        interval_s = self.readiness.leader_poll_s
         while True:
             status = await self._status(name)
             self._polled[name] = status if node.is_up else None
@@ -211,10 +203,7 @@ class Monitor:
                 is_polled = self._machines.poll_s_min and self._polled and self._events.listeners
                 for name, status in (dict(self._polled) if is_polled else await self.statuses()).items():
                     samples.write(json.dumps({"at_s": at_s, "node": name, "status": status}) + "\n")
-                    # A node without a port has a status even after its exit.
-                    if (status is None or self._machines.plan.is_application) and self._nodes[
-                        name
-                    ].can_respond:
+                    if self.readiness.may_have_exited(name, status):
                         await self._supervisor.is_up(name)  # gives a crash its time
                 samples.flush()
                 await asyncio.sleep(SAMPLE_INTERVAL_S)
@@ -236,16 +225,15 @@ class Monitor:
                 deadline_s = asyncio.get_running_loop().time() + timeout_s
             if crashes := unexcused(self._supervisor.exits):
                 raise SetupError(f"cluster {config.cluster!r}: {crashes[0]}; see its log in {logs}")
-            await asyncio.sleep(self._ready_poll_s())
+            await asyncio.sleep(self.readiness.poll_s)
         raise SetupError(
             f"cluster {config.cluster!r}: {what} within {timeout_s:g} s{self._machines.limits.told()}; see the logs in "
             f"{logs}"
         )
 
     async def _why_not_ready(self, *, elected: bool) -> str:
-        for name in self._nodes if self._machines.plan.is_application else ():
-            if not await self._supervisor.is_up(name) and unexcused(self._supervisor.exits):
-                return f"{name} is down"
+        if (crashed := await self.readiness.find_crashed_node()) is not None:
+            return f"{crashed} is down"
         if problems := await self.readiness.problems(self._lasting_nodes()):
             return mask(next(iter(problems.values())))
         if not await self.readiness.find_client_nodes():
@@ -256,12 +244,6 @@ class Monitor:
         # A seeded bug may prevent elections.
         has_leader = not elected or self.claims.leader(statuses) or self._machines.plan.config.bug
         return "" if has_leader else "no node became the leader"
-
-    def _ready_poll_s(self) -> float:
-        return max(
-            APPLICATION_POLL_S if self._machines.plan.is_application else READY_POLL_S,
-            self._machines.poll_s_min,
-        )
 
     async def wait_for_recovery(self) -> dict[str, str]:
         """Wait until the nodes that run respond and one of them leads, or until the system's time limit.
@@ -279,7 +261,7 @@ class Monitor:
             if (is_ready and not problems) or not up or asyncio.get_running_loop().time() > deadline_s:
                 unready = {name: self._access.why_silent([name]) for name in silent} | problems
                 return {name: mask(why) for name, why in unready.items()}
-            await asyncio.sleep(self._ready_poll_s())
+            await asyncio.sleep(self.readiness.poll_s)
 
     # -- the nodes' data
 

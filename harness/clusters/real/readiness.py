@@ -5,24 +5,51 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 
+from splitbrain.harness.clusters.real import leaders
 from splitbrain.harness.clusters.real.machines import Machines
-from splitbrain.harness.clusters.real.restarts import Restarts
+from splitbrain.harness.clusters.real.supervisor import Supervisor
+from splitbrain.nemesis.node_exits import unexcused
+
+READY_POLL_S = 0.05
+APPLICATION_POLL_S = 0.3  # each poll inspects every container
 
 
 class Readiness:
-    """What is known of the nodes without the adapter's `leads`.
+    """The rules for when a node is ready and how often it is polled, which differ for applications and databases.
 
     Attributes:
         client_nodes: those that serve clients; empty until `find_client_nodes` has found some.
+        poll_s: the pause between two polls of nodes that are not ready yet.
+        leader_poll_s: the pause between two polls of a node's leadership.
     """
 
-    def __init__(self, machines: Machines, restarts: Restarts) -> None:
-        self._machines, self._service, self._restarts = machines, machines.service, restarts
+    def __init__(self, machines: Machines, supervisor: Supervisor) -> None:
+        self._machines, self._service, self._supervisor = machines, machines.service, supervisor
+        plan = machines.plan
+        self._is_application = plan.is_application
+        self.poll_s = max(APPLICATION_POLL_S if plan.is_application else READY_POLL_S, machines.poll_s_min)
+        is_fixed = plan.config.failover_s == 0 and not any(
+            event.when and not event.is_at_site for event in plan.faults
+        )
+        self.leader_poll_s = (
+            leaders.FIXED_LEADER_INTERVAL_S if is_fixed or plan.is_application else leaders.INTERVAL_S
+        )
         declared = "+".join(self._service.client_roles)
         self._discovers = machines.plan.is_application and not declared
         self.client_nodes: tuple[str, ...] = ()
         if not self._discovers:
             self.client_nodes = machines.layout.select(declared) if declared else tuple(machines.nodes)
+
+    def may_have_exited(self, node: str, status: object) -> bool:
+        """Return whether a node with this status may have crashed. One without a port has a status even then."""
+        return (status is None or self._is_application) and self._machines.nodes[node].can_respond
+
+    async def find_crashed_node(self) -> str | None:
+        """Return a node of an application that is down after an unexcused exit, which its status would not show."""
+        for node in self._machines.nodes if self._is_application else ():
+            if not await self._supervisor.is_up(node) and unexcused(self._supervisor.exits):
+                return node
+        return None
 
     async def listens(self, node: str) -> bool:
         """Return whether a node accepts connections on the client port."""
@@ -50,7 +77,7 @@ class Readiness:
         # A database's health check may pass only on its leader.
         uses_health = machines.plan.is_application or not self._service.has_leader
         for node in nodes:
-            if self._restarts.is_unstable(node):
+            if self._supervisor.restarts.is_unstable(node):
                 why = f"it keeps restarting, last output: {machines.nodes[node].log_tail()}"
                 if machines.specs[node].restart.condition == "never":
                     why = f"it waits for {', '.join(machines.specs[node].depends_on)}"
