@@ -76,7 +76,7 @@ class Restarts:
             self.counts[node] += 1
 
     def cancel(self, node: str) -> None:
-        """Leave a node down, because the nemesis has taken it over."""
+        """Leave a node down, because the nemesis has taken it over or its start has failed."""
         self.due_s.pop(node, None)
         del self._attempts[node]
 

@@ -126,10 +126,11 @@ class Supervisor:
     async def _start_pending(self, name: str) -> None:
         try:
             await self.launch(name)
+            self.restarts.note_start(name)
         except (SplitbrainError, NetworkError, OSError) as error:
             self.problems.append(f"{name} could not be restarted: {error}")
+            self.restarts.cancel(name)
         finally:
-            self.restarts.note_start(name)
             del self._starts[name]
 
     async def _finish_pending_start(self, name: str) -> None:

@@ -1,10 +1,17 @@
 """The description of a deployment, and the restarts that follow from it."""
 
+import asyncio
+from unittest import mock
+
 import pytest
 
 from splitbrain.harness.clusters.deployment import HealthCheck, RestartPolicy, from_compose
+from splitbrain.harness.clusters.real import supervisor
+from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.real.restarts import AFTER_FAULT_S, Restarts
 from splitbrain.harness.commands.init.entry_service import entry_service
+from splitbrain.harness.errors import SetupError
+from splitbrain.harness.systems import by_name
 
 
 def test_each_replica_is_a_node_with_a_name_of_its_own():
@@ -45,6 +52,30 @@ def test_restarts_back_off_and_end_with_the_policy():
         assert restarts.due_s == {"a": delay_s}
         restarts.note_start("a")
     assert not restarts.schedule("a", has_failed=True)
+
+
+@pytest.mark.parametrize(("error", "counts"), [(None, {"a": 1}), (SetupError("no room"), {})])
+def test_a_restart_counts_only_if_the_node_was_started(tmp_path, monkeypatch, error, counts):
+    monkeypatch.setattr(supervisor, "Disk", mock.create_autospec(supervisor.Disk))
+    monkeypatch.setattr(supervisor, "SUPERVISION_POLL_S", 0.01)
+    nodes, statuses = {"a": RealNode("a", tmp_path / "a")}, {"a": "exit code 1"}
+    machines = mock.AsyncMock(nodes=nodes, service=by_name("etcd").service, limits=mock.Mock(told=str))
+    machines.specs = from_compose({"services": {"a": {"restart": "always"}}}).nodes
+    machines.read_assertions.return_value = b""
+    machines.exit_status.side_effect = lambda name: statuses.pop(name, None)
+    machines.start.side_effect = [None, error]
+    processes = supervisor.Supervisor(machines, mock.Mock(), int)
+
+    async def main():
+        await processes.launch("a")
+        task = asyncio.create_task(processes.supervise())
+        async with asyncio.timeout(10):
+            while machines.start.await_count < 2 or processes.restarts.due_s:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        task.cancel()
+
+    asyncio.run(main())
+    assert (processes.restarts.counts, bool(processes.problems)) == (counts, bool(error))
 
 
 def test_only_a_recent_fault_elsewhere_explains_an_exit():
