@@ -21,6 +21,7 @@ from typing import Any, Literal, NamedTuple
 
 from splitbrain.harness.clusters.real.clients import Clients
 from splitbrain.harness.clusters.real.cluster import RealCluster
+from splitbrain.harness.plan.model import is_certain_application
 from splitbrain.harness.systems.contract import System, serves
 from splitbrain.nemesis.target import HEALTHY, LinkRule, Ruleset
 
@@ -112,7 +113,8 @@ class Verifier:
         machines = self._cluster.machines
         if not machines.service.has_leader:
             checks.remove(self._leaders)
-        if not self._settle_s and not (machines.plan.is_application and len(self._cluster.client_nodes) < 3):
+        has_no_quorum = is_certain_application(machines.plan.config) and len(self._cluster.client_nodes) < 3
+        if not self._settle_s and not has_no_quorum:
             checks.append(self._stale_reads)
         for check in checks:
             finding = await check(self.probe)

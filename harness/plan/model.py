@@ -156,6 +156,12 @@ def layout_of(config: Config, nodes: Sequence[str] = ()) -> Layout:
     )
 
 
+def is_certain_application(config: Config) -> bool:
+    """Return whether the system is an application, and cannot be a database with roles and a fixed primary."""
+    service = systems.by_name(config.system).service if layout_of(config).is_application else None
+    return service is not None and not service.may_be_database
+
+
 def catalogue_of(config: Config) -> Mapping[str, FaultKind]:
     """Return the kinds of fault that a configuration can name, with only the variants that its system supports."""
     if config.is_scenario:

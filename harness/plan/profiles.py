@@ -24,7 +24,7 @@ from splitbrain.harness import workloads
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.requirements import draws_failpoints
 from splitbrain.harness.config.seeds import Streams, pick
-from splitbrain.harness.plan.model import catalogue_of, layout_of, timing_of
+from splitbrain.harness.plan.model import catalogue_of, is_certain_application, layout_of, timing_of
 from splitbrain.harness.systems.tuning import system_of
 from splitbrain.nemesis.plan.kinds import FAILPOINT, FAULTS, kind
 from splitbrain.nemesis.plan.timing import is_disruptive
@@ -70,7 +70,8 @@ def profiled(config: Config, seed: int, stated: Collection[str]) -> Config:
     # An application needs its long faults, and a saturating load would only fill its queues.
     is_short = config.cluster_kind.is_traced and seed % 2 and draws_failpoints(config, stated)
     if layout_of(config).is_application and not is_short:
-        return config
+        keeps_load = is_certain_application(config) or config.cluster_kind.is_traced
+        return config if keeps_load else _with_load(config, seed, stated)
     if config.cluster_kind.is_traced:
         return _with_failpoints(_lightened(config, seed, stated), seed, stated)
     return _with_faults(_with_load(config, seed, stated), seed, stated)

@@ -28,7 +28,7 @@ from splitbrain.harness.config.requirements import fault_kinds, waives_failover
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.components import resolve
-from splitbrain.harness.plan.model import layout_of
+from splitbrain.harness.plan.model import is_certain_application, layout_of
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.contract import System
 from splitbrain.harness.systems.tuning import system_of
@@ -130,7 +130,7 @@ def adapted(config: Config, stated: Collection[str], log: Log = _to_stderr) -> C
         declared_s = system.adapter.failover_s
         if declared_s == 0 or (declared_s is None and not system.service.has_leader):
             config = replace(config, failover_s=0.0)
-    if layout_of(config).is_application and "rate_hz" not in stated:
+    if is_certain_application(config) and "rate_hz" not in stated:
         config = replace(config, rate_hz=min(config.rate_hz, APPLICATION_RATE_HZ))
     return _with_applicable_faults(config, stated, log)
 
@@ -144,17 +144,13 @@ def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -
         return config
     system = system_of(config)
     reasons, layout = dict(system.unfelt), layout_of(config)
-    is_undeclared = system.adapter is not None and system.adapter.is_application is None
-    if (
-        is_undeclared
-        and not layout.is_application
-        and 1 < len(set(layout.roles.values())) < len(layout.roles)
-    ):
+    may_be_database = system.service is not None and system.service.may_be_database
+    if may_be_database and 1 < len(set(layout.roles.values())) < len(layout.roles):
         log(
             "note: the roles are tested as one replicated database; if they depend on each other, as a proxy "
             "and its servers do, set is_application = True in the adapter"
         )
-    if layout.is_application and system.service is not None:
+    if is_certain_application(config) and system.service is not None:
         added = (name for name in APPLICATION_FAULTS if name not in system.service.faults)
         config = replace(
             config, faults=tuple(name for name in added if name != "stop" or "kill" not in reasons)

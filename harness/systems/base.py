@@ -164,6 +164,8 @@ class Service(ABC):
         ready_timeout_s, look_timeout_s: the time limits for a new cluster, and for a node to report its status.
         roles: of the nodes, in their order.
         is_application, client_roles, supervised_roles: as in `System`.
+        may_be_database: the adapter has `leads` and sets none of those three. Even if its faults are scheduled as an
+            application's, it keeps the load, the kinds of fault, the client nodes and the readiness of a database.
         has_leader: whether a node can report that it leads.
         keep: the files of a node's directory that are stored with the run; None leaves the directory as it is.
         is_bundled: whether the server is part of splitbrain, so that nothing else must be installed or examined.
@@ -191,6 +193,7 @@ class Service(ABC):
     is_application: bool | None = False
     client_roles: tuple[str, ...] = ()
     supervised_roles: tuple[str, ...] = ()
+    may_be_database = False
     has_leader = True
     keep: tuple[str, ...] | None = None
     programs: tuple[Path, ...] = ()

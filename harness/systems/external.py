@@ -81,12 +81,14 @@ class ExternalService(Service):
         self.has_leader = type(system).leads is not System.leads or bool(
             system.client_command and not self.client_roles
         )
-        # A database may have roles too, such as routers and shards.
-        is_database = (
-            self.has_leader and system.failover_s != 0 and not (self.client_roles or self.supervised_roles)
+        # A database may have roles too, such as routers and shards, or a primary and its replicas.
+        self.may_be_database = (
+            self.has_leader
+            and system.is_application is None
+            and not (self.client_roles or self.supervised_roles)
         )
         self.is_application = (
-            False if system.is_application is None and is_database else system.is_application
+            False if self.may_be_database and system.failover_s != 0 else system.is_application
         )
         self.calls_kernel = system.calls_kernel
         self.has_unique_terms = system.has_unique_terms

@@ -8,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 import splitbrain
+from splitbrain.harness.plan.profiles import profiled
 from tests.support import payments
 
 pytestmark = pytest.mark.usefixtures("host_tracer")
@@ -139,6 +140,13 @@ def test_roles_alone_do_not_change_the_plan_of_a_database():
         for name in ("Database", "WithoutRoles")
     )
     assert replace(one, config=other.config) == other
+
+
+def test_a_database_with_roles_and_a_fixed_primary_keeps_its_load_and_its_kinds_of_fault():
+    config = splitbrain.Config(system=f"{FILE}:FixedPrimary", cluster="local", workload="set")
+    drawn = splitbrain.draw_plan(config, 1).config
+    assert (drawn.rate_hz, drawn.faults) == (config.rate_hz, config.faults)
+    assert max(profiled(drawn, seed, ()).rate_hz for seed in range(5)) > config.rate_hz
 
 
 def test_a_checker_still_judges_a_plan_that_has_no_final_reads(tmp_path):

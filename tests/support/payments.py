@@ -74,6 +74,10 @@ class Supervised(Declared):
     supervised_roles = ("worker",)
 
 
+class ThreeNodes(Declared):
+    roles = ("api", "db", "worker")
+
+
 class Deployed(Declared):
     roles = ()
 
@@ -102,6 +106,10 @@ class Database(Shop):
 
     def leads(self, node):
         return node.number == 1
+
+
+class FixedPrimary(Database):
+    failover_s = 0
 
 
 class WithoutRoles(Database):

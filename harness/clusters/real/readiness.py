@@ -35,7 +35,10 @@ class Readiness:
             leaders.FIXED_LEADER_INTERVAL_S if is_fixed or plan.is_application else leaders.INTERVAL_S
         )
         declared = "+".join(self._service.client_roles)
-        self._discovers = machines.plan.is_application and not declared
+        is_certain = plan.is_application and not self._service.may_be_database
+        # A database's replicas may have ports of their own, and its health check may pass only on its leader.
+        self._discovers = is_certain and not declared
+        self._uses_health = is_certain or not self._service.has_leader
         self.client_nodes: tuple[str, ...] = ()
         if not self._discovers:
             self.client_nodes = machines.layout.select(declared) if declared else tuple(machines.nodes)
@@ -74,15 +77,13 @@ class Readiness:
     async def problems(self, nodes: Iterable[str]) -> dict[str, str]:
         """Describe each of these nodes that is restarting or unhealthy."""
         machines, found = self._machines, {}
-        # A database's health check may pass only on its leader.
-        uses_health = machines.plan.is_application or not self._service.has_leader
         for node in nodes:
             if self._supervisor.restarts.is_unstable(node):
                 why = f"it keeps restarting, last output: {machines.nodes[node].log_tail()}"
                 if machines.specs[node].restart.condition == "never":
                     why = f"it waits for {', '.join(machines.specs[node].depends_on)}"
             else:
-                why = await machines.health_problem(node) if uses_health else ""
+                why = await machines.health_problem(node) if self._uses_health else ""
             if why:
                 found[node] = f"{node} is not ready ({why})"
         return found
