@@ -2,7 +2,8 @@
 x-shop: &shop
   image: ${IMAGE:-python:3.11-slim}
   init: true
-  dns: 127.0.0.1 # the name of a stopped service fails at once, and is not looked up outside
+  dns: 127.0.0.1 # the name of a stopped service is not looked up outside
+  dns_opt: ["timeout:1", "attempts:1"] # without this, that lookup may block for 10 s
   environment:
     BOOKING: ${BOOKING:-two-steps}
   volumes: ["./shop.py:/shop.py:ro", "data:/data"]

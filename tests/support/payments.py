@@ -74,6 +74,10 @@ class Supervised(Declared):
     supervised_roles = ("worker",)
 
 
+class Prompt(Shop):
+    ready_timeout_s = 60
+
+
 class ThreeNodes(Declared):
     roles = ("api", "db", "worker")
 

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+import splitbrain
 from splitbrain.harness.clusters.docker import images
 from tests.support import payments
 
@@ -33,11 +34,19 @@ def proved(results):
 
 def test_an_ordinary_compose_file_works_unchanged(run, monkeypatch):
     monkeypatch.setenv("BOOKING", "atomic")
-    results = run("--config", EXAMPLE / "orders.toml", *SHORT, "--fault", "stop:db")
+    outage = (
+        "--fault",
+        "stop:db",
+        "--fault-length",
+        "3s",
+        "--time-limit",
+        8,
+    )  # outlasts the worker's timeouts
+    results = run("--config", EXAMPLE / "orders.toml", *SHORT, *outage)
     assert results["valid"] is True, results["report"]
     assert list(results["facts"]["services"]) == ["api-1", "api-2", "db", "worker"]
     assert results["facts"]["client_nodes"] == ["api-1", "api-2"]
-    assert results["checks"]["exercised"]["excused_exits"] > 0
+    assert results["facts"]["restarts_by_policy"]["worker"] > 0
 
 
 @pytest.mark.long
@@ -92,3 +101,27 @@ def test_probes_are_no_traffic_but_clients_are(run, cluster):
     assert proved(results) == {"lost-response:api/clients", "inspect:db"}, results["fault_events"]
     assert results["checks"]["set"]["valid"] is True
     assert results["info"] > 0
+
+
+@pytest.mark.long
+def test_a_command_runs_in_the_users_image(run):
+    results = run(
+        "--system", f"{payments.__file__}:ThreeNodes", "--cluster", "docker", "--image", images.BASE,
+        "--workload", "set", *SHORT, "--fault", "phases(any(),inspect:db)",
+    )  # fmt: skip
+    assert (results["valid"], proved(results)) == (True, {"inspect:db"}), results["report"]
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("cluster", ["local", "docker"])
+@pytest.mark.parametrize("fault", ["late-response", "late-response:api/clients", "late-response:db/api"])
+def test_a_request_has_its_effect_although_its_response_is_late(run, tmp_path, cluster, fault):
+    results = run(
+        "--system", f"{payments.__file__}:ThreeNodes", "--cluster", cluster, "--workload", "set", *SHORT,
+        "--time-limit", 15, "--op-timeout", 500, "--fault", fault, "--spare", "worker",
+    )  # fmt: skip
+    assert (results["valid"], proved(results)) == (True, {fault}), results["report"]
+    operations = splitbrain.read_history(tmp_path / "store/latest/history.jsonl").operations
+    unanswered = {op.argument for op in operations if op.f == "add" and op.status == "info"}
+    stored = {number for op in operations if op.f == "read" and op.status == "ok" for number in op.result}
+    assert unanswered & stored

@@ -21,6 +21,7 @@ from splitbrain.harness.clusters.ssh import site as ssh_site
 from splitbrain.harness.clusters.ssh.connections import CommandError, Pool, parse_host, pool_for
 from splitbrain.harness.clusters.ssh.site import Site
 from splitbrain.harness.errors import SetupError
+from tests.support import payments
 from tests.system.verdicts import demand_valid, one_after_another, wait_for_answers
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
@@ -308,3 +309,16 @@ def test_a_database_of_ones_own_with_the_server_that_was_built_here(hosts, tmp_p
         lambda summary: {"operations": summary["ok"] > 20},
         random="etcd draws its election timeouts, which decide how long it is unavailable",
     )
+
+
+@pytest.mark.long
+def test_an_adapter_runs_commands_on_a_host(hosts, tmp_path):
+    options = ["--system", f"{payments.__file__}:ThreeNodes", "--workload", "set", "--time-limit", "8"]
+    options += ["--fault", "phases(any(),inspect:db)"]
+    done = subprocess.run(
+        command(tmp_path, hosts, *options), capture_output=True, text=True, check=False, timeout=280
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    events = json.loads((tmp_path / "latest/results.json").read_text())["fault_events"]
+    assert events[0]["evidence"] == ["n2: inspect returned"]
+    assert left_on(hosts) == {}
