@@ -122,9 +122,8 @@ class _Calibration:
         self._key_probes = _key_probes(plan)
         self._clients = itertools.count()
         self._uses_clients = bool(plan.ops)
-        # The parts of an application notice a change one after another.
-        self._limit_s = adapter.ready_timeout_s * (2 if plan.is_application else 1)
-        self._first_answer_s = adapter.ready_timeout_s if plan.is_application else FIRST_ANSWER_S
+        self._limit_s = cluster.machines.service.ready_timeout_s
+        self._first_answer_s = self._limit_s if plan.is_application else FIRST_ANSWER_S
 
     def run(self) -> tuple[float | None, float]:
         """Return the failover time, None if it could not be measured, and the restart time."""

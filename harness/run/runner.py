@@ -69,7 +69,7 @@ from splitbrain.harness.run import by_test, write_probe
 from splitbrain.harness.run.by_generator import drive
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.run.progress import Announcer, Progress, waiting
-from splitbrain.harness.run.settling import BOUND_FACTOR, Settling
+from splitbrain.harness.run.settling import Settling
 from splitbrain.harness.systems.base import Client, ClientOptions, Driver, LoggedClient
 from splitbrain.harness.verdict import election_safety
 from splitbrain.harness.verdict.findings import ReplicasDiffer
@@ -409,7 +409,7 @@ class _Runner:
     async def _settle(self) -> bool:
         """Wait for delayed effects; return whether they are over."""
         settling, attempts = self.settling, itertools.count()
-        with waiting(self.announce, "the system to settle", BOUND_FACTOR * settling.time_s):
+        with waiting(self.announce, "the system to settle", settling.bound_s):
             problem = await settling.wait(
                 self._final_ops(), lambda: self._unrecorded_client("trial", next(attempts))
             )

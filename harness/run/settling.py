@@ -21,7 +21,7 @@ from splitbrain.harness.systems.base import Client
 from splitbrain.harness.systems.contract import IS_SETTLED, System, has_operation, operation_of
 
 SETTLE_S = 30.0  # outlasts common retry intervals
-BOUND_FACTOR = 4  # a system that keeps making progress gets so many settle times
+PROGRESS_FACTOR = 3  # the state may keep changing for so many settle times
 STUCK_FACTOR = 3  # one that reports pending work is judged after so many without any change
 POLL_S = 0.5
 TRIALS = 10  # in one settle time
@@ -40,6 +40,7 @@ class Settling:
 
     Attributes:
         time_s: the longest delay of an effect; 0 if there is nothing to wait for.
+        bound_s: the longest wait. It leaves time to see that the state no longer changes.
         is_declared: the wait ended because `is_settled` returned true.
     """
 
@@ -52,6 +53,8 @@ class Settling:
         if time_s is None:  # a linearizable system has no delayed effects
             time_s = SETTLE_S if plan.is_application and components.model is None else 0.0
         self.time_s = time_s if plan.final else 0.0
+        self._quiet_factor = STUCK_FACTOR if self._has_hook else 1
+        self.bound_s = (PROGRESS_FACTOR + self._quiet_factor) * max(self.time_s, 2 * POLL_S)
         self._obstacle = "the trial reads did not finish"
 
     async def wait(self, final: Sequence[PlannedOp], connect: Callable[[], Client]) -> str:
@@ -60,12 +63,11 @@ class Settling:
         if not can_try and not self._has_hook:
             await asyncio.sleep(self.time_s)
             return ""
-        bound_s = BOUND_FACTOR * max(self.time_s, 2 * POLL_S)
         waits = [self._until_declared(connect)] if self._has_hook else []
         waits += [self._until_unchanged(final, connect)] if can_try else []
         tasks = [asyncio.create_task(wait) for wait in waits]
         try:
-            done, _ = await asyncio.wait(tasks, timeout=bound_s, return_when=asyncio.FIRST_COMPLETED)
+            done, _ = await asyncio.wait(tasks, timeout=self.bound_s, return_when=asyncio.FIRST_COMPLETED)
         finally:
             for task in tasks:
                 task.cancel()
@@ -76,7 +78,7 @@ class Settling:
             ""
             if done
             else (
-                f"the system did not settle within {bound_s:g} s after all faults were healed ({self._obstacle}); "
+                f"the system did not settle within {self.bound_s:g} s after all faults were healed ({self._obstacle}); "
                 "if it only needs more time, raise --settle or lower --rate"
             )
         )
@@ -104,7 +106,7 @@ class Settling:
                 known, changed_s, self._obstacle = known | seen, now_s(), "its state still changes"
             elif len(seen) < len(final):
                 self._obstacle = f"a read fails: {results[-1]}"
-            elif began_s - changed_s >= self.time_s * (STUCK_FACTOR if self._has_hook else 1):
+            elif began_s - changed_s >= self.time_s * self._quiet_factor:
                 return
             await asyncio.sleep(self.time_s / TRIALS)
 

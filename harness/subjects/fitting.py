@@ -108,6 +108,10 @@ def _derived(config: Config, timing: Timing, disruptive_kinds: int) -> dict[str,
             config.liveness_bound_s, LIVENESS_RECOVERIES * timing.recovery_ms / 1000 * config.liveness
         ),
     }
+    if is_certain_application(config):
+        # A server keeps working on abandoned requests. Impatient clients pile up so many during an outage that it may
+        # never catch up.
+        derived["op_timeout_ms"] = max(config.op_timeout_ms, OP_TIMEOUT_MS_MAX)
     needed_s = math.ceil(FIXED_LENGTHS * disruptive_kinds * (config.fault_length_s or 0))
     if (
         layout := layout_of(config)

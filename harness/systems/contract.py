@@ -173,7 +173,8 @@ class System:
         workload_defaults: for each workload, the options that state the system's guarantees.
         failover_s: the time needed to replace a leader; 0 if there is no failover. If None, it is measured.
         restart_s: the time needed to serve clients again after all nodes restart. If None, it is measured.
-        ready_timeout_s: the timeout for a new cluster to have all nodes ready and a leader.
+        ready_timeout_s: the timeout for a new cluster to have all nodes ready and a leader. Unless the adapter sets
+            it, an application gets 180 s.
         look_timeout_s: the timeout of `leads`.
         has_unique_terms: whether a term that `leads` returns may have only one leader. Set it to False if each shard
             counts its own terms, or if a new leader may report the previous term. Unless the adapter sets it,

@@ -46,6 +46,8 @@ from splitbrain.nemesis.linux.programs import ENTRY_POINT, Order
 PROGRAMS = "programs"  # beside the directory of a node on another machine
 SCRIPT_SUFFIXES = (".py", ".sh", ".js", ".rb", ".jar")
 GRACE_S = 0.05  # so that it is rather the driver that says that its time is up
+#: The parts of an application start, and notice a change, one after another. Docker checks their health every 30 s.
+APPLICATION_READY_S = 180.0
 
 
 class ExternalService(Service):
@@ -65,7 +67,6 @@ class ExternalService(Service):
         self.client_port, self.user = system.port, system.user
         self.keep = tuple(system.keep)
         self.programs = tuple(_located(Path(program), binaries) for program in system.programs if not image)
-        self.ready_timeout_s = system.ready_timeout_s
         self.look_timeout_s = system.look_timeout_s
         self.tells_digests = type(system).digests is not System.digests
         self.roles = tuple(system.roles)
@@ -90,13 +91,13 @@ class ExternalService(Service):
         self.is_application = (
             False if self.may_be_database and system.failover_s != 0 else system.is_application
         )
+        is_slow = not (
+            self.may_be_database or self.is_application is False or _sets(system, "ready_timeout_s")
+        )
+        self.ready_timeout_s = APPLICATION_READY_S if is_slow else system.ready_timeout_s
         self.calls_kernel = system.calls_kernel
         self.has_unique_terms = system.has_unique_terms
-        self.may_have_shards = not any(
-            "has_unique_terms" in vars(owner)
-            for owner in (system, *type(system).__mro__)
-            if owner is not System
-        )
+        self.may_have_shards = not _sets(system, "has_unique_terms")
         self.reports_version = type(system).server_version is not System.server_version
         self.clock_exit_message = system.clock_exit_message
         self.assertions_file = system.environment.get(SDK_OUTPUT_VARIABLE, "")
@@ -181,6 +182,11 @@ class ExternalService(Service):
         """Return the result of `System.leads`."""
         term: int | None = status["term"]
         return term
+
+
+def _sets(system: System, name: str) -> bool:
+    """Return whether an adapter sets an attribute, even to its default."""
+    return any(name in vars(owner) for owner in (system, *type(system).__mro__) if owner is not System)
 
 
 def _role_names(system: System, attribute: str) -> tuple[str, ...]:

@@ -1,0 +1,48 @@
+"""An application gets the time that it needs to start, to respond and to settle, without any option."""
+
+from unittest import mock
+
+import pytest
+
+import splitbrain
+from splitbrain.harness.plan.components import resolve
+from splitbrain.harness.run.settling import SETTLE_S, Settling
+from splitbrain.harness.sim.kernel import loop as sim_loop
+from splitbrain.harness.subjects.fitting import fitted
+from splitbrain.harness.systems.base import Outcome
+from splitbrain.harness.systems.contract import IS_SETTLED
+from tests.support import payments
+
+
+def config_of(adapter, **settings):
+    return splitbrain.Config(
+        system=f"{payments.__file__}:{adapter}", cluster="local", workload="set", **settings
+    )
+
+
+@pytest.mark.parametrize(
+    ("adapter", "timeout_s"), [("Shop", 180), ("Prompt", 60), ("FixedPrimary", 60), ("Database", 60)]
+)
+def test_only_an_application_gets_longer_to_start(adapter, timeout_s):
+    assert resolve(config_of(adapter)).system.service.ready_timeout_s == timeout_s
+
+
+@pytest.mark.parametrize(
+    ("adapter", "stated", "timeout_ms"),
+    [("Shop", (), 5000), ("Shop", ("op_timeout_ms",), 1000), ("FixedPrimary", (), 1000)],
+)
+def test_the_clients_of_an_application_are_patient(adapter, stated, timeout_ms):
+    assert fitted(config_of(adapter), stated).op_timeout_ms == timeout_ms
+
+
+@pytest.mark.parametrize("adapter", ["Shop", "Declared"])
+@pytest.mark.parametrize(("last_change_s", "is_judged"), [(2.5 * SETTLE_S, True), (3.5 * SETTLE_S, False)])
+def test_work_that_is_stuck_is_judged_even_if_other_work_ended_late(adapter, last_change_s, is_judged):
+    loop, plan = sim_loop.SimLoop(), splitbrain.draw_plan(config_of(adapter, time_limit_s=1), 1)
+    settling = Settling(plan, resolve(plan.config))
+
+    async def invoke(f, _key, _value):
+        return Outcome("ok", False if f == IS_SETTLED else [min(loop.time(), last_change_s)])
+
+    problem = sim_loop.run(settling.wait(plan.final, lambda: mock.AsyncMock(invoke=invoke)), loop)
+    assert (not problem) == is_judged
