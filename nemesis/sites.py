@@ -31,6 +31,11 @@ class Visit:
     is_recovering: bool = False
     functions: tuple[str, ...] = ()
 
+    @property
+    def site_without_context(self) -> str:
+        """The site without the thread's previous call."""
+        return self.site.partition(" after ")[0]
+
 
 #: Returns None, or a future until whose end the thread is held.
 SiteListener = Callable[[Visit], asyncio.Future[None] | None]

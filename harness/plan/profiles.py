@@ -26,7 +26,7 @@ from splitbrain.harness.config.requirements import draws_failpoints
 from splitbrain.harness.config.seeds import Streams, pick
 from splitbrain.harness.plan.model import catalogue_of, is_certain_application, layout_of, timing_of
 from splitbrain.harness.systems.tuning import system_of
-from splitbrain.nemesis.plan.kinds import FAILPOINT, FAULTS, kind
+from splitbrain.nemesis.plan.kinds import FAILPOINT, FAULTS, RARE_FAILPOINT, kind
 from splitbrain.nemesis.plan.timing import is_disruptive
 
 SATURATING_HZ = 1_500.0
@@ -98,7 +98,9 @@ def _lightened(config: Config, seed: int, stated: Collection[str]) -> Config:
 
 
 def _with_failpoints(config: Config, seed: int, stated: Collection[str]) -> Config:
-    if not draws_failpoints(config, stated) or catalogue_of(config)[FAILPOINT.name] is not FAILPOINT:
+    is_longest = VIRTUAL_OPERATIONS[seed % len(VIRTUAL_OPERATIONS)] == max(VIRTUAL_OPERATIONS)
+    failpoint = RARE_FAILPOINT if is_longest else FAILPOINT
+    if not draws_failpoints(config, stated) or catalogue_of(config)[failpoint.name] is not failpoint:
         return config
     mix: Sequence[str] | None = VIRTUAL_MIXES[seed % len(VIRTUAL_MIXES)]
     if mix is None:
@@ -106,7 +108,7 @@ def _with_failpoints(config: Config, seed: int, stated: Collection[str]) -> Conf
         mix = [pick(Streams(seed).stream("search/faults"), own)] if own else []
     else:
         mix = [name for name in mix if name in config.faults]
-    return replace(config, faults=(FAILPOINT.name, *mix))
+    return replace(config, faults=(failpoint.name, *mix))
 
 
 def _safe_adapter_faults(config: Config) -> list[str]:

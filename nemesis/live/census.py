@@ -7,7 +7,6 @@ meet the rename. So the chance of a visit is in inverse proportion to how often 
 from __future__ import annotations
 
 import re
-import zlib
 from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Sequence
 
@@ -19,8 +18,10 @@ NEW_RECOVERY_SITE_CHANCE = 0.15
 #: A node serves for a while before a poll finds it ready. A site with so many ordinary visits is no part of recovery.
 ORDINARY_VISITS = 10
 #: A crash anywhere in the writing of a temporary file leaves nearly the same state as one before its rename.
-TEMPORARY = re.compile(r"(create|truncate|write)\([^)]*te?mp(?![a-z])")
+TEMPORARY = re.compile(r"(create|truncate|write)\([^)]*(te?mp|\.new)(?![a-z])")
 TEMPORARY_WEIGHT = 0.2
+#: A call is rare if there are so many calls with the same effect for each one of it.
+RARE_RATIO = 30
 RECENT_MS = 1000
 LEAD_MS_MAX = 200
 
@@ -33,7 +34,10 @@ class Census:
         #: The sites of the last `RECENT_MS`, oldest first, with their time and effect. Only they compete for faults.
         self._recent: OrderedDict[tuple[str, int], tuple[float, str]] = OrderedDict()
         self._sites_by_effect: Counter[str] = Counter()
-        self._recovery_visits: dict[str, Counter[tuple[str, int]]] = defaultdict(Counter)  # by effect
+        self._calls: Counter[str] = Counter()  # the visits by call, whatever its context
+        self._calls_by_effect: Counter[str] = Counter()
+        self._recovery_visits: Counter[tuple[str, int]] = Counter()
+        self._recovery_sites: dict[str, list[tuple[str, int]]] = defaultdict(list)  # by effect
         #: By node and site: the last millisecond with a visit, the one before that, and the visits in the last.
         self._latest: dict[tuple[str, str], tuple[int, int, int]] = {}
 
@@ -44,9 +48,13 @@ class Census:
             return False
         visit.is_recovering &= self._visits[key] < ORDINARY_VISITS
         if visit.is_recovering:
-            self._recovery_visits[visit.effect][key] += 1
+            if key not in self._recovery_visits and not TEMPORARY.match(visit.site):
+                self._recovery_sites[visit.effect].append(key)
+            self._recovery_visits[key] += 1
         else:
             self._note_recent(key, visit.effect, now_ms)
+            self._calls[visit.site_without_context] += 1
+            self._calls_by_effect[visit.effect] += 1
         self._visits[key] += not visit.is_recovering
         last_ms, earlier_ms, count = self._latest.get((visit.node, visit.site), (-1, -1, 0))
         is_same = last_ms == int(now_ms)
@@ -67,20 +75,19 @@ class Census:
         if visit.is_recovering:
             return self._recovery_chance(visit, when) if weight == 1 else weight * NEW_RECOVERY_SITE_CHANCE
         if (
-            zlib.crc32(f"{visit.site}{visit.callers}".encode()) * (2 * when.seed + 1) % 997
-            >= 997 * when.share
+            when.rare
+            and RARE_RATIO * self._calls[visit.site_without_context] > self._calls_by_effect[visit.effect]
         ):
             return 0.0
         sites = sum(self._sites_by_effect[effect] for effect in when.effects or self._sites_by_effect)
         interval_s = (1 + now_ms / 1000) / self._visits[visit.site, visit.callers]
-        return weight * min(CHANCE_MAX, when.rate_hz * interval_s / (sites * when.share))
+        return weight * min(CHANCE_MAX, when.rate_hz * interval_s / sites)
 
     def _recovery_chance(self, visit: Visit, when: Trigger) -> float:
         """Choose one of the sites of earlier recoveries. With a fixed chance, the late ones would rarely be hit."""
-        key, visits = (visit.site, visit.callers), self._recovery_visits[visit.effect]
-        if visits[key] == 1:
+        key, sites = (visit.site, visit.callers), self._recovery_sites[visit.effect]
+        if self._recovery_visits[key] == 1:
             return NEW_RECOVERY_SITE_CHANCE
-        sites = [known for known in visits if not TEMPORARY.match(known[0])]
         return float(key == sites[when.seed % len(sites)])
 
     def address_of(self, visit: Visit) -> tuple[int, int]:

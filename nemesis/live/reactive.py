@@ -189,5 +189,5 @@ def _matches(armed: _Armed, visit: Visit) -> bool:
         return False
     if not isinstance(fault, Partition) and fault.aim == "named" and visit.node not in fault.nodes:
         return False
-    names = visit.site, visit.site.partition(" after ")[0], visit.call
+    names = visit.site, visit.site_without_context, visit.call
     return when.site in ("*", *names) or any(fnmatchcase(name, when.site) for name in names)

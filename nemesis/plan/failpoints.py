@@ -1,4 +1,4 @@
-"""Draws the faults of the kinds `failpoint` and `failpoint-disk`, which are injected at sites (`nemesis.sites`).
+"""Draws the faults of the kinds `failpoint` and its variants, which are injected at sites (`nemesis.sites`).
 
 A run is a series of windows. In each, threads are held at random sites, and one site may end in a kill or a pause.
 """
@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from random import Random
 
-from splitbrain.nemesis.draws import chance, deck, integer, log_uniform, pick
+from splitbrain.nemesis.draws import chance, deck, integer, log_uniform
 from splitbrain.nemesis.plan.faults import Disk, Fault, Hold, Kill, Pause, PowerLoss
 from splitbrain.nemesis.plan.trigger import Trigger
 
@@ -24,8 +24,6 @@ KILLS_PER_WINDOW = 3.0  # a rate; a short window ends its search at the first vi
 KILL_INTERVAL_MS = 2500
 PAUSE_SHARE = 0.6  # of a window
 RECOVERY_CRASH_CHANCE = 0.5  # more would keep a server in its start-up
-#: Frequent kills prevent rare work such as snapshots, so some runs use only a part of the sites.
-SHARES = (1.0, 1.0, 0.3)
 ACTIONS = ("kill", "kill", "hold and kill", "hold and kill", "hold and kill")
 CLUSTER_ACTIONS = (*ACTIONS, "kill all", "pause", "failover")
 #: An election makes few file changes, so one of the first few is chosen. The hold lets two polls see the new leader.
@@ -38,18 +36,21 @@ def draw_holds(nodes: Sequence[str], _random: Random) -> Iterator[Fault]:
         yield Hold(aim="trigger", nodes=(nodes[0],))
 
 
-def draw_windows(nodes: Sequence[str], random: Random, length_ms: float) -> Iterator[Window]:
-    """Yield the faults that are armed together, for one window after another."""
+def draw_windows(
+    nodes: Sequence[str], random: Random, length_ms: float, *, rare: bool = False
+) -> Iterator[Window]:
+    """Yield the faults that are armed together, for one window after another.
+
+    Frequent kills prevent rare work such as snapshots. With `rare`, nodes are killed or paused only at rare calls.
+    """
     at_site = partial(Trigger, on="site", seed=integer(random, 0, 1 << 30), recovering=False)
-    ending = partial(
-        at_site, share=pick(random, SHARES), rate_hz=round(1000 * KILLS_PER_WINDOW / length_ms, 3)
-    )
+    ending = partial(at_site, rare=rare, rate_hz=round(1000 * KILLS_PER_WINDOW / length_ms, 3))
     kill, holds = Kill(aim="trigger", nodes=(nodes[0],)), draw_holds(nodes, random)
 
     def draw_ms(limits: tuple[float, float]) -> float:
         return round(log_uniform(random, *limits))
 
-    for action in deck(random, CLUSTER_ACTIONS if len(nodes) > 1 else ACTIONS):
+    for action in deck(random, CLUSTER_ACTIONS if len(nodes) > 1 and not rare else ACTIONS):
         if action == "failover":
             yield _draw_failover(nodes, random, length_ms)
             continue

@@ -598,6 +598,10 @@ FAILPOINT = FaultKind(
     "failpoint", "just before a file change, sync or send, a thread is held, or nodes are killed or paused",
     failpoints.draw_holds, category="process", draw_windows=failpoints.draw_windows,
 )  # fmt: skip
+RARE_FAILPOINT = FaultKind(
+    "failpoint-rare", "threads are held, and nodes are killed only at rare file changes, such as those of a snapshot",
+    failpoints.draw_holds, category="process", draw_windows=partial(failpoints.draw_windows, rare=True),
+)  # fmt: skip
 _DISK_FAILPOINT = FaultKind(
     "failpoint-disk", "just before a file change or sync, the power fails, or the disk returns an error",
     draw_power_losses(("all",), torn=False), category="disk", draw_windows=failpoints.draw_disk_windows,
@@ -621,7 +625,7 @@ _OF_SERVERS = (
 KINDS: Mapping[str, FaultKind] = {
     **FAULTS,
     **UPGRADES,
-    **_registry((FAILPOINT, _DISK_FAILPOINT, *_OF_SERVERS)),
+    **_registry((FAILPOINT, RARE_FAILPOINT, _DISK_FAILPOINT, *_OF_SERVERS)),
 }
 
 DEFAULT_MIX = ("partition", "latency", "kill", "pause")

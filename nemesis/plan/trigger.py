@@ -4,12 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from splitbrain.nemesis.plan.fault_base import (
-    FaultError,
-    require_above_zero,
-    require_not_negative,
-    require_probability,
-)
+from splitbrain.nemesis.plan.fault_base import FaultError, require_above_zero, require_not_negative
 from splitbrain.nemesis.sites import Effect
 from splitbrain.nemesis.target import EventKind
 
@@ -31,7 +26,7 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         effects: the kinds of call that count; all if it is empty.
         recovering: whether the node must be recovering from a restart, or must not; None for either.
         rate_hz: if it is not 0, only random visits count: about so many in a second, and equally many of each site.
-        share: with a rate, the part of the sites that are used.
+        rare: with a rate, whether only calls count that are rare among those of their effect.
         seed: of these random choices.
     """
 
@@ -45,13 +40,12 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
     effects: tuple[Effect, ...] = ()
     recovering: bool | None = None
     rate_hz: float = 0.0
-    share: float = 1.0
+    rare: bool = False
     seed: int = 0
 
     def __post_init__(self) -> None:
         require_above_zero("trigger", "hold_ms", self.hold_ms)
         require_not_negative("trigger", "delay_ms", self.delay_ms)
-        require_probability("trigger", self.share, "share")
         if self.rate_hz:
             require_above_zero("trigger", "rate_hz", self.rate_hz)
         if self.on != "site" and (

@@ -30,3 +30,11 @@ def test_ordinary_work_before_the_first_poll_is_no_recovery():
         visit(census, "write(log)", is_recovering=False)
     assert not visit(census, "write(log)", is_recovering=True).is_recovering
     assert visit(census, "truncate(log)", is_recovering=True).is_recovering
+
+
+def test_a_rare_trigger_leaves_frequent_calls_alone_in_any_context():
+    census, when = Census(), Trigger(on="site", hold_ms=1, rate_hz=1, rare=True)
+    for _ in range(100):
+        visit(census, "write(log) after send(client)", is_recovering=False)
+    assert not census.chance(visit(census, "write(log) after sync(log)", is_recovering=False), when, 0)
+    assert census.chance(visit(census, "rename(a, b) after write(log)", is_recovering=False), when, 0)
