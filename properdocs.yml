@@ -37,6 +37,7 @@ nav:
       - nightly.md
       - shrinking.md
       - virtual.md
+      - virtual-containers.md
       - failpoints.md
       - secrets.md
       - own-workload.md

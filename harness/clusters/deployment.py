@@ -20,11 +20,12 @@ from typing import Any, Literal
 
 import msgspec
 
+from splitbrain.harness.clusters.container_spec import ContainerSpec, container_of, unescaped
 from splitbrain.nemesis.target import CLIENTS
 
 Condition = Literal["service_started", "service_healthy", "service_completed_successfully"]
 
-STOP_GRACE_S = 10.0
+STOP_GRACE_S, HEALTH_TIME_S = 10.0, 30.0
 _UNITS_S = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
 _DURATION_PART = re.compile(rf"([\d.]+)({'|'.join(_UNITS_S)})")
 
@@ -54,6 +55,7 @@ class HealthCheck(msgspec.Struct, frozen=True):
     command: tuple[str, ...]
     interval_s: float
     start_period_s: float
+    timeout_s: float = HEALTH_TIME_S
 
 
 class ServiceSpec(msgspec.Struct, frozen=True):
@@ -74,6 +76,7 @@ class ServiceSpec(msgspec.Struct, frozen=True):
     stop_grace_s: float = STOP_GRACE_S
     ports: tuple[int, ...] = ()
     is_published: bool = False
+    container: ContainerSpec = ContainerSpec()
 
     @property
     def may_be_job(self) -> bool:
@@ -92,6 +95,10 @@ class Deployment(msgspec.Struct, frozen=True):
         return {
             node: one for one in self.services.values() if not one.is_job for node in self.nodes_of(one.name)
         }
+
+    def services_of_nodes(self, finished: Collection[str]) -> dict[str, str]:
+        """Return the name of the service of each node, other than those that turned out to be jobs."""
+        return {node: one.name for node, one in self.nodes.items() if node not in finished}
 
     def nodes_of(self, service: str) -> list[str]:
         """Return a name for each replica of a service."""
@@ -124,7 +131,7 @@ def from_compose(document: Mapping[str, Any], profiles: Collection[str] | None =
     jobs = {name for one in needs.values() for name in one if one[name] == "service_completed_successfully"}
     return Deployment(
         {
-            name: _service(name, entries[name], needs[name], is_job=name in jobs)
+            name: _service(name, entries[name], needs[name], document, is_job=name in jobs)
             for name in sorted(entries, key=_natural)
         }
     )
@@ -145,7 +152,12 @@ def _dependencies(entry: Mapping[str, Any], services: Collection[str]) -> dict[s
 
 
 def _service(
-    name: str, entry: Mapping[str, Any], needs: dict[str, Condition], *, is_job: bool
+    name: str,
+    entry: Mapping[str, Any],
+    needs: dict[str, Condition],
+    document: Mapping[str, Any],
+    *,
+    is_job: bool,
 ) -> ServiceSpec:
     deploy = entry.get("deploy") or {}
     condition, _, attempts = str(entry.get("restart", "no")).partition(":")
@@ -157,11 +169,12 @@ def _service(
         replicas=int(deploy.get("replicas", entry.get("scale", 1))),
         is_job=is_job,
         depends_on=needs,
-        health_check=_health_check(entry.get("healthcheck") or {}),
+        health_check=_health_check(unescaped(entry.get("healthcheck") or {})),
         restart=RestartPolicy.named(condition, int(attempts or 0)),
         stop_grace_s=_seconds(entry.get("stop_grace_period"), STOP_GRACE_S),
         ports=tuple(dict.fromkeys((*published, *_tcp_ports(entry.get("expose") or ())))),
         is_published=bool(published),
+        container=container_of(entry, document),
     )
 
 
@@ -171,9 +184,21 @@ def _health_check(entry: Mapping[str, Any]) -> HealthCheck | None:
     if not entry or entry.get("disable") or form == "NONE":
         return None
     command = ("/bin/sh", "-c", *words) if form == "CMD-SHELL" else tuple(words)
-    return HealthCheck(
-        command, _seconds(entry.get("interval"), 30.0), _seconds(entry.get("start_period"), 0.0)
-    )
+    interval_s, timeout_s = (_seconds(entry.get(name), HEALTH_TIME_S) for name in ("interval", "timeout"))
+    return HealthCheck(command, interval_s, _seconds(entry.get("start_period"), 0.0), timeout_s)
+
+
+def health_check_of_image(config: Mapping[str, Any], own: HealthCheck | None) -> HealthCheck | None:
+    """Return the health check of a service that has this one in the file, and an image with this `Config`."""
+    if own is not None and own.command:
+        return own
+    given = config.get("Healthcheck") or {}
+    times = {"interval": "Interval", "timeout": "Timeout", "start_period": "StartPeriod"}
+    entry = {name: f"{given[field]}ns" for name, field in times.items() if given.get(field)}
+    check = _health_check(entry | {"test": given.get("Test")})
+    if check is None or not check.command:
+        return None
+    return check if own is None else msgspec.structs.replace(own, command=check.command)
 
 
 def _tcp_ports(entries: Collection[Any]) -> list[int]:

@@ -47,7 +47,7 @@ def find_tracer(*options: str) -> Path | str:
     """Return the tracer, which is compiled on first use, or why it cannot run with these options on this machine."""
     try:
         program = tracer.build_virtual_time(cache_directory())
-        return _probe(program, options) or program
+        return probe(program, options) or program
     except (ShimError, OSError, subprocess.TimeoutExpired) as error:
         return str(error)
 
@@ -63,9 +63,9 @@ class _IdleSockets:
         return []
 
 
-def _probe(program: Path, options: Sequence[str]) -> str:
-    """Trace a program that creates a socket; return what went wrong, or ""."""
-    command = [sys.executable, "-ISc", "import _socket; _socket.socket()"]
+def probe(program: Path, options: Sequence[str], *, is_container: bool = False) -> str:
+    """Trace a program that creates a socket, or start an empty container; return what went wrong, or ""."""
+    command = [] if is_container else [sys.executable, "-ISc", "import _socket; _socket.socket()"]
     deadline_s = time.monotonic() + PROBE_TIMEOUT_S
 
     def check_deadline() -> None:
@@ -87,7 +87,7 @@ def _probe(program: Path, options: Sequence[str]) -> str:
             check_deadline()
             true_time.now_us = traced.due_us()
     errors = process.communicate(timeout=PROBE_TIMEOUT_S)[1].decode(errors="replace").strip()
-    if reply is not None and reply.exit_status == 0:
+    if reply is not None and reply.exit_status == (RUNNING if is_container else 0):
         return ""
     return errors or f"the tracer ended with code {process.returncode}"
 
@@ -131,11 +131,13 @@ class TracedProcess:
                 self.control.close()
                 raise
 
-    def step(self, on_wait: Callable[[], object], signal: int = 0, released_tid: int = 0) -> Reply | None:
+    def step(
+        self, on_wait: Callable[[], object], signal: int = 0, released_tid: int = 0, command: int = 0
+    ) -> Reply | None:
         """Run the program at the present time; see `Control.step`."""
         monotonic_ns = (UPTIME_US + self._clock.mono_us()) * 1000
         offset_ns = self._clock.unix_ns() + self._wall_offset_ns - monotonic_ns
-        reply = self.control.step(monotonic_ns, offset_ns, on_wait, signal, released_tid)
+        reply = self.control.step(monotonic_ns, offset_ns, on_wait, signal, released_tid, command)
         if reply is not None:
             self._deadline_ns, self.preemptions = reply.deadline_ns, reply.preemptions
         return reply

@@ -66,7 +66,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="where the new run is stored (default: next to the original run; if FOLDER is not a run, the "
         "directory given in its plan.json)",
     )  # fmt: skip
-    flags.add_flags(parser, [SETTINGS["system_options"]], {})
+    flags.add_flags(parser, [SETTINGS["system_options"], SETTINGS["image"]], {})
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
@@ -75,7 +75,7 @@ def main(args: argparse.Namespace) -> int:
     source: Path = unpack.stored(args.run_dir)
     _check_arguments(source, args)
     replay = Replay(
-        source, args.tries, args.cluster, args.until, **flags.options_of(args, ["system_options"])
+        source, args.tries, args.cluster, args.until, **flags.options_of(args, ["system_options", "image"])
     )
     plan, saved, is_run = replay.plan, replay.saved, replay.is_run
     original = source.resolve()  # the new run moves the link `latest`
@@ -100,6 +100,7 @@ def main(args: argparse.Namespace) -> int:
         if recorded is not None and not replay.is_moved:
             identical, sentence = _compare(first, recorded)
             notes.append(sentence)
+        notes.extend(divergence.changed_digests(saved.failure.programs if saved else {}, first.results))
         is_unexplained = identical is False and not args.system_options
         notes.extend(_virtual_notes(first, original, results, has_diverged=is_unexplained))
 

@@ -7,7 +7,7 @@ cluster.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Literal
 
 from splitbrain.harness.errors import ConfigError
@@ -60,13 +60,18 @@ CLUSTER_KINDS = {
         ClusterKind("compose", ("hosts", "compose_file"), names_nodes=True),
         ClusterKind(
             "virtual",
-            ("binaries", "upgrade_to", "date"),
+            ("binaries", "upgrade_to", "date", "image", "compose_file", "hosts"),
             programs="machine",
             is_traced=True,
             is_parallel=True,
         ),
     )
 }
+
+
+#: The virtual cluster takes its servers from this machine, unless it is given an image or a Compose file.
+VIRTUAL_WITH_IMAGE = replace(CLUSTER_KINDS["virtual"], programs="mounted")
+VIRTUAL_WITH_DEPLOYMENT = replace(CLUSTER_KINDS["virtual"], programs="provided", names_nodes=True)
 
 
 def cluster_kind(name: str) -> ClusterKind:

@@ -6,7 +6,12 @@ from typing import Any, Literal, TypeAlias
 
 import msgspec
 
-from splitbrain.harness.config.cluster_kinds import ClusterKind, cluster_kind
+from splitbrain.harness.config.cluster_kinds import (
+    VIRTUAL_WITH_DEPLOYMENT,
+    VIRTUAL_WITH_IMAGE,
+    ClusterKind,
+    cluster_kind,
+)
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.nemesis.old_order import accepts_old_order
 
@@ -118,7 +123,7 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         node_cpus, node_memory_mb: the resource limits of each node, on `local` and `docker`; None for no limit.
         hosts: for the cluster `ssh`, one `[user@]host[:port][=address]` for each node; for `compose`, the service or
             container of each node.
-        compose_file: for the cluster `compose`, the Compose file to start; None if the containers are already running.
+        compose_file: the Compose file to start; on the cluster `compose`, None if the containers are already running.
         ssh_key: the private key file for the hosts; None to use the SSH agent and the default keys.
         ssh_known_hosts: a file of host keys, used in addition to the user's own.
         scenario: the settings of the user's async test, if the run executes one; see docs/simulator.md.
@@ -189,7 +194,15 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
     @property
     def cluster_kind(self) -> ClusterKind:
         """The capabilities of the chosen cluster."""
-        return cluster_kind(self.cluster)
+        kind = cluster_kind(self.cluster)
+        if kind.is_traced and self.has_containers:
+            return VIRTUAL_WITH_DEPLOYMENT if self.compose_file else VIRTUAL_WITH_IMAGE
+        return kind
+
+    @property
+    def has_containers(self) -> bool:
+        """Whether the user gives the servers as an image or a Compose file."""
+        return self.image is not None or bool(self.compose_file)
 
     @property
     def repeats_itself(self) -> bool:

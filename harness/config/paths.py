@@ -34,6 +34,11 @@ _INPUTS = {name: row for name, row in SETTINGS.items() if row.path not in (None,
 _PROJECT_MARKS = (".git", "splitbrain.toml", "pyproject.toml")
 
 
+def is_image_archive(image: str) -> bool:
+    """Return whether the setting `image` names a file of `docker save`, and not an image of the engine."""
+    return image.endswith((".tar", ".tar.gz", ".tgz", ".tar.xz", ".tar.bz2"))
+
+
 def from_here(path: str | Path) -> Path:
     """Return a path below the current folder as a relative one, which also holds in another checkout."""
     path, here = Path(path), Path.cwd()
@@ -203,7 +208,8 @@ def _map_values(
     def changed(row: Setting, value: Any) -> Any:
         if isinstance(value, list | tuple):
             return type(value)(changed(row, item) for item in value)
-        return change(row, value) if value and isinstance(value, str) else value
+        is_path = value and isinstance(value, str) and (row.name != "image" or is_image_archive(value))
+        return change(row, value) if is_path else value
 
     kind = CLUSTER_KINDS.get(str(cluster))
     has_remote_programs = kind is not None and kind.programs == "remote"

@@ -142,8 +142,8 @@ GROUPS: Mapping[str, tuple[Setting, ...]] = {
             help="the directory with another version's programs, for --fault upgrade",
         ),
         Setting(
-            "image", "--image", "NAME", owner="system",
-            help="take the system's programs from this image",
+            "image", "--image", "NAME", path="file", owner="system",
+            help="take the system's programs from this image, or from an archive of `docker save` such as db.tar",
         ),
         Setting(
             "scenario", "--scenario", "FILE.py:NAME", scope="both", path="spec", owner="system",

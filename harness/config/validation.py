@@ -19,6 +19,7 @@ from splitbrain.harness.config.credentials.masking import mask_value
 from splitbrain.harness.config.durations import in_unit_of
 from splitbrain.harness.config.model import Config, ScenarioConfig
 from splitbrain.harness.config.own_code import MAELSTROM
+from splitbrain.harness.config.paths import is_image_archive
 from splitbrain.harness.config.table import (
     FILE_NAME_BYTES_MAX,
     OPERATIONS_MAX,
@@ -107,9 +108,15 @@ def require_runnable(config: Config) -> None:
             raise _not_allowed(row, value)
         if row.is_size and row.limits and not 0 < value <= SIZE_TOLERANCE * row.limits[1]:
             raise _not_allowed(row, value)
-    if config.image is not None and "image" in kind.settings and not _IMAGE.fullmatch(config.image):
+    image = config.image
+    if (
+        image is not None
+        and "image" in kind.settings
+        and not (_IMAGE.fullmatch(image) or is_image_archive(image))
+    ):
         raise ConfigError(
-            f"image is {config.image!r}; give an image name such as postgres:15", setting="image"
+            f"image is {config.image!r}; give an image name such as postgres:15, or an archive such as db.tar",
+            setting="image",
         )
 
 
@@ -124,6 +131,11 @@ def mistakes(config: Config) -> Iterator[ConfigError]:
                 f"use --cluster {' or '.join(row.clusters)}",
                 setting=row.name,
             )
+    if config.hosts and config.cluster_kind.is_traced and not config.compose_file:
+        yield ConfigError(
+            "hosts (--node) names services, but there is no Compose file; give it with --file",
+            setting="hosts",
+        )
     for name in ("shuffled_wakeups", "random_commands"):
         if getattr(config, name) and not (config.repeats_itself and config.depth == "fast"):
             yield ConfigError(

@@ -58,6 +58,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
         version: of the format; 1 until the signature has been migrated, which takes a run that fails.
         last_seen: when a recheck last showed it, in ISO 8601 and UTC; "" if none has.
         real_cluster: for a failure of the virtual cluster, the result of its tries on a real one; "" before those.
+        programs: for such a failure, the digest of each image and program with which it was found.
     """
 
     suite: str
@@ -73,6 +74,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     version: int = 1
     last_seen: str = ""
     real_cluster: str = ""
+    programs: dict[str, str] = {}
 
     @property
     def is_failing(self) -> bool:

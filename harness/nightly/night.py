@@ -294,6 +294,7 @@ class _NightRunner:
         failure = Failure(
             suite=suite, signature=result.signature, since=night.day, found_by=splitbrain.__version__,
             commit=night.commit, server_version=result.server_version, version=corpus.VERSION,
+            programs=result.programs,
         )  # fmt: skip
         with self._writing():
             finding.saved = corpus.save(

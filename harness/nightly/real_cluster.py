@@ -14,15 +14,19 @@ from splitbrain.harness.nightly.corpus import Failure, Saved
 from splitbrain.harness.record.performed import performed
 from splitbrain.harness.subjects.base import Result, Task
 
-CLUSTER = "local"  # it runs the same programs of this machine
 TRIES_MAX = 5
 OUT_OF_TIME = "not tried on a real cluster: the budget ran out"
+
+
+def cluster_for(saved: Saved) -> str:
+    """Return the real cluster that runs the same programs: those of this machine, an image or a Compose file."""
+    return trials.destinations(saved.plan.config)[0]
 
 
 def task_of(saved: Saved, run_dir: str | None) -> Task:
     """Return the task of a try. With the virtual run, its faults hit the nodes that have the same roles."""
     plan = saved.plan if run_dir is None else performed(saved.plan, Path(run_dir))
-    return trials.task_of(trials.moved(plan, CLUSTER))
+    return trials.task_of(trials.moved(plan, cluster_for(saved)))
 
 
 def is_settled(failure: Failure, results: Sequence[Result]) -> bool:
@@ -30,18 +34,23 @@ def is_settled(failure: Failure, results: Sequence[Result]) -> bool:
     return len(results) >= TRIES_MAX or any(one.broken or failure.signature_in(one) for one in results)
 
 
-def conclusion(failure: Failure, results: Sequence[Result]) -> str:
+def conclusion(saved: Saved, results: Sequence[Result]) -> str:
     """Describe the result of the tries; "" if none had a verdict."""
+    failure, cluster = saved.failure, cluster_for(saved)
     if any(map(failure.signature_in, results)):
-        return f"also fails on the real cluster {CLUSTER}, at try {len(results)}"
+        return f"also fails on the real cluster {cluster}, at try {len(results)}"
     if other := next((one for one in results if one.is_failure), None):
-        return f"fails in a different way on the real cluster {CLUSTER}: {other.signature}"
+        return f"fails in a different way on the real cluster {cluster}: {other.signature}"
     if clean := sum(trials.is_clean(one, failure.check) for one in results):
         tries = counted(clean, "try", "tries")
-        return f"not reproduced in {tries} on the real cluster {CLUSTER}, which does not rule it out"
+        return f"not reproduced in {tries} on the real cluster {cluster}, which does not rule it out"
     return ""
 
 
-def why_inconclusive(results: Sequence[Result]) -> str:
+def why_inconclusive(saved: Saved, results: Sequence[Result]) -> str:
     """Describe tries without a `conclusion`."""
-    return f"no verdict on the real cluster {CLUSTER}: {results[-1].reason}" if results else OUT_OF_TIME
+    return (
+        f"no verdict on the real cluster {cluster_for(saved)}: {results[-1].reason}"
+        if results
+        else OUT_OF_TIME
+    )

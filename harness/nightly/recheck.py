@@ -136,8 +136,10 @@ class Recheck:
 
     def add_real_tries(self, results: Sequence[Result]) -> None:
         """Record what a real cluster made of this virtual failure. Without a conclusion, a later night tries again."""
-        self._change(real_cluster=self.failure.real_cluster or real_cluster.conclusion(self.failure, results))
-        self.finding.real_cluster = self.failure.real_cluster or real_cluster.why_inconclusive(results)
+        self._change(real_cluster=self.failure.real_cluster or real_cluster.conclusion(self.saved, results))
+        self.finding.real_cluster = self.failure.real_cluster or real_cluster.why_inconclusive(
+            self.saved, results
+        )
 
     def conclude(self, day: str) -> None:
         """At the end of the night: mark the failure as fixed if the evidence is sufficient."""

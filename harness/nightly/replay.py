@@ -19,7 +19,9 @@ from msgspec.structs import replace
 
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import plan as plans
+from splitbrain.harness.config.paths import with_absolute_paths
 from splitbrain.harness.config.seeds import Streams, below
+from splitbrain.harness.config.validation import require_runnable
 from splitbrain.harness.errors import ConfigError, Valid
 from splitbrain.harness.nightly import corpus, trials
 from splitbrain.harness.nightly.corpus import Failure, Saved
@@ -54,6 +56,7 @@ class Replay:
         cluster: another kind of cluster on which to look for the same failure.
         until_s: the time at which to stop.
         system_options: options to set in addition to the plan's, or in their place.
+        image: an image or an archive in place of the plan's.
 
     Attributes:
         is_moved: it runs on another kind of cluster than the source did.
@@ -73,13 +76,16 @@ class Replay:
         cluster: str | None = None,
         until_s: float | None = None,
         system_options: Mapping[str, Any] | None = None,
+        image: str | None = None,
     ) -> None:
         self.is_run = source.is_dir() and not (source / files.FAILURE).exists()
         plan, self.saved = _read_run(source, cluster) if self.is_run else _read_plan(source)
-        plan = _with_options(plan, system_options)
+        plan = _with_options(plan, system_options, image)
         if (saved := self.saved) is not None:
-            original = saved.original and _with_options(saved.original, system_options)
-            self.saved = saved._replace(plan=_with_options(saved.plan, system_options), original=original)
+            original = saved.original and _with_options(saved.original, system_options, image)
+            self.saved = saved._replace(
+                plan=_with_options(saved.plan, system_options, image), original=original
+            )
         self.is_moved = cluster not in (None, plan.config.cluster)
         if cluster is not None and self.is_moved:
             plan = trials.moved(plan, cluster)
@@ -185,7 +191,13 @@ class Replay:
         return f"the failure was not reproduced in {tries}{remark}"
 
 
-def _with_options(plan: Plan, options: Mapping[str, Any] | None) -> Plan:
+def _with_options(plan: Plan, options: Mapping[str, Any] | None, image: str | None) -> Plan:
+    if image is not None:
+        if not plan.config.has_containers:
+            raise ConfigError("--image replaces the image of a run, but this one has none; remove --image")
+        config = with_absolute_paths(replace(plan.config, image=image))
+        require_runnable(config)
+        plan = replace(plan, config=replace(plan.config, image=config.image))
     if not options:
         return plan
     if plan.config.is_scenario:

@@ -15,6 +15,7 @@ from random import Random
 
 from msgspec.structs import replace
 
+from splitbrain.harness.config import Config
 from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS, cluster_kind
 from splitbrain.harness.config.requirements import waived
 from splitbrain.harness.config.seeds import Streams
@@ -76,18 +77,31 @@ def reproduction_of(plan: Plan, run_dir: Path) -> Plan:
     return plan if is_exact else performed(plan, run_dir)
 
 
+def destinations(config: Config) -> list[str]:
+    """Return the kinds of cluster that can run the same servers, without further settings."""
+    needed = "compose_file" if config.compose_file else "image" if config.image is not None else None
+    if config.is_scenario or (config.cluster_kind.names_nodes and needed is None):
+        return []
+    return [
+        name
+        for name, kind in CLUSTER_KINDS.items()
+        if (
+            needed in kind.settings
+            if needed
+            else not (kind.is_simulated or kind.names_nodes or kind.needs_hosts)
+        )
+    ]
+
+
 def moved(plan: Plan, cluster: str) -> Plan:
     """Return the plan for another kind of cluster, without the settings that only its own kind has."""
-    old, new = plan.config.cluster_kind, cluster_kind(cluster)
-    if plan.config.is_scenario or new.is_simulated or "hosts" in new.settings:
-        choices = [
-            name
-            for name, kind in CLUSTER_KINDS.items()
-            if not kind.is_simulated and "hosts" not in kind.settings
-        ]
-        remedy = "remove --cluster" if plan.config.is_scenario else f"give one of {', '.join(choices)}"
+    old, new, choices = plan.config.cluster_kind, cluster_kind(cluster), destinations(plan.config)
+    if cluster not in choices:
+        remedy = f"give one of {', '.join(choices)}" if choices else "remove --cluster"
         raise ConfigError(f"this run cannot be moved to cluster {cluster!r}; {remedy}")
     defaults = {name: SETTINGS[name].default for name in old.settings if name not in new.settings}
+    if not plan.config.compose_file:
+        defaults["hosts"] = ()
     config = replace(plan.config, cluster=cluster, shuffled_wakeups=False, random_commands=False, **defaults)
     faults = (
         plan.faults

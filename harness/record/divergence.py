@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
@@ -77,14 +78,19 @@ def has_diverged(run_dir: Path) -> bool:
     return results is not None and results.facts.get("is_exact") is False
 
 
-def changed_programs(before: Results, after: Results) -> list[str]:
-    """Describe each program of a virtual cluster that is not the same in two runs."""
-    old, new = before.facts.get("programs") or {}, after.facts.get("programs") or {}
-    changes = [
+def changed_digests(old: Mapping[str, str], after: Results) -> list[str]:
+    """Describe each image or program of a virtual run that had another digest before."""
+    new = after.facts.get("programs") or {}
+    return [
         f"{name} has changed (sha256 {old[name]}, now {new[name]})"
         for name in old
         if new.get(name, old[name]) != old[name]
     ]
+
+
+def changed_programs(before: Results, after: Results) -> list[str]:
+    """Describe each program of a virtual cluster that is not the same in two runs."""
+    changes = changed_digests(before.facts.get("programs") or {}, after)
     versions = before.facts.get("server_version"), after.facts.get("server_version")
     if not changes and all(versions) and versions[0] != versions[1]:
         changes.append(f"the server has changed (version {versions[0]}, now {versions[1]})")

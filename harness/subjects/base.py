@@ -78,6 +78,7 @@ class Result(msgspec.Struct, frozen=True):
         command: for a seed that is not valid, the command line that repeats it.
         server_version: see `System.server_version`.
         exercise: what the run exercised; a scenario counts only its excused exits.
+        programs: for a failure on a virtual cluster, the digest of each image and program.
     """
 
     seed: int
@@ -102,6 +103,7 @@ class Result(msgspec.Struct, frozen=True):
     command: str = ""
     server_version: str | None = None
     exercise: Exercise | None = None
+    programs: dict[str, str] = {}
 
     @property
     def signatures(self) -> tuple[str, ...]:

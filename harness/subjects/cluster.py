@@ -142,6 +142,7 @@ def summarize(execution: Execution) -> Result:
         sim_seconds=figures.sim_seconds,
         properties=figures.facts.get("sometimes", {}),
         server_version=figures.facts.get("server_version"),
+        programs={} if figures.valid is True else figures.facts.get("programs") or {},
     )
 
 

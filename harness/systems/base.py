@@ -384,7 +384,11 @@ class Driver(ABC):
 
     def code_files(self, nodes: Sequence[str]) -> list[Path]:
         """Return the files of this machine that nodes and clients are known to run, apart from splitbrain."""
-        return self.installed_programs(nodes)
+        return [*self.installed_programs(nodes), *self.client_code_files()]
+
+    def client_code_files(self) -> list[Path]:
+        """Return those of them that the clients run."""
+        return []
 
 
 class RandomCommandDriver(Protocol):

@@ -223,6 +223,10 @@ def _located(program: Path, binaries: str | None) -> Path:
     return program.expanduser().absolute()
 
 
+def _is_readable(file: Path) -> bool:
+    return os.access(file, os.R_OK) and file.is_file()
+
+
 def _apt(packages: Sequence[str]) -> str:
     if not packages:
         return ""
@@ -323,11 +327,15 @@ class ExternalDriver(Driver):
         words = [word for order in self._orders(nodes) for line in order.commands for word in line[1:]]
         named = [Path(part) for word in words for part in word.split(":") if part.startswith("/")]
         named = [path for path in named if path.suffix in SCRIPT_SUFFIXES]
-        if code := getattr(self.system.connect, "__code__", None):
-            named.append(Path(code.co_filename))
-        named += self.service.client_files()
         files = dict.fromkeys((*self.installed_programs(nodes), *self.service.programs, *named))
-        return [file for file in files if os.access(file, os.R_OK) and file.is_file()]
+        return [*filter(_is_readable, files), *self.client_code_files()]
+
+    def client_code_files(self) -> list[Path]:
+        """Return the adapter's file, and those of a client program."""
+        code = getattr(self.system.connect, "__code__", None)
+        return list(
+            filter(_is_readable, (*([Path(code.co_filename)] if code else []), *self.service.client_files()))
+        )
 
     def _orders(self, nodes: Sequence[str]) -> list[Order]:
         addresses = {node: f"10.0.0.{number}" for number, node in enumerate(nodes, start=1)}

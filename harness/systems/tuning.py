@@ -40,6 +40,6 @@ def tuned(system: Driver, options: Mapping[str, Any]) -> Driver:
 def system_of(config: Config) -> Driver:
     """Return the driver that the configuration names, with its options, or raise `ConfigError`."""
     system = tuned(systems.by_name(config.system), config.system_options)
-    if config.binaries is None and config.image is None:
+    if config.binaries is None and (config.image is None or config.compose_file):
         return system
     return system.from_source(config.binaries, config.image)

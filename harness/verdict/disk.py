@@ -30,7 +30,8 @@ def check_disk(record: RunRecord, *, has_failed: bool) -> tuple[Check, ...]:
     is_virtual = record.facts.get("disk_backend") == "tracer"
     cause = f"the {'virtual cluster' if is_virtual else 'disk shim'} cannot see how a node syncs"
     remedy = f"{'--cluster local ' * is_virtual}--disk-backend fuse"
-    line = f"{cause}: {blind.node} uses {blind.unseen[0]}; such programs need {remedy}"
+    advice = "use --spare for this node" if "services" in record.facts else f"such programs need {remedy}"
+    line = f"{cause}: {blind.node} uses {blind.unseen[0]}; {advice}"
     return (Check("disk", "unknown", (line, *lines), details | {"cause": cause}),)
 
 

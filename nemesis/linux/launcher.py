@@ -16,7 +16,7 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -47,12 +47,21 @@ def tool(name: str) -> list[str]:
 COMMAND = (*tool("python3"), "-I", "-S", "-X", "utf8", "-m", "splitbrain.nemesis.linux.launcher")
 
 
-def in_image(order: Order, image: Mapping[str, Any]) -> Order:
-    """Return the order as this image performs it; docs/docker.md has the rules."""
+def in_image(
+    order: Order,
+    image: Mapping[str, Any],
+    is_file: Callable[[str], bool] = os.path.isfile,
+    preloaded: str | None = None,
+) -> Order:
+    """Return the order as this image performs it; docs/docker.md has the rules.
+
+    Outside the container, `is_file` looks into the image, and `preloaded` stands for our own `LD_PRELOAD`.
+    """
     # The shell that started this process has dropped variables with names such as `node.name`.
     environment = {name: value for name, _, value in (pair.partition("=") for pair in image.get("Env") or ())}
-    if preloaded := environment.pop("LD_PRELOAD", ""):
-        environment["LD_PRELOAD"] = f"{os.environ.get('LD_PRELOAD', '')}:{preloaded}".lstrip(":")
+    if libraries := environment.pop("LD_PRELOAD", ""):
+        ours = os.environ.get("LD_PRELOAD", "") if preloaded is None else preloaded
+        environment["LD_PRELOAD"] = f"{ours}:{libraries}".lstrip(":")
     directory = image.get("WorkingDir") or "/"
     entry_point, default = image.get("Entrypoint") or [], image.get("Cmd") or []
     order = replace(order, environment=environment | order.environment, user="")
@@ -64,18 +73,17 @@ def in_image(order: Order, image: Mapping[str, Any]) -> Order:
             command[0] = str(Path(directory, command[0]))
         return replace(order, commands=[command or [program], *others], working_directory=directory)
 
-    entry_point = [_absolute(word, directory) for word in entry_point]
-    is_installed = "/" in program or shutil.which(program, path=order.search_path()) is not None
-    if entry_point and program not in INTERPRETERS and not is_installed and not order.timeout_s:
+    entry_point = [path if is_file(path := str(Path(directory, word))) else word for word in entry_point]
+    is_found = "/" in program or is_installed(program, order, is_file)
+    if entry_point and program not in INTERPRETERS and not is_found and not order.timeout_s:
         order = replace(order, commands=[[*entry_point, *arguments], *others])
     beside = [str(Path(directory, word).parent) for word in (*entry_point[:1], *default[:1])]
     return replace(order, last_path=[*order.last_path, *beside, directory])
 
 
-def _absolute(word: str, directory: str) -> str:
-    """Return the whole path if the word names a file in the image's working directory."""
-    path = Path(directory, word)
-    return str(path) if os.path.isfile(path) else word  # noqa: PTH113 - a long word must not raise
+def is_installed(program: str, order: Order, is_file: Callable[[str], bool]) -> bool:
+    """Return whether a program is on an order's PATH, or at its absolute path."""
+    return any(is_file(str(Path(folder, program))) for folder in order.search_path().split(os.pathsep))
 
 
 def inspect(orders: Sequence[Order]) -> dict[str, Any]:

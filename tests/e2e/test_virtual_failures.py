@@ -2,11 +2,14 @@
 
 import json
 import shutil
+from pathlib import Path
 
 import pytest
 
+from splitbrain.harness.config import Config
 from splitbrain.harness.nightly import real_cluster, replay
-from splitbrain.harness.nightly.corpus import VERSION, Failure
+from splitbrain.harness.nightly.corpus import VERSION, Failure, Saved
+from splitbrain.harness.plan import draw
 from splitbrain.harness.subjects.base import Result
 from tests.support import defective_store
 
@@ -58,8 +61,11 @@ def test_a_simulated_run_may_differ_with_another_option(cli, tmp_path):
 def test_tries_without_a_verdict_say_nothing_about_a_failure():
     failure = Failure(suite="s", signature="logs: x (db)", since="", found_by="", version=VERSION)
     unknown, valid = Result(seed=1, valid="unknown"), Result(seed=1, valid="valid")
-    assert real_cluster.conclusion(failure, [unknown]) == ""
-    assert "not reproduced in 1 try" in real_cluster.conclusion(failure, [unknown, valid])
+    saved = Saved(Path(), failure, draw(Config(cluster="virtual", time_limit_s=1), 1))
+    assert real_cluster.conclusion(saved, [unknown]) == ""
+    assert "not reproduced in 1 try on the real cluster local" in real_cluster.conclusion(
+        saved, [unknown, valid]
+    )
 
 
 @pytest.mark.system

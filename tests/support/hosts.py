@@ -8,6 +8,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.plan import draw
 from splitbrain.harness.sim.kernel import loop as sim_loop
 from splitbrain.harness.systems.raft.service import RaftService
+from splitbrain.nemesis.linux.programs import Order
 
 #: Brings up the loopback interface, and executes its arguments with the default action of every signal.
 WITH_LOOPBACK = """
@@ -27,14 +28,29 @@ def run_on_hosts(tracer, directory, commands, *, seed=1, limit_s=200, on_open=No
     plan = draw(Config(cluster="virtual", nodes=len(commands), faults=(), time_limit_s=1), seed)
     by_node, service = dict(zip(plan.nodes, commands, strict=True)), RaftService()
     service.argv = lambda _python, node, *_, **__: list(map(str, by_node[node]))
-    machines = VirtualMachines(plan, service, directory, tracer)
+    return _run_to_end(VirtualMachines(plan, service, directory, tracer), limit_s, on_open)
 
+
+def output_in_image(tracer, directory, archive, command):
+    """Run a command in /data of a container, as the image's user."""
+    from splitbrain.harness.clusters.virtual import blueprints, container_machines  # noqa: PLC0415 - only on Linux
+
+    (directory / "nodes").mkdir(parents=True)
+    plan = draw(Config(cluster="virtual", nodes=1, faults=(), time_limit_s=1), 1)
+    service = RaftService()
+    service.argv, service.user = lambda *_, **__: [Order("/data", [command]).encode()], ""
+    blueprint = blueprints.of_image(Config(image=str(archive)), service)
+    machines = container_machines.ImageMachines(plan, service, directory, tracer, blueprint)
+    return _run_to_end(machines, 200, None).log_file("n1").read_text(errors="replace")
+
+
+def _run_to_end(machines, limit_s, on_open):
     async def main():
         await machines.open(machines.start)
         if on_open is not None:
             on_open(machines)
         for _ in range(limit_s):
-            if all(machines.hosts[node].exit_code is not None for node in plan.nodes):
+            if all(machines.hosts[node].exit_code is not None for node in machines.nodes):
                 break
             await asyncio.sleep(1)
 

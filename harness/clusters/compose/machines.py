@@ -19,7 +19,7 @@ from splitbrain.harness.clusters.compose.project import (
     LABEL,
     UP_TIMEOUT_S,
     Project,
-    deployment_of,
+    deployment_with_nodes,
     last_words,
 )
 from splitbrain.harness.clusters.deployment import Deployment
@@ -53,7 +53,7 @@ class ComposeMachines(Machines):
     def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:
         super().__init__(plan, service, directory, backend)
         file = plan.config.compose_file
-        self._deployment = deployment_of(Path(file)) if file else Deployment({})
+        self._deployment = deployment_with_nodes(Path(file), plan.nodes) if file else Deployment({})
         self._client = engine()
         self._box = Box(self._client)
         self._outputs = Outputs(self)
@@ -100,11 +100,6 @@ class ComposeMachines(Machines):
     async def _deploy(self, project: Project) -> None:
         """Start the run's own copy of the file."""
         nodes = self._deployment.nodes
-        if missing := [node for node in self._names if node not in nodes]:
-            raise ConfigError(
-                f"the plan has the node {missing[0]!r}, but {self.plan.config.compose_file} now has "
-                f"{', '.join(nodes)}; restore the file, or start a new run"
-            )
         self.specs |= {node: nodes[node] for node in self._names}
         # In one call, Compose 1 would wait for the conditions of services that it does not start.
         for group in self._deployment.start_order():
@@ -139,14 +134,10 @@ class ComposeMachines(Machines):
             await self._clients.close()
 
     def facts(self) -> dict[str, Any]:
-        services = {node: spec.name for node, spec in (self._deployment.nodes or self.specs).items()}
+        services = self._deployment.services_of_nodes(self.finished_nodes())
         return {
             "clients_dial": "from a container" if self._clients else "addresses",
-            "services": {
-                node: name
-                for node, name in services.items()
-                if node not in self.nodes or not self.nodes[node].is_finished
-            },
+            "services": services or {node: spec.name for node, spec in self.specs.items()},
         }
 
     async def _compose(self, project: Project, *words: str) -> None:

@@ -12,6 +12,7 @@ import contextlib
 import functools
 import itertools
 import os
+import re
 import subprocess
 import zlib
 from collections.abc import Sequence
@@ -21,7 +22,7 @@ from typing import Any
 import yaml
 
 from splitbrain.harness.clusters.deployment import Deployment, from_compose
-from splitbrain.harness.clusters.docker.containers import this_host
+from splitbrain.harness.clusters.docker.containers import engine, this_host
 from splitbrain.harness.clusters.real.docker_context import context_name
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import ConfigError, SetupError
@@ -52,7 +53,7 @@ def tool() -> tuple[str, ...]:
                 context = context_name()
                 return command if context == "default" else (command[0], "--context", context, *command[1:])
     raise SetupError(
-        "cluster 'compose': neither docker compose nor docker-compose found; on Debian: apt-get install docker-compose"
+        "neither docker compose nor docker-compose found; on Debian: apt-get install docker-compose"
     )
 
 
@@ -60,7 +61,7 @@ def deployment_of(file: Path) -> Deployment:
     """Let Compose resolve a file, or raise `ConfigError`."""
     if not file.is_file():
         raise ConfigError(f"compose file {file}: no such file; give it with --file")
-    document = yaml.safe_load(_config(file))
+    document = _document(file)
     # Only Compose 2 and later name the project, and leave out the services of inactive profiles.
     profiles = None if "name" in document else os.environ.get("COMPOSE_PROFILES", "").split(",")
     deployment = from_compose(document, profiles)
@@ -69,12 +70,60 @@ def deployment_of(file: Path) -> Deployment:
     return deployment
 
 
-def _config(file: Path) -> str:
-    command = [*tool(), "--file", str(file), "--project-name", PREFIX, "config"]
+def deployment_with_nodes(file: Path, names: Sequence[str]) -> Deployment:
+    """Like `deployment_of`, but require the nodes of a stored plan."""
+    deployment = deployment_of(file)
+    if missing := [node for node in names if node not in deployment.nodes]:
+        raise ConfigError(
+            f"the plan has the node {missing[0]!r}, but {file} now has {', '.join(deployment.nodes)}; restore the "
+            "file, or start a new run"
+        )
+    return deployment
+
+
+def _document(file: Path) -> Any:
+    """Compose takes up to a second, so its result is reused until a variable or a file beside this one changes."""
+    names = (".env", "*.env", "*.yaml", "*.yml")
+    beside = [
+        (path, path.stat().st_mtime_ns) for name in names for path in file.parent.glob(name) if path.is_file()
+    ]
+    return _resolved(file.absolute(), (file.stat().st_mtime_ns, *beside, *os.environ.items()))
+
+
+@functools.lru_cache(maxsize=8)
+def _resolved(file: Path, _inputs: object) -> Any:
+    return yaml.safe_load(_run(file, "--project-name", PREFIX, "config", timeout_s=ASK_TIMEOUT_S))
+
+
+def built_names(file: Path, service: str) -> list[str]:
+    """Return the names that Compose 2 and Compose 1 give the image which they build for the user's own project."""
+    name = os.environ.get("COMPOSE_PROJECT_NAME") or re.sub(
+        r"[^a-z0-9_-]", "", file.resolve().parent.name.lower()
+    )
+    return [f"{name.lstrip('_-')}{separator}{service}" for separator in "-_"]
+
+
+def built_image(file: Path, service: str, names: Sequence[str]) -> str:
+    """Return which of these names the image of a service has. Like `compose up`, build it only if it is missing."""
+    with contextlib.closing(engine()) as client:
+        if not any(map(client.images.list, names)):
+            _run(
+                file,
+                "--project-name",
+                built_names(file, "")[0][:-1],
+                "build",
+                service,
+                timeout_s=UP_TIMEOUT_S,
+            )
+        return next(filter(client.images.list, names), names[0])
+
+
+def _run(file: Path, *words: str, timeout_s: float) -> str:
+    command = [*tool(), "--file", str(file), *words]
     try:
-        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=ASK_TIMEOUT_S)  # noqa: S603
+        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=timeout_s)  # noqa: S603
     except subprocess.TimeoutExpired:
-        raise SetupError(f"compose file {file}: Compose did not read it within {ASK_TIMEOUT_S:g} s") from None
+        raise SetupError(f"compose file {file}: Compose did not finish within {timeout_s:g} s") from None
     if done.returncode:
         raise ConfigError(f"compose file {file}: {last_words(mask(done.stderr))}; fix the file")
     return done.stdout

@@ -28,6 +28,7 @@ from splitbrain.harness.clusters.docker import builder
 from splitbrain.harness.clusters.docker.containers import engine, output_of, short, temporary
 from splitbrain.harness.clusters.real import bundle, scratch
 from splitbrain.harness.clusters.real.shims import KINDS
+from splitbrain.harness.config.paths import is_image_archive
 from splitbrain.harness.errors import SetupError
 
 IMAGE, LB_IMAGE = "splitbrain-node", "splitbrain-lb"
@@ -156,7 +157,9 @@ def _make_base() -> None:
 
 
 def pulled(client: Any, name: str, say: Say, remedy: str = "build it first") -> Any:
-    """Return an image, after pulling it if the engine lacks it; or raise `SetupError`."""
+    """Return an image, after pulling it if the engine lacks it, or loading its archive; or raise `SetupError`."""
+    if is_image_archive(name):
+        return _loaded(client, name)
     try:
         if problem(client, name) is not None:
             with progress(say, f"pulling {name}"):
@@ -166,6 +169,17 @@ def pulled(client: Any, name: str, say: Say, remedy: str = "build it first") -> 
         raise SetupError(
             f"there is no image {name}, and it cannot be pulled ({short(error)}); {remedy}"
         ) from None
+
+
+def _loaded(client: Any, archive: str) -> Any:
+    try:
+        with Path(archive).open("rb") as file:
+            (image,) = {one.id: one for one in client.images.load(file)}.values()
+    except Exception as error:  # noqa: BLE001 - as above
+        raise SetupError(
+            f"image archive {archive}: {short(error)}; give one of `docker save` with a single image"
+        ) from None
+    return image
 
 
 def _python_of(client: Any, base: str) -> str:

@@ -42,7 +42,7 @@ class UserImage:
 
     def __init__(self, client: Any, service: Service, plan: Plan) -> None:
         self._client, self._service = client, service
-        image = client.images.get(service.image)
+        image = images.pulled(client, str(service.image), _warn)
         self._id, self._config = image.id, image.attrs["Config"] or {}
         with temporary(client, images.node_image(), ["true"]) as ours:
             folders = (launcher.ROOT, images.ROOT / bundle.SHIMS)

@@ -250,4 +250,4 @@ class RealCluster(RealTarget):
         }
 
     def finished_jobs(self) -> list[str]:
-        return [name for name, node in self.machines.nodes.items() if node.is_finished]
+        return self.machines.finished_nodes()

@@ -128,6 +128,10 @@ class Machines(ABC):
         """Return what this kind of cluster adds to the results."""
         return {}
 
+    def finished_nodes(self) -> list[str]:
+        """Return the nodes that turned out to be one-shot jobs."""
+        return [name for name, node in self.nodes.items() if node.is_finished]
+
     def log_file(self, name: str) -> Path:
         """Return the file for the output of a node or of a helper process."""
         return self.directory / "nodes" / f"{name}.log"

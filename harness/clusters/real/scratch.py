@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import re
+import shutil
 import tempfile
 from pathlib import Path
 
@@ -17,6 +19,17 @@ def make(kind: str) -> Path:
     directory = Path(tempfile.mkdtemp(prefix=_prefix(kind)))
     directory.chmod(0o755)
     return directory
+
+
+def remove_tree(directory: Path) -> None:
+    """Remove a directory as far as possible, also if it has directories that their owner may not change."""
+    shutil.rmtree(directory, ignore_errors=True)
+    for parent, names, _ in os.walk(directory):
+        for path in (Path(parent), *(Path(parent, name) for name in names)):
+            with contextlib.suppress(OSError):
+                if not path.is_symlink():
+                    path.chmod(0o700)
+    shutil.rmtree(directory, ignore_errors=True)
 
 
 def passing(kind: str) -> tempfile.TemporaryDirectory[str]:
@@ -47,4 +60,8 @@ def _is_of_here(directory: Path) -> bool:
 
 def sweep() -> list[str]:
     """Remove them; says what was removed, and what could not be."""
-    return [line for directory in left() for line in netns.remove_directory(directory)]
+    lines = []
+    for directory in left():
+        remove_tree(directory)
+        lines += netns.remove_directory(directory) or [f"removed {directory}"]
+    return lines

@@ -7,7 +7,7 @@ import functools
 import hashlib
 import re
 from collections import Counter
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, TypeVar
@@ -59,13 +59,19 @@ class _VirtualRunLoop(RunLoop):
 
 
 class VirtualCluster(RealCluster):
-    """A `harness.clusters.base.Cluster` for one run. Digests of `programs` let a replay notice a change."""
+    """A `harness.clusters.base.Cluster` for one run. A replay compares `digests` and those of `programs`."""
 
     machines: VirtualMachines
 
-    def __init__(self, machines: VirtualMachines, programs: Sequence[Path] = ()) -> None:
+    def __init__(
+        self,
+        machines: VirtualMachines,
+        programs: Sequence[Path] = (),
+        digests: Mapping[str, str] | None = None,
+    ) -> None:
         super().__init__(machines, _VirtualRunLoop(machines.loop))
         self._digests = {program.name: _digest(program, program.stat().st_mtime_ns) for program in programs}
+        self._digests |= digests or {}
         self._environment = fingerprints(programs, machines.project)
         self._is_open = self._is_cut_short = False
 
@@ -89,6 +95,7 @@ class VirtualCluster(RealCluster):
                 raise SetupError(f"{error}\n{advice}") from None
             raise
         self._is_open = True
+        self.machines.finish_installation()
         if (until_s := self.machines.plan.until_s) is not None:
             self.machines.loop.call_later(until_s, self.interrupt)
 

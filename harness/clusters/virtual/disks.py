@@ -1,7 +1,7 @@
 """Power loss and disk errors on a virtual cluster, with the journal and the crash model of the FUSE disk.
 
-The tracer reports each change of a node's data directory (`nemesis/linux/tracer/disk.c`). A sync counts when its delay
-ends, and only for the writes before its start.
+The tracer reports each change of a node's data directory or volumes (`nemesis/linux/tracer/disk.c`). A sync counts
+when its delay ends, and only for the writes before its start.
 """
 
 from __future__ import annotations
@@ -15,12 +15,11 @@ import inspect
 import os
 import stat
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from random import Random
 from typing import Any
 
-from splitbrain.harness.clusters.virtual.file_view import DATA
 from splitbrain.harness.clusters.virtual.host import Host
 from splitbrain.harness.errors import CutShort
 from splitbrain.nemesis.discards import summarize
@@ -41,11 +40,27 @@ class _FailedCall(OSError):
 class VirtualDisk:
     """The disk of one node. It takes the commands of a `harness.clusters.real.fuse_disks.DiskServer`.
 
+    Args:
+        data: has all its directories.
+        directories: those, by their paths for the node; an inner one follows its outer one.
+        writers: the nodes that have changed each directory, shared by all disks of a cluster.
+
     Attributes:
         counts: how many calls each fault has met.
     """
 
-    def __init__(self, host: Host, data: Path, rng: Random, *, is_strict: bool) -> None:
+    def __init__(
+        self,
+        host: Host,
+        data: Path,
+        directories: Mapping[Path, Path],
+        writers: dict[Path, set[str]],
+        rng: Random,
+        *,
+        is_strict: bool,
+    ) -> None:
+        self.directories, self._writers = directories, writers
+        self._sources = list(directories.values())
         self.rule = HEALTHY_DISK
         self.counts: Counter[str] = Counter()
         self._host, self._data, self._rng, self._loop = host, data, rng, host.interface.internet.loop
@@ -62,6 +77,13 @@ class VirtualDisk:
     def _now_ns(self) -> int:
         return 1000 * self._loop.now_us
 
+    def _source_of(self, path: str) -> Path:
+        return self._sources[ord(path[0]) - ord("0")]
+
+    def _relative(self, path: str) -> str:
+        """Turn a path of a `DiskCall` into one for the journal."""
+        return f"{self._source_of(path).relative_to(self._data)}{path[1:]}"
+
     # -- the node's calls
 
     def perform(self, call: DiskCall) -> tuple[int, bool]:
@@ -74,17 +96,18 @@ class VirtualDisk:
             return self._begin_change(call), False
         except OSError as error:
             raise CutShort(
-                f"the disk of {self._host.name} cannot follow {call.name}({call.path}): {error.strerror}"
+                f"the disk of {self._host.name} cannot follow {call.name}({call.path[2:]}): {error.strerror}"
             ) from None
 
     def _begin_change(self, call: DiskCall) -> int:
         if call.name == "mmap":
-            self._mapped[os.path.relpath(call.path, DATA)] = None
+            self._mapped[os.path.normpath(self._relative(call.path))] = None
         elif call.name == "allocate" and call.flags not in (0, KEEP_SIZE):
             return -errno.EOPNOTSUPP
         elif call.name in _NEEDS_SPACE and self._happens("write_error", self.rule.write_error):
             return -errno.ENOSPC
         else:
+            self._writers.setdefault(self._source_of(call.path), set()).add(self._host.name)
             self._change.enter_context(self._recording(call))
         return 0
 
@@ -100,7 +123,7 @@ class VirtualDisk:
     @contextlib.contextmanager
     def _recording(self, call: DiskCall) -> Iterator[None]:
         """Surround the kernel's change with the journal's record of it."""
-        journal, path = self._journal, _relative(call.path)
+        journal, path = self._journal, self._relative(call.path)
         if call.name in ("create", "link"):
             yield
             journal.created(path)
@@ -109,9 +132,9 @@ class VirtualDisk:
                 yield
         elif call.name == "rename" and call.flags & RENAME_EXCHANGE:
             yield
-            journal.exchanged(_relative(call.source), path)
-        elif call.name == "rename" and os.path.lexists(self._data / _relative(call.source)):
-            with journal.renaming(_relative(call.source), path):
+            journal.exchanged(self._relative(call.source), path)
+        elif call.name == "rename" and os.path.lexists(self._data / self._relative(call.source)):
+            with journal.renaming(self._relative(call.source), path):
                 yield
         elif call.name == "write":
             with (
@@ -130,7 +153,7 @@ class VirtualDisk:
 
     def _real_path(self, call: DiskCall) -> Path:
         """A file that has lost its name is reached through the node's /proc."""
-        path = self._data / _relative(call.path)
+        path = self._data / self._relative(call.path)
         return self._host.root / call.source.lstrip("/") if call.path.endswith(" (deleted)") else path
 
     @contextlib.contextmanager
@@ -246,8 +269,9 @@ class VirtualDisk:
         for maps in sorted(self._host.root.glob("proc/[0-9]*/maps")) if self._host.is_running else ():
             with contextlib.suppress(OSError):
                 for line in maps.read_text(errors="replace").splitlines():
-                    if " rw-s " in line and f" {DATA}/" in line:
-                        self._mapped[line.partition(f" {DATA}/")[2]] = None
+                    for directory in self.directories if " rw-s " in line else ():
+                        if name := line.partition(f" {directory}/")[2]:
+                            self._mapped[name] = None
 
     def reset(self) -> None:
         """Serve the next incarnation of the node."""
@@ -258,9 +282,15 @@ class VirtualDisk:
     def lose_power(self, torn_write: float) -> Loss:
         """Discard what the dead node has not synced. If some writes were not followed, discard nothing."""
         self.abort()
-        if self._mapped:
+        unseen = [f"mmap on {name}" for name in self._mapped]
+        unseen += (
+            f"the volume {source.name}, which {' and '.join(sorted(writers))} write"
+            for source, writers in self._writers.items()
+            if len(writers) > 1 and self._host.name in writers
+        )
+        if unseen:
             self._journal.sync_all()
-            return Loss(0, unseen=tuple(f"mmap on {name}" for name in self._mapped))
+            return Loss(0, unseen=tuple(unseen))
         lost = self._journal.inject_power_loss(
             torn_write, self._rng, is_sync_blocked=self._is_blocked.is_set()
         )
@@ -297,7 +327,3 @@ class VirtualDisk:
         """Close the files that the journal holds."""
         self.abort()
         self.sync_all()
-
-
-def _relative(path: str) -> str:
-    return f".{path.removeprefix(str(DATA))}"

@@ -22,13 +22,14 @@ from splitbrain.nemesis.linux import programs
 SEARCH_PATHS = {"PATH": 3072, "PYTHONPATH": 1024, "LD_LIBRARY_PATH": 1024, "CLASSPATH": 1024}
 DIRECTORIES = {"PYTHONHOME": 256, "PYTHONUSERBASE": 256, "JAVA_HOME": 256}
 UNUSED_ENTRY = PRIVATE / "none"
+JAVA_OPTIONS = "-XX:-UsePerfData -XX:-UseContainerSupport"
 
 _VARIABLES = {
     "TMPDIR": str(TEMPORARY),
     "LANG": "C.UTF-8",
     "TZ": "UTC",
     "PYTHONHASHSEED": "random",  # which the tracer makes depend on the seed
-    "JAVA_TOOL_OPTIONS": f"-XX:-UsePerfData -XX:-UseContainerSupport -Djava.io.tmpdir={TEMPORARY}",
+    "JAVA_TOOL_OPTIONS": f"{JAVA_OPTIONS} -Djava.io.tmpdir={TEMPORARY}",
 }
 
 
@@ -40,7 +41,7 @@ def inherited() -> dict[str, str]:
 
 
 def fingerprints(files: Sequence[Path], project: Path | None) -> dict[str, str]:
-    """Return a digest of each variable and path that nodes see of this machine, so that a replay can name a change."""
+    """Return a digest of each variable and path that hosts see of this machine, so that a replay can name a change."""
     values = {f"the variable {name}": value for name, value in inherited().items()}
     values["the version of splitbrain"] = splitbrain.__version__
     for file in (*files, Path(sys.executable)):

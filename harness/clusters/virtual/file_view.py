@@ -31,9 +31,8 @@ INTERFACES = Path("/sys/class/net")
 
 _PATH_START = r"(?<![\w.-])"
 _PATH_TAIL = r"""(?:/[^\s"':;,=()<>|&*]*)?"""
+_NAME_SERVICES = "passwd: files\ngroup: files\nhosts: files dns\nservices: files\nprotocols: files\n"
 _FILES = {
-    "/etc/nsswitch.conf": "passwd: files\ngroup: files\nhosts: files dns\nservices: files\nprotocols: files\n",
-    "/etc/resolv.conf": "nameserver 127.0.0.1\noptions timeout:1 attempts:1\n",
     "/proc/loadavg": "0.00 0.00 0.00 1/1 1\n",
     "/proc/meminfo": "MemTotal: 8388608 kB\nMemFree: 4194304 kB\nMemAvailable: 4194304 kB\nBuffers: 0 kB\n"
     "Cached: 0 kB\nSwapTotal: 0 kB\nSwapFree: 0 kB\n",
@@ -42,6 +41,30 @@ _FILES = {
     "/proc/uptime": "",
     "/proc/sys/kernel/random/uuid": "",
 }
+
+
+def machine_files(name: str, address: str, epoch_s: int) -> dict[str, str]:
+    """Return the files from which programs learn about their machine."""
+    identity = uuid.uuid5(uuid.NAMESPACE_DNS, name)
+    cpus = "".join(f"cpu{number} 1000 0 1000 98000 0 0 0 0 0 0\n" for number in " 01")
+    hardware = bytes([2, 2, *map(int, address.split("."))]).hex(":")  # as in `interfaces.c`
+    interfaces = {"eth0/address": hardware, "eth0/mtu": MTU, "eth0/operstate": "up", "lo/mtu": 65536}
+    return _FILES | {
+        "/etc/hostname": f"{name}\n",
+        "/etc/machine-id": f"{identity.hex}\n",
+        "/proc/sys/kernel/random/boot_id": f"{identity}\n",
+        "/proc/stat": f"{cpus}ctxt 0\nbtime {epoch_s - UPTIME_US // US_PER_S}\n",
+        **{f"{INTERFACES}/{path}": f"{value}\n" for path, value in interfaces.items()},
+    }
+
+
+def name_files(addresses: Mapping[str, str], name_server: str = "127.0.0.1") -> dict[str, str]:
+    """Return the files by which programs resolve names."""
+    hosts = "".join(f"{address} {host}\n" for host, address in addresses.items())
+    return {
+        "/etc/hosts": f"127.0.0.1 localhost\n::1 localhost\n{hosts}",
+        "/etc/resolv.conf": f"nameserver {name_server}\noptions timeout:1 attempts:1\n",
+    }
 
 
 class FileView:
@@ -77,28 +100,14 @@ class FileView:
         file.write_text(text, encoding="utf-8")
         return file
 
-    def describe_machine(self, name: str, addresses: Mapping[str, str], epoch_s: int) -> None:
-        """Replace the files in /etc, /proc and /sys from which programs learn about their machine."""
-        identity = uuid.uuid5(uuid.NAMESPACE_DNS, name)
-        hosts = "".join(f"{address} {host}\n" for host, address in addresses.items())
-        cpus = "".join(f"cpu{number} 1000 0 1000 98000 0 0 0 0 0 0\n" for number in " 01")
-        files = _FILES | {
-            "/etc/hosts": f"127.0.0.1 localhost\n::1 localhost\n{hosts}",
-            "/etc/hostname": f"{name}\n",
-            "/etc/machine-id": f"{identity.hex}\n",
-            "/proc/sys/kernel/random/boot_id": f"{identity}\n",
-            "/proc/stat": f"{cpus}ctxt 0\nbtime {epoch_s - UPTIME_US // US_PER_S}\n",
-        }
-        for path, text in files.items():
-            self._sources[Path(path)] = self._write(Path(path), text)
-        hardware = bytes([2, 2, *map(int, addresses[name].split("."))]).hex(":")  # as in `interfaces.c`
-        for path, value in {
-            "eth0/address": hardware,
-            "eth0/mtu": MTU,
-            "eth0/operstate": "up",
-            "lo/mtu": 65536,
-        }.items():
-            self._sources[INTERFACES] = self._write(INTERFACES / path, f"{value}\n").parents[1]
+    def describe_machine(self, files: Mapping[str, str]) -> None:
+        """Replace these files in /etc, /proc and /sys."""
+        for path, text in {"/etc/nsswitch.conf": _NAME_SERVICES, **files}.items():
+            file = self._write(Path(path), text)
+            if Path(path).is_relative_to(INTERFACES):
+                self._sources[INTERFACES] = file.parents[1]
+            else:
+                self._sources[Path(path)] = file
         self._sources[NAME_CACHE] = self._write(NAME_CACHE / "off", "").parent
 
     def add_node(self, data: Path, project: Path | None) -> None:

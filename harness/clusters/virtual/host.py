@@ -11,6 +11,7 @@ from pathlib import Path
 from signal import SIGTERM
 
 from splitbrain.harness.clusters.tracing import TracedProcess
+from splitbrain.harness.clusters.virtual.commands import Commands
 from splitbrain.harness.clusters.virtual.file_view import PRELOAD
 from splitbrain.harness.clusters.virtual.net import udp
 from splitbrain.harness.clusters.virtual.net.abi import UnsupportedCall
@@ -21,7 +22,7 @@ from splitbrain.harness.config.credentials.masking import read_tail
 from splitbrain.harness.config.seeds import Streams, below, pick
 from splitbrain.harness.errors import CutShort
 from splitbrain.harness.sim.kernel.loop import NEVER_US
-from splitbrain.nemesis.linux.tracer.control import RUNNING, DiskHandler, Reply, call_name
+from splitbrain.nemesis.linux.tracer.control import RUNNING, DiskHandler, call_name
 from splitbrain.nemesis.sites import SiteListener
 
 #: The mean duration of a sync; each incarnation draws one.
@@ -41,7 +42,12 @@ REMEDY = "which the virtual cluster cannot simulate; switch that feature off, or
 class Host:
     """One machine.
 
+    Args:
+        file_times: the table that all hosts of the cluster share.
+        commands: a directory for `Commands`, and its path for the host.
+
     Attributes:
+        preload: the path at which it sees the tracer's library.
         exit_code: of the last program if it ended by itself; negative for a signal.
         preemptions: how often a thread was interrupted at a point that the seed does not determine.
         root: its file system, while a program runs.
@@ -49,9 +55,21 @@ class Host:
         on_exit: called when the program has ended by itself.
     """
 
-    def __init__(self, interface: Interface, *, tracer: Path, streams: Streams, log: Path) -> None:
+    def __init__(
+        self,
+        interface: Interface,
+        *,
+        tracer: Path,
+        streams: Streams,
+        log: Path,
+        file_times: Path,
+        commands: tuple[Path, Path],
+    ) -> None:
         internet = interface.internet
         self.interface, self.name, self.clock = interface, interface.name, interface.clock
+        self.hostname, self.preload = self.name, PRELOAD
+        self.commands = Commands(*commands, functools.partial(self.wake, 0))
+        self._file_times = file_times
         self.is_paused = False
         self.exit_code: int | None = None
         self.preemptions = 0
@@ -80,7 +98,10 @@ class Host:
         has_pipes: bool = False,
         on_site: SiteListener | None = None,
     ) -> subprocess.Popen[bytes]:
-        """Start a program with these options for the tracer, and if requested with pipes for input and output."""
+        """Start a program with these options for the tracer, and if requested with pipes for input and output.
+
+        Without a program it is a container, which runs only `commands`, until `exit` or `kill`.
+        """
         if (
             self._incarnation == 1 and self.exit_code is None
         ):  # it ran without these calls until it was killed
@@ -90,10 +111,18 @@ class Host:
         tracee = TracedProcess(self._tracer, self.clock, rng, self._sockets)
         self._pid_index += PID_GAP + below(rng, PID_GAP if self._incarnation > 1 else len(PIDS))
         last_pid = PIDS[self._pid_index % len(PIDS)]
-        host = ("--host", self.name, self.interface.address, str(pick(rng, SYNC_LATENCIES_NS)), str(last_pid))
+        host = [] if argv else ["--container"]
+        host += [
+            "--host",
+            self.hostname,
+            self.interface.address,
+            str(pick(rng, SYNC_LATENCIES_NS)),
+            str(last_pid),
+        ]
+        host += ["--file-times", str(self._file_times), "--commands", str(self.commands.seen_as)]
         with (
             tracee.starting(
-                [*host, *options, *(["--sites"] if on_site else [])], log=self._log, preload=PRELOAD
+                [*host, *options, *(["--sites"] if on_site else [])], log=self._log, preload=self.preload
             ) as (wrapper, descriptor),
             self._log.open("ab") as log,
         ):
@@ -134,6 +163,7 @@ class Host:
         self.is_paused, self._signal = False, 0
         self._sockets.close_all()
         self._released.clear()
+        self.commands.abandon()
         if self._sites is not None:
             self._sites.holds.clear()
 
@@ -183,9 +213,10 @@ class Host:
                 raise CutShort(f"{self.name} called {call}, {REMEDY}") from None
 
     def _step(self, tracee: TracedProcess) -> None:
-        signal, self._signal, self._waiting_since_s = self._signal, 0, None
-        released = self._released
-        reply = tracee.step(self._check_wait, signal, released.pop(0) if released else 0)
+        released, requests, self._waiting_since_s = self._released, self.commands.requests, None
+        command, signal = requests.popleft() if requests else (0, self._signal)
+        self._signal = self._signal if command else 0
+        reply = tracee.step(self._check_wait, signal, released.pop(0) if released else 0, command)
         if reply is None:
             raise CutShort(f"the tracer of {self.name} failed: {self._last_line()}")
         if reply.unsupported[0]:
@@ -194,17 +225,23 @@ class Host:
             self._note_unavailable(call_name(reply.unavailable))
         self.after_step()
         if reply.exit_status != RUNNING:
-            self._handle_exit(reply)
-        else:
-            self.wake(1 if released else max(1, tracee.due_us() - self._loop.now_us))
+            self._handle_exit(os.waitstatus_to_exitcode(reply.exit_status))
+            return
+        self.commands.after_step(reply.ended_command, reply.command_status)
+        self.wake(1 if released or requests or self._signal else max(1, tracee.due_us() - self._loop.now_us))
+
+    def exit(self, code: int) -> None:
+        """End a container as if by itself."""
+        running = self._running
+        self._loop.post(0, lambda: self._handle_exit(code) if running and running is self._running else None)
 
     def _note_unavailable(self, name: str) -> None:
         if len(self._unavailable) < UNAVAILABLE_MAX:
             self._unavailable.setdefault(name, self._loop.now_us)
 
-    def _handle_exit(self, reply: Reply) -> None:
+    def _handle_exit(self, code: int) -> None:
         self.kill()
-        self.exit_code = os.waitstatus_to_exitcode(reply.exit_status)
+        self.exit_code = code
         suspects = [
             name for name, at_us in self._unavailable.items() if self._loop.now_us - at_us < SUSPECT_US
         ]

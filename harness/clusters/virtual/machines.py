@@ -1,18 +1,16 @@
-"""The machines of `--cluster virtual`."""
+"""The machines of `--cluster virtual`, with the programs of this machine."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import functools
-import itertools
 import os
 import resource
-import shutil
 import signal
 import socket
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -31,8 +29,8 @@ from splitbrain.harness.clusters.real.machines import (
 )
 from splitbrain.harness.clusters.real.process import describe_exit
 from splitbrain.harness.clusters.tracing import UPTIME_US, current_cpu
-from splitbrain.harness.clusters.virtual import environment, streams
-from splitbrain.harness.clusters.virtual.commands import run_beside
+from splitbrain.harness.clusters.virtual import environment, file_view, streams
+from splitbrain.harness.clusters.virtual.container_view import ContainerView
 from splitbrain.harness.clusters.virtual.disks import VirtualDisk
 from splitbrain.harness.clusters.virtual.file_view import DATA, PRIVATE, FileView
 from splitbrain.harness.clusters.virtual.host import Host
@@ -53,6 +51,7 @@ from splitbrain.harness.systems.node_commands import CommandResult
 from splitbrain.nemesis.linux import backend
 from splitbrain.nemesis.linux.damage import inflict
 from splitbrain.nemesis.linux.tracer import preload_of
+from splitbrain.nemesis.linux.tracer.control import Command
 from splitbrain.nemesis.sites import SiteListener, Visit
 from splitbrain.nemesis.target import Damage, DiskRule, LinkProbe, ProcessState
 
@@ -61,11 +60,14 @@ GO_PROCESSORS = ("1", "1", "1", "2")
 
 
 class VirtualMachines(Machines):
-    """Traced processes of this machine, on simulated links."""
+    """Traced processes of this machine, on simulated links. `servers` are the nodes, and then any other hosts."""
 
+    _private = PRIVATE  # where servers see the harness's files
     poll_s_min = 0.5  # more frequent polls would cost more CPU time than a moderate load
 
-    def __init__(self, plan: Plan, service: Service, directory: Path, tracer: Path) -> None:
+    def __init__(
+        self, plan: Plan, service: Service, directory: Path, tracer: Path, servers: Iterable[str] = ()
+    ) -> None:
         super().__init__(plan, service, directory, backend.choose(backend.parse("")))
         self.loop = SimLoop()  # type: ignore[abstract]  # see `harness.clusters.sim`
         self.traffic = Traffic(self.loop)
@@ -73,47 +75,79 @@ class VirtualMachines(Machines):
         self.links = SimNetwork(self.loop, Streams(plan.seed), replace(plan.network, loss=0.0, duplicate=0.0))
         self.links.observer = functools.partial(udp.record, self.traffic, is_lost=True)
         self.hosts: dict[str, Host] = {}
-        self._addresses = {name: f"10.0.0.{number}" for number, name in enumerate(plan.nodes, start=1)}
+        self._addresses = {
+            name: f"10.0.0.{number}" for number, name in enumerate(servers or plan.nodes, start=1)
+        }
+        self._addresses[CLIENTS] = CLIENTS_ADDRESS
         self.site_listener: SiteListener | None = None
-        self._command_numbers = itertools.count()
+        self._internet = Internet(self.loop, self.links, self.traffic)
         self._tracer = tracer
+        self._assertions: dict[str, Path] = {}  # as each node sees its file
         self._disks: dict[str, VirtualDisk] = {}
-        self._views: dict[str, FileView] = {}
+        self._writers: dict[Path, set[str]] = {}
+        self._views: dict[str, FileView | ContainerView] = {}
         self.epoch_s = int(start_of(plan.config.date).timestamp()) if plan.config.date else EPOCH_S
         self.project = project_of(plan.config.system)
         self.keeps_all_data = plan.until_s is not None and not masking.known()
         self._resources = contextlib.ExitStack()
 
     async def open(self, launch: Launch) -> None:
-        self._create_hosts()
-        for name, node in self.nodes.items():
-            node.ahead_ns = UPTIME_US * 1000
-            await launch(name)
-
-    def _create_hosts(self) -> None:
-        resources = self._resources
-        resources.enter_context(_on_one_cpu())
-        directory = scratch.make(self.plan.config.cluster)
-        resources.callback(shutil.rmtree, directory, ignore_errors=True)
+        self._resources.enter_context(_on_one_cpu())
+        directory = scratch.make(self.plan.config.cluster).resolve()
+        self._resources.callback(scratch.remove_tree, directory)
+        self._resources.callback(self._save_data)
         self._file_times = directory / "file-times"
         self._file_times.touch()
-        internet = Internet(self.loop, self.links, self.traffic)
-        addresses = self._addresses | {CLIENTS: CLIENTS_ADDRESS}
-        for name, address in addresses.items():
-            interface = Interface(internet, name, address, SimClock(self.loop, self.epoch_s))
-            self.hosts[name] = Host(
-                interface, tracer=self._tracer, streams=Streams(self.plan.seed), log=self.log_file(name)
-            )
-            resources.callback(self.hosts[name].terminate)
-            self.log_file(name).touch()
-            view = self._views[name] = FileView(directory / name, preload_of(self._tracer))
-            view.describe_machine(name, addresses, self.epoch_s)
-            if name != CLIENTS:
-                self._data_of(name).mkdir(exist_ok=True)
-                view.add_node(self._data_of(name), self.project)
-                self._add_disk(name)
+        self._add_servers(directory)
+        self._add_view(CLIENTS, directory, self._client_names())
+        self._add_host(CLIENTS, PRIVATE)
+        for node in self.nodes.values():
+            node.ahead_ns = UPTIME_US * 1000
+        await self._launch_all(launch)
 
-    def _add_disk(self, node: str) -> None:
+    async def _launch_all(self, launch: Launch) -> None:
+        for name in self.nodes:
+            await launch(name)
+
+    def _client_names(self) -> dict[str, str]:
+        """Return the address of each name that the clients can resolve."""
+        return dict(self._addresses)
+
+    def _add_servers(self, directory: Path) -> None:
+        for name in self.nodes:
+            data = self._data_of(name)
+            data.mkdir(exist_ok=True)
+            self._add_view(name, directory, self._addresses).add_node(data, self.project)
+            self._add_host(name)
+            self._add_disk(name, data, {DATA: data})
+
+    def _add_view(self, name: str, directory: Path, names: Mapping[str, str]) -> FileView:
+        view = self._views[name] = FileView(directory / "hosts" / name, preload_of(self._tracer))
+        view.describe_machine(
+            file_view.machine_files(name, self._addresses[name], self.epoch_s) | file_view.name_files(names)
+        )
+        return view
+
+    def _file_view(self, name: str) -> FileView:
+        view = self._views[name]
+        assert isinstance(view, FileView), "it is no container"
+        return view
+
+    def _add_host(self, name: str, private: Path | None = None) -> Host:
+        commands = (private or self._private) / ".commands"
+        host = self.hosts[name] = Host(
+            Interface(self._internet, name, self._addresses[name], SimClock(self.loop, self.epoch_s)),
+            tracer=self._tracer,
+            streams=Streams(self.plan.seed),
+            log=self.log_file(name),
+            file_times=self._file_times,
+            commands=(self._views[name].real_path(commands), commands),
+        )
+        self._resources.callback(host.terminate)
+        self.log_file(name).touch()
+        return host
+
+    def _add_disk(self, node: str, root: Path, directories: Mapping[Path, Path]) -> None:
         if not self.fuse.is_used:
             return
         _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)  # a journal holds each unsynced file open
@@ -123,14 +157,20 @@ class VirtualMachines(Machines):
             self.plan.config.crash_model == "strict",
         )
         disk = self._disks[node] = VirtualDisk(
-            self.hosts[node], self._data_of(node), rng, is_strict=is_strict
+            self.hosts[node], root, directories, self._writers, rng, is_strict=is_strict
         )
         self.hosts[node].on_disk_call = disk.perform
         self.fuse.attach(node, disk)
 
-    def _options_of(self, host: str) -> list[str]:
-        disk = ["--disk", str(DATA)] if host in self._disks else []
-        return ["--file-times", str(self._file_times), *disk, *self._views[host].options()]
+    def _disk_options(self, host: str) -> list[str]:
+        directories = self._disks[host].directories if host in self._disks else ()
+        return [word for directory in directories for word in ("--disk", str(directory))]
+
+    def finish_installation(self) -> None:
+        """Note that the cluster is ready for the first time."""
+
+    def _save_data(self) -> None:
+        """Bring the nodes' data into the run directory once they have ended, unless it is there anyway."""
 
     def remove(self) -> None:
         self._resources.close()
@@ -151,7 +191,9 @@ class VirtualMachines(Machines):
         host = self.hosts[CLIENTS]
         return streams.HostProcess(
             host,
-            host.start(argv, environment.client_variables(), self._options_of(CLIENTS), has_pipes=True),
+            host.start(
+                argv, environment.client_variables(), self._file_view(CLIENTS).options(), has_pipes=True
+            ),
             LINE_BYTES_MAX,
         )
 
@@ -170,40 +212,36 @@ class VirtualMachines(Machines):
     # -- processes
 
     async def start(self, node: str) -> None:
-        argv, variables = environment.node_launch(self._argv(sys.executable, node, DATA), self._views[node])
-        variables |= self.fuse.environment(DATA) | {
-            SDK_OUTPUT_VARIABLE: self._assertions_file(node, DATA, PRIVATE),
-            "GOMAXPROCS": pick(Streams(self.plan.seed).stream(f"virtual/go/{node}"), GO_PROCESSORS),
-        }
+        view = self._file_view(node)
+        argv, variables = environment.node_launch(self._argv(sys.executable, node, DATA), view)
         self.hosts[node].start(
             argv,
-            variables,
-            [*self._options_of(node), "--directory", str(DATA)],
+            variables | self.fuse.environment(DATA) | self._node_variables(node, DATA),
+            [*view.options(), *self._disk_options(node), "--directory", str(DATA)],
             on_site=self._on_site if self.site_listener else None,
         )
+
+    def _node_variables(self, node: str, data: Path) -> dict[str, str]:
+        self._assertions[node] = Path(self._assertions_file(node, data, self._private))
+        return {
+            SDK_OUTPUT_VARIABLE: str(self._assertions[node]),
+            "GOMAXPROCS": pick(Streams(self.plan.seed).stream(f"virtual/go/{node}"), GO_PROCESSORS),
+        }
 
     def _on_site(self, visit: Visit) -> asyncio.Future[None] | None:
         visit.is_recovering = not self.nodes[visit.node].incarnations[-1].was_ready
         return self.site_listener(visit) if self.site_listener else None
 
     async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
-        view, name = self._views[node], f"command-{next(self._command_numbers)}"
-        argv, variables = environment.node_launch(
-            beside_node(self._argv(sys.executable, node, DATA), command, timeout_s), view
-        )
-        seed = int(Streams(self.plan.seed).stream(f"virtual/{name}").random() * 2**53)
-        errors = self._file_times.with_name(name)
-        guest = Host(self.hosts[node].interface, tracer=self._tracer, streams=Streams(seed), log=errors)
-        self._resources.callback(guest.terminate)
-        options = ["--file-times", str(self._file_times), *view.options(), "--directory", str(DATA)]
-        return await run_beside(
-            self.hosts[node], guest, guest.start(argv, variables, options, has_pipes=True), errors
-        )
+        return await self.hosts[node].commands.run(self._command_beside(node, command, timeout_s))
+
+    def _command_beside(self, node: str, words: Sequence[str], timeout_s: float) -> Command:
+        """Describe a program with the user, the directory and the variables of a node."""
+        argv = beside_node(self._argv(sys.executable, node, DATA), words, timeout_s)
+        return Command(*environment.node_launch(argv, self._file_view(node)), str(DATA))
 
     async def read_assertions(self, node: str) -> bytes:
-        return read_local_assertions(
-            self._views[node].real_path(Path(self._assertions_file(node, DATA, PRIVATE)))
-        )
+        return read_local_assertions(self._views[node].real_path(self._assertions[node]))
 
     async def kill(self, node: str) -> None:
         self.hosts[node].kill()

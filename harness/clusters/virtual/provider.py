@@ -8,11 +8,13 @@ from pathlib import Path
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
 from splitbrain.harness.clusters.base import Cluster
+from splitbrain.harness.clusters.registry import provider_of
 from splitbrain.harness.clusters.tracing import find_tracer
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import Driver
+from splitbrain.harness.systems.tuning import system_of
 
 
 def abilities_for(plan: Plan) -> Collection[str]:
@@ -21,11 +23,20 @@ def abilities_for(plan: Plan) -> Collection[str]:
     return abilities.VIRTUAL
 
 
+def with_nodes(config: Config) -> Config:
+    """Return the configuration with the name of each node of its Compose file."""
+    return provider_of("compose").with_nodes(config)
+
+
 def check(plan: Plan) -> None:
-    """Raise `ConfigError` or `SetupError` if this machine cannot perform the plan."""
+    """Raise `ConfigError` or `SetupError` if this machine cannot perform the plan; unpack its images."""
     if plan.config.via == "lb":
         raise ConfigError("cluster 'virtual' has no load balancer; give --via nodes or --via leader")
     require_tracer()
+    if plan.config.has_containers:
+        from splitbrain.harness.clusters.virtual import containers  # noqa: PLC0415 - loads only on Linux
+
+        containers.check(plan, system_of(plan.config), require_tracer())
 
 
 def examine(config: Config) -> Examination:
@@ -42,6 +53,10 @@ def create(plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
 
     assert system.service is not None, "the registry has checked the driver"
     assert run_dir is not None, "real nodes need a directory"
+    if plan.config.has_containers:
+        from splitbrain.harness.clusters.virtual import containers  # noqa: PLC0415
+
+        return containers.create(plan, system, run_dir, require_tracer())
     return VirtualCluster(
         VirtualMachines(plan, system.service, run_dir, require_tracer()), system.code_files(plan.nodes)
     )

@@ -15,10 +15,10 @@ from splitbrain.nemesis.linux.tracer.symbols import Binary
 
 FRAMES_MAX, SHOWN = 24, 2
 _MAPPING = re.compile(rb"^(\w+)-(\w+) r-xp (\w+) \S+ \d+ +/(.*)$", re.MULTILINE)
-#: The functions of these libraries, and of the standard libraries of Go and Rust, say nothing about the server.
+#: The functions of these libraries, and of the standard libraries of C, Go and Rust, say nothing about the server.
 _LIBRARY = re.compile(r"lib(c|pthread|stdc\+\+|c\+\+)[.-]|ld-")
 _STANDARD = re.compile(
-    r"(syscall|os|io|bufio|net|fmt|log|runtime|internal|crypto|encoding)[./]|golang\.org/x/|std::|core::"
+    r"(syscall|os|io|bufio|net|fmt|log|runtime|internal|crypto|encoding)[./]|golang\.org/x/|std::|core::|__"
 )
 #: Nor does the stack of an interpreter.
 _INTERPRETER = re.compile(r"(lib)?(python|ruby|perl|node\b|jvm|java|nio\b|beam)|.*\.cpython-")

@@ -7,6 +7,7 @@
 #include <sched.h>
 #include <sys/ioctl.h>
 #include <sys/mman.h>
+#include <sys/prctl.h>
 
 /* Later calls fail as on Linux 5.15, so a new kernel adds no way around this table. Programs fall back to older ones.
  */
@@ -19,6 +20,9 @@
 #endif
 #ifndef SYS_openat2
 #define SYS_openat2 437
+#endif
+#ifndef SYS_faccessat2
+#define SYS_faccessat2 439
 #endif
 #ifndef CLONE_NEWTIME
 #define CLONE_NEWTIME 0x80
@@ -135,11 +139,11 @@ static const struct call_type table[] = {
     CALL(msync,             ON_HOST,  perform_msync, .only_if = {HAS_ANY(3, MS_SYNC)}),
 
     /* The times of files. */
-    CALL(stat,              ON_HOST,  perform_on_file, .leave = leave_stat, .data = 2),
-    CALL(lstat,             ON_HOST,  perform_on_file, .leave = leave_stat, .data = 2),
-    CALL(fstat,             ON_HOST,  perform_on_file, .leave = leave_stat, .data = 2),
-    CALL(newfstatat,        ON_HOST,  perform_on_file, .leave = leave_stat, .data = 3),
-    CALL(statx,             ON_HOST,  perform_on_file, .leave = leave_statx, .data = 5),
+    CALL(stat,              ON_HOST,  perform_on_file, .leave = leave_stat, .path = 1, .data = 2),
+    CALL(lstat,             ON_HOST,  perform_on_file, .leave = leave_stat, .path = 1, .data = 2),
+    CALL(fstat,             ON_HOST,  perform_on_file, .leave = leave_stat, .directory = 1, .data = 2),
+    CALL(newfstatat,        ON_HOST,  perform_on_file, .leave = leave_stat, PATH_AT, .data = 3),
+    CALL(statx,             ON_HOST,  perform_on_file, .leave = leave_statx, PATH_AT, .data = 5),
     CALL(open,              ON_HOST,  perform_on_name, .leave = leave_open, .path = 1, .file_flags = 2,
                                       .only_if = {CHANGES_FILE(2)}),
     CALL(openat,            ON_HOST,  perform_on_name, .leave = leave_open, PATH_AT, .file_flags = 3,
@@ -168,15 +172,39 @@ static const struct call_type table[] = {
     CALL(chmod,             ON_HOST,  perform_on_file, .leave = leave_chmod, .path = 1),
     CALL(fchmod,            ON_HOST,  perform_on_file, .leave = leave_chmod, .directory = 1),
     CALL(fchmodat,          ON_HOST,  perform_on_file, .leave = leave_chmod, PATH_AT),
-    CALL(chown,             ON_HOST,  perform_on_file, .leave = leave_chmod, .path = 1),
-    CALL(lchown,            ON_HOST,  perform_on_file, .leave = leave_chmod, .is_on_link = true, .path = 1),
-    CALL(fchown,            ON_HOST,  perform_on_file, .leave = leave_chmod, .directory = 1),
-    CALL(fchownat,          ON_HOST,  perform_on_file, .leave = leave_chmod, PATH_AT, .flags = 5),
+    CALL(chown,             ON_HOST,  perform_chown, .leave = leave_chmod, .path = 1, .data = 2),
+    CALL(lchown,            ON_HOST,  perform_chown, .leave = leave_chmod, .is_on_link = true, .path = 1, .data = 2),
+    CALL(fchown,            ON_HOST,  perform_chown, .leave = leave_chmod, .directory = 1, .data = 2),
+    CALL(fchownat,          ON_HOST,  perform_chown, .leave = leave_chmod, PATH_AT, .data = 3, .flags = 5),
     CALL(utime,             ON_HOST,  perform_on_file, .leave = leave_utime, .path = 1, .data = 2),
     CALL(utimes,            ON_HOST,  perform_on_file, .leave = leave_utime, .path = 1, .data = 2),
     CALL(futimesat,         ON_HOST,  perform_on_file, .leave = leave_utime, PATH_AT, .data = 3),
     CALL(utimensat,         ON_HOST,  perform_on_file, .leave = leave_utime, PATH_AT, .data = 3, .flags = 4,
                                       .unit = TIMESPEC),
+
+    /* Users and permissions. These rows replace earlier ones for the same calls. */
+    CALL(open,              IN_IMAGE, perform_on_name, .leave = leave_open, .path = 1, .file_flags = 2),
+    CALL(openat,            IN_IMAGE, perform_on_name, .leave = leave_open, PATH_AT, .file_flags = 3),
+    CALL(access,            IN_IMAGE, perform_access, .path = 1, .data = 2),
+    CALL(faccessat,         IN_IMAGE, perform_access, PATH_AT, .data = 3),
+    CALL(faccessat2,        IN_IMAGE, perform_access, PATH_AT, .data = 3, .flags = 4),
+    CALL(getuid,            IN_IMAGE, perform_getid),
+    CALL(getgid,            IN_IMAGE, perform_getid, .is_on_group = true),
+    CALL(geteuid,           IN_IMAGE, perform_geteid),
+    CALL(getegid,           IN_IMAGE, perform_geteid, .is_on_group = true),
+    CALL(getresuid,         IN_IMAGE, perform_getresid),
+    CALL(getresgid,         IN_IMAGE, perform_getresid, .is_on_group = true),
+    CALL(setuid,            IN_IMAGE, perform_setid),
+    CALL(setgid,            IN_IMAGE, perform_setid, .is_on_group = true),
+    CALL(setreuid,          IN_IMAGE, perform_setreid),
+    CALL(setregid,          IN_IMAGE, perform_setreid, .is_on_group = true),
+    CALL(setresuid,         IN_IMAGE, perform_setresid),
+    CALL(setresgid,         IN_IMAGE, perform_setresid, .is_on_group = true),
+    CALL(setfsuid,          IN_IMAGE, perform_setfsid),
+    CALL(setfsgid,          IN_IMAGE, perform_setfsid, .is_on_group = true),
+    CALL(getgroups,         IN_IMAGE, perform_getgroups),
+    CALL(setgroups,         IN_IMAGE, perform_setgroups),
+    CALL(prctl,             IN_IMAGE, perform_keepcaps, .only_if = {EQUALS(1, PR_SET_KEEPCAPS)}),
 
     /* Processes and signals. */
     CALL(wait4,             ALWAYS,   perform_wait, .flags = 3, .data = 4),
@@ -224,7 +252,8 @@ static const struct call_type *by_number[LAST_KNOWN_CALL + 1];
 
 void index_calls(void) {
   for (const struct call_type *type = table; type < table + COUNT(table); type++)
-    if (type->scope != (is_host ? OFF_HOST : ON_HOST)) by_number[type->number] = type;
+    if (type->scope == IN_IMAGE ? is_container : type->scope != (is_host ? OFF_HOST : ON_HOST))
+      by_number[type->number] = type;
 }
 
 const struct call_type *find_call_type(unsigned long long number) {

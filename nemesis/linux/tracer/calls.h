@@ -20,7 +20,7 @@ enum wait { WAIT_OVER, WAIT_PARKED, WAIT_EXPIRED, WAIT_IN_KERNEL };
 /* Evaluates a call that has a timeout. It has completed the call if it returns WAIT_OVER. */
 typedef enum wait wait_handler(struct thread *thread);
 
-enum scope { ALWAYS, ON_HOST, OFF_HOST };
+enum scope { ALWAYS, ON_HOST, OFF_HOST, IN_IMAGE };
 enum unit { MILLISECONDS, TIMESPEC, TIMEVAL };
 enum layout { BUFFER, VECTOR, MESSAGE, MESSAGES };
 
@@ -61,6 +61,9 @@ struct call_type {
 
   /* Calls that send a signal. */
   position receiver, signal;
+
+  /* Calls on IDs. */
+  bool is_on_group;
 };
 
 /* calls.c */
@@ -171,7 +174,8 @@ struct location {
 };
 
 /* disk.c */
-extern const char *disk_directory;
+void add_disk_directory(const char *path);
+bool has_disk(void);
 bool begin_disk_change(struct thread *thread);
 void end_disk_change(struct thread *thread, int64_t result);
 void report_creation(struct thread *thread, struct location at);
@@ -183,7 +187,25 @@ struct location locate_argument(struct thread *thread, position directory, posit
 struct location locate(struct thread *thread);
 void read_string(pid_t tid, uint64_t address, char *into, size_t space);
 struct stat named_file(struct thread *thread);
+bool is_log(const struct stat *file);
 int open_flags(struct thread *thread);
 call_handler perform_on_file, perform_on_name;
 leave_handler leave_stat, leave_statx, leave_open, leave_create, leave_remove, leave_link, leave_resize, leave_chmod,
     leave_utime, leave_unix_bind;
+
+/* identities.c */
+void parse_identity(char *text, struct identity *identity);
+void reset_identity_at_exec(struct identity *identity);
+bool is_in_group(const struct identity *identity, uint32_t group);
+call_handler perform_getid, perform_geteid, perform_getresid, perform_setid, perform_setreid, perform_setresid,
+    perform_setfsid, perform_getgroups, perform_setgroups, perform_keepcaps;
+leave_handler leave_peer_credentials;
+
+/* owners.c */
+struct owner {
+  uint32_t user, group;
+};
+struct owner owner_of(const struct thread *thread, const char *path, mode_t mode);
+void assign_owner(const struct thread *thread, struct location at);
+bool deny_call(struct thread *thread);
+call_handler perform_chown, perform_access;

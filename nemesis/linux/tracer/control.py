@@ -6,8 +6,8 @@ import enum
 import os
 import socket
 import struct
-from collections.abc import Callable
-from typing import NamedTuple, Protocol
+from collections.abc import Callable, Mapping, Sequence
+from typing import Literal, NamedTuple, Protocol
 
 import msgspec
 
@@ -22,7 +22,7 @@ IS_STEADY, IS_EMPTY, LINGERS = 0x1000, 0x4000, 0x8000
 #: The inode of a socket, its state, the events that have occurred anew, and the size of the input that follows.
 CHANGE = struct.Struct("=IHHI")
 _HEADER = struct.Struct("=8q")
-_REPLY = struct.Struct("=8x5q64s64s")
+_REPLY = struct.Struct("=8x7q64s64s")
 _SOCKET_CALL = struct.Struct("=8x9q")
 _SITE = struct.Struct("=8x3q")
 _DISK_CALL = struct.Struct("=8x4q16s")
@@ -38,6 +38,8 @@ class Reply(NamedTuple):
     exit_status: int
     connections: int
     preemptions: int
+    ended_command: int
+    command_status: int
     unsupported: bytes
     unavailable: bytes
 
@@ -145,6 +147,7 @@ class DiskCall(NamedTuple):
         size: of a write; the new size of a file; the result, at an `end`; or the duration of a sync, in nanoseconds.
         flags: of `renameat2` or `fallocate`.
         name: a change such as `write`, which an `end` follows unless it is failed; or `sync`, `sync all` or `mmap`.
+        path: begins with one character for its directory, counted from `0` in the order of the options `--disk`.
         source: the old path of a rename, or the path of a descriptor in /proc.
     """
 
@@ -171,6 +174,31 @@ class Sites(Protocol):
         """Take the stack of the thread that is held."""
 
 
+CommandKind = Literal["server", "first", "visitor"]
+
+
+class Command(NamedTuple):
+    """A program to start on a running host; see `commands.c`.
+
+    Attributes:
+        identity: in a container, its user, its group and any further groups.
+        kind: a `server`; the `first` process of a container without an init; or a `visitor`, which has no sites.
+    """
+
+    words: Sequence[str]
+    variables: Mapping[str, str]
+    directory: str
+    identity: Sequence[int] = (0, 0)
+    kind: CommandKind = "visitor"
+
+    def encode(self, output: str = "", errors: str = "") -> bytes:
+        """Return its file. Without paths for them, its output and errors go to the host's log."""
+        pairs = [f"{name}={value}" for name, value in self.variables.items()]
+        texts = [self.kind, self.directory, output, errors, " ".join(map(str, self.identity))]
+        texts += [str(len(self.words)), *self.words, str(len(pairs)), *pairs]
+        return b"".join(os.fsencode(text).partition(b"\0")[0] + b"\0" for text in texts)
+
+
 class Control:
     """A control socket. The tracer inherits `tracer_end`, which the caller then closes."""
 
@@ -191,13 +219,14 @@ class Control:
         on_wait: Callable[[], object],
         signal: int = 0,
         released_tid: int = 0,
+        command: int = 0,
     ) -> Reply | None:
         """Run the program until it is idle; return None if the tracer has ended.
 
         `on_wait` is called every `WAIT_US` of a long step, and ends the wait by raising an exception.
         """
         try:
-            self._send((monotonic_ns, wall_offset_ns, signal, released_tid, 0, 0))
+            self._send((monotonic_ns, wall_offset_ns, signal, released_tid, command, 0))
             while True:
                 try:
                     size = self._socket.recv_into(self._buffer)

@@ -1,4 +1,4 @@
-/* Reports each change of a host's data directory to the simulator, which keeps the journal for a power loss.
+/* Reports each change of a host's data directory or volumes to the simulator, which keeps the journal for a power loss.
  *
  * The simulator learns of a change before and after the kernel makes it, and no other thread runs in between. It may
  * fail the call, or hold the thread afterwards.
@@ -13,18 +13,42 @@
 #include <string.h>
 #include <sys/mman.h>
 
-const char *disk_directory;
+#define DIRECTORIES_MAX 64
 
-static bool is_on_disk(const char *path) {
-  size_t length = strlen(disk_directory);
-  return strncmp(path, disk_directory, length) == 0 && (path[length] == '/' || path[length] == '\0');
+static struct {
+  char *path;
+  size_t length;
+} directories[DIRECTORIES_MAX];
+static int directory_count;
+
+/* The path may have symbolic links, as /var/run in many images. */
+void add_disk_directory(const char *path) {
+  errno = E2BIG;
+  char *real = directory_count < DIRECTORIES_MAX ? realpath(path, NULL) : NULL;
+  if (real == NULL) fail("follow the changes of a directory");
+  directories[directory_count].path = real;
+  directories[directory_count++].length = strlen(real);
 }
 
-/* The next two return whether the file is in the data directory. */
+bool has_disk(void) { return directory_count > 0; }
+
+/* Replaces the start of a path with the number of its directory, of which a later one may be inside an earlier one. */
+static bool move_to_disk(char *path) {
+  for (int i = directory_count - 1; i >= 0; i--) {
+    size_t length = directories[i].length;
+    if (strncmp(path, directories[i].path, length) != 0 || (path[length] != '/' && path[length] != '\0')) continue;
+    memmove(path + 1, path + length, strlen(path + length) + 1);
+    *path = '0' + i;
+    return true;
+  }
+  return false;
+}
+
+/* The next two return whether the file is in one of these directories. */
 
 static bool describe_descriptor(struct thread *thread, int descriptor, struct disk_call *call) {
   snprintf(call->source, sizeof call->source, "/proc/%d/fd/%d", thread->tid, descriptor);
-  return readlink(call->source, call->path, sizeof call->path - 1) > 0 && is_on_disk(call->path);
+  return readlink(call->source, call->path, sizeof call->path - 1) > 0 && move_to_disk(call->path);
 }
 
 static bool describe_name(struct location at, bool follows_link, char path[PATH_MAX]) {
@@ -33,7 +57,7 @@ static bool describe_name(struct location at, bool follows_link, char path[PATH_
     if (realpath(dirname(parent.path), path) == NULL) return false;
     snprintf(path + strlen(path), PATH_MAX - strlen(path), "/%s", basename(at.path));
   }
-  return is_on_disk(path);
+  return move_to_disk(path);
 }
 
 static bool describe_write(struct thread *thread, struct disk_call *call) {
@@ -82,7 +106,7 @@ static int64_t consult(struct thread *thread, struct disk_call *call) {
 
 /* Before a call is performed. Returns whether the simulator has failed it. */
 bool begin_disk_change(struct thread *thread) {
-  const char *effect = disk_directory != NULL && !thread->call.is_retry ? effect_of(thread) : NULL;
+  const char *effect = has_disk() && !thread->call.is_retry ? effect_of(thread) : NULL;
   if (effect == NULL || strcmp(effect, "sync") == 0) return false;
   struct disk_call call = {0};
   if (!describe_change(thread, effect, &call)) return false;
@@ -99,13 +123,12 @@ void end_disk_change(struct thread *thread, int64_t result) {
 /* For a name that a call has created as a side effect. */
 void report_creation(struct thread *thread, struct location at) {
   struct disk_call call = {.name = "link"};
-  if (disk_directory != NULL && describe_name(at, false, call.path) && consult(thread, &call) == 0)
-    end_disk_change(thread, 0);
+  if (has_disk() && describe_name(at, false, call.path) && consult(thread, &call) == 0) end_disk_change(thread, 0);
 }
 
 /* Returns whether the simulator takes over a sync. It then holds the thread, and may replace the result. */
 bool sync_disk(struct thread *thread, int64_t *result) {
-  if (disk_directory == NULL) return false;
+  if (!has_disk()) return false;
   struct disk_call call = {.name = "sync", .size = draw_sync_ns()};
   unsigned number = thread->call.type->number;
   if (number == SYS_sync || number == SYS_syncfs) strcpy(call.name, "sync all");
@@ -120,7 +143,7 @@ void perform_mmap(struct thread *thread) {
   int protection = arg(thread, 3), flags = arg(thread, 4), descriptor = arg(thread, 5);
   struct disk_call call = {.name = "mmap"};
   thread->call.is_file_access = true;
-  if (disk_directory != NULL && protection & PROT_WRITE && !(flags & MAP_ANONYMOUS) &&
+  if (has_disk() && protection & PROT_WRITE && !(flags & MAP_ANONYMOUS) &&
       describe_descriptor(thread, descriptor, &call))
     consult(thread, &call);
 }

@@ -60,7 +60,7 @@ void perform_call(struct thread *thread) {
   struct call *call = &thread->call;
   call->type = find_call_type(call->regs.orig_rax);
   if (call->type == NULL) complete_call(thread, -ENOSYS); /* a filter of the program asks for a tracer */
-  else if (!begin_disk_change(thread)) call->type->perform(thread);
+  else if (!deny_call(thread) && !begin_disk_change(thread)) call->type->perform(thread);
   if (!call->is_retry && !call->is_file_access) charge(thread, CALL_NS);
   call->is_pending = call->is_retry = thread->state == PARKED;
   thread->restart_deadline_ns = NEVER;

@@ -47,10 +47,11 @@ void start_file_times(int64_t wall_ns) {
 
 /* Returns the slot of a file, or the free one where it belongs. */
 static struct slot *slot_of(const struct stat *file) {
-  uint64_t group = (file->st_ino / NEIGHBOURS + file->st_dev) * 0x9e3779b97f4a7c15 >> 40;
+  dev_t device = lasting_device(file->st_dev);
+  uint64_t group = (file->st_ino / NEIGHBOURS + device) * 0x9e3779b97f4a7c15 >> 40;
   for (uint64_t at = group * NEIGHBOURS + file->st_ino % NEIGHBOURS;; at += NEIGHBOURS + 1) {
     struct slot *slot = table->slots + at % SLOTS;
-    if (slot->device == 0 || (slot->device == file->st_dev && slot->inode == file->st_ino)) return slot;
+    if (slot->device == 0 || (slot->device == device && slot->inode == file->st_ino)) return slot;
   }
 }
 
@@ -80,7 +81,7 @@ struct file_times *stamp_file(const struct stat *file, enum file_change change) 
       report_unsupported("open to change more than a million files");
       return NULL;
     }
-    *slot = (struct slot){file->st_dev, file->st_ino, initial_times(file)};
+    *slot = (struct slot){lasting_device(file->st_dev), file->st_ino, initial_times(file)};
   }
   struct file_times *times = &slot->times;
   times->changed = to_timespec(clocks->now_ns + clocks->wall_offset_ns);

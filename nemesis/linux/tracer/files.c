@@ -62,10 +62,17 @@ static void stamp_parent(struct location at) {
   if (stat(dirname(at.path), &directory) == 0) stamp_file(&directory, FILE_CONTENT);
 }
 
-static void stamp_creation(struct location at) {
+static void stamp_creation(const struct thread *thread, struct location at) {
   struct stat file;
+  assign_owner(thread, at);
   if (lstat(at.path, &file) == 0) stamp_file(&file, FILE_CREATION);
   stamp_parent(at);
+}
+
+bool is_log(const struct stat *file) {
+  static struct stat log;
+  if (log.st_mode == 0 && fstat(STDERR_FILENO, &log) != 0) return false;
+  return file->st_ino == log.st_ino && file->st_dev == log.st_dev;
 }
 
 static int64_t leave_on_success(struct thread *thread, int64_t result) {
@@ -79,7 +86,10 @@ void perform_on_file(struct thread *thread) {
 
 /* For a call that may change which file a name refers to. */
 void perform_on_name(struct thread *thread) {
+  position flags = thread->call.type->file_flags;
   thread->call.file = named_file(thread);
+  /* A server's output is usually a pipe, which `> /dev/stderr` does not empty. */
+  if (flags != 0 && is_log(&thread->call.file)) replace_arg(thread, flags, (arg(thread, flags) & ~O_TRUNC) | O_APPEND);
   perform_on_file(thread);
 }
 
@@ -93,6 +103,11 @@ int64_t leave_stat(struct thread *thread, int64_t result) {
   file.st_atim = times.accessed;
   file.st_mtim = times.modified;
   file.st_ctim = times.changed;
+  if (is_container) {
+    struct owner owner = owner_of(thread, locate(thread).path, file.st_mode);
+    file.st_uid = owner.user;
+    file.st_gid = owner.group;
+  }
   write_memory(thread->tid, output, &file, sizeof file);
   return result;
 }
@@ -117,6 +132,11 @@ int64_t leave_statx(struct thread *thread, int64_t result) {
   file.stx_mtime = to_timestamp(times.modified);
   file.stx_ctime = to_timestamp(times.changed);
   file.stx_btime = to_timestamp(times.created);
+  if (is_container) {
+    struct owner owner = owner_of(thread, locate(thread).path, file.stx_mode);
+    file.stx_uid = owner.user;
+    file.stx_gid = owner.group;
+  }
   write_memory(thread->tid, output, &file, sizeof file);
   return result;
 }
@@ -125,7 +145,7 @@ int64_t leave_statx(struct thread *thread, int64_t result) {
 
 int open_flags(struct thread *thread) {
   const struct call_type *type = thread->call.type;
-  int flags = type->number == SYS_creat ? O_CREAT | O_TRUNC : arg(thread, type->file_flags);
+  int flags = type->number == SYS_creat ? O_WRONLY | O_CREAT | O_TRUNC : arg(thread, type->file_flags);
   if (type->data != 0) read_memory(thread->tid, arg(thread, type->data), &flags, sizeof flags);
   return flags;
 }
@@ -135,14 +155,14 @@ int64_t leave_open(struct thread *thread, int64_t result) {
   struct stat file;
   if (!stat_descriptor(thread, result, &file) || !S_ISREG(file.st_mode)) return result;
   bool is_new_name = flags & O_CREAT && thread->call.file.st_mode == 0;
-  if (is_new_name) stamp_parent(locate_open_file(thread->tid, result));
+  if (is_new_name) stamp_creation(thread, locate_open_file(thread->tid, result));
   if (is_new_name || (flags & O_TMPFILE) == O_TMPFILE) stamp_file(&file, FILE_CREATION);
   else if (flags & O_TRUNC) stamp_file(&file, FILE_CONTENT);
   return result;
 }
 
 int64_t leave_create(struct thread *thread, int64_t result) {
-  stamp_creation(locate(thread));
+  stamp_creation(thread, locate(thread));
   return result;
 }
 
@@ -156,7 +176,7 @@ int64_t leave_unix_bind(struct thread *thread, int64_t result) {
     return result;
   if (given.address.sun_family != AF_UNIX || given.address.sun_path[0] == '\0') return result;
   struct location at = locate_name(thread->tid, AT_FDCWD, given.address.sun_path);
-  stamp_creation(at);
+  stamp_creation(thread, at);
   report_creation(thread, at);
   return result;
 }

@@ -2,6 +2,7 @@
  * network stack that leads nowhere, so that nothing that escapes sockets.c can reach the real network. */
 #include "virtual_time.h"
 
+#include <errno.h>
 #include <fcntl.h>
 #include <sched.h>
 #include <signal.h>
@@ -23,7 +24,7 @@ bool write_setting(const char *path, const char *text) {
 }
 
 static void create_namespaces(void) {
-  if (unshare(NAMESPACES) == 0) return;
+  if (!is_container && unshare(NAMESPACES) == 0) return;
   char users[32], groups[32];
   snprintf(users, sizeof users, "0 %u 1", geteuid());
   snprintf(groups, sizeof groups, "0 %u 1", getegid());
@@ -53,5 +54,10 @@ void become_host(const char *name, const char *address, const char *last_pid) {
 }
 
 void mount_over(const char *source, const char *target) {
-  if (mount(source, target, NULL, MS_BIND | MS_REC, NULL) != 0) fail("mount a file in its namespace");
+  if (mount(source, target, NULL, MS_BIND | MS_REC, NULL) == 0) return;
+  int error = errno;
+  char action[256];
+  snprintf(action, sizeof action, "mount %s in its namespace", target);
+  errno = error;
+  fail(action);
 }

@@ -6,7 +6,12 @@
  *   --host NAME ADDRESS SYNC_LATENCY_NS LAST_PID   make the program a host of a virtual cluster
  *   --file-times FILE                              on such a host, keep the times of files in this table
  *   --sites                                        on such a host, report the sites of failpoints
- *   --disk PATH                                    on such a host, report the changes of this directory
+ *   --disk PATH                                    on such a host, report the changes of this directory; repeatable
+ *   --commands DIRECTORY                           on such a host, start the commands that are described there
+ *   --container                                    before --host: make it a container, which needs no PROGRAM
+ *   --image DIRECTORY                              in a container, replace all files with those of an image
+ *   --create PATH                                  in a container, create a directory and its parents
+ *   --read-only PATH                               in a container, protect a mount
  *   --mount SOURCE TARGET                          on such a host, replace a file or a directory
  *   --preload LIBRARY                              add to LD_PRELOAD, for the program alone
  *   --directory PATH                               change to this directory
@@ -27,6 +32,7 @@
 
 pid_t root;
 bool is_host;
+static const char *preloaded;
 
 /* Kills and reaps all processes, so that none stays a zombie in a container without an init, and then exits. */
 void shut_down(int status) {
@@ -37,7 +43,7 @@ void shut_down(int status) {
   int event;
   for (pid_t tid; (tid = waitpid(-1, &event, __WALL)) > 0 || errno == EINTR;)
     if (tid > 0 && WIFSTOPPED(event)) kill(tid, SIGKILL); /* it was created meanwhile */
-  reply.exec_errno = *exec_errno;
+  reply.exec_errno = root != 0 ? *exec_errno : 0;
   reply.exit_status = status;
   send_reply();
   exit_like(status);
@@ -52,15 +58,12 @@ static void prepend_to_variable(const char *name, const char *item) {
   free(value);
 }
 
-static void preload(const char *library) {
-  char alias[64];
-  if (strpbrk(library, " :") != NULL) { /* the loader splits the variable at these */
-    snprintf(alias, sizeof alias, "/proc/%d/fd/%d", getpid(), open(library, O_RDONLY | O_CLOEXEC));
-    library = alias;
-  }
-  prepend_to_variable("LD_PRELOAD", library);
-  /* These checks of a sanitized program would reject a preload and a tracer. */
-  prepend_to_variable("ASAN_OPTIONS", "verify_asan_link_order=0:detect_leaks=0");
+static void choose_preload(const char *library) {
+  static char alias[64];
+  preloaded = library;
+  if (strpbrk(library, " :") == NULL) return; /* the loader splits the variable at these */
+  snprintf(alias, sizeof alias, "/proc/%d/fd/%d", getpid(), open(library, O_RDONLY | O_CLOEXEC));
+  preloaded = alias;
 }
 
 /* Returns the command line of the program. */
@@ -81,18 +84,33 @@ static char **apply_options(char **words, char **end) {
       has_sites = true;
       words++;
     } else if (end - words > 1 && is_host && strcmp(*words, "--disk") == 0) {
-      disk_directory = words[1];
+      add_disk_directory(words[1]);
+      words += 2;
+    } else if (end - words > 1 && is_host && strcmp(*words, "--commands") == 0) {
+      command_directory = words[1];
+      words += 2;
+    } else if (end - words > 0 && strcmp(*words, "--container") == 0) {
+      is_container = true;
+      words++;
+    } else if (end - words > 1 && is_host && is_container && strcmp(*words, "--image") == 0) {
+      enter_image(words[1]);
+      words += 2;
+    } else if (end - words > 1 && is_host && is_container && strcmp(*words, "--create") == 0) {
+      make_directories(words[1]);
+      words += 2;
+    } else if (end - words > 1 && is_host && is_container && strcmp(*words, "--read-only") == 0) {
+      make_read_only(words[1]);
       words += 2;
     } else if (end - words > 2 && is_host && strcmp(*words, "--mount") == 0) {
-      mount_over(words[1], words[2]);
+      (is_container ? mount_into_image : mount_over)(words[1], words[2]);
       words += 3;
     } else if (end - words > 1 && strcmp(*words, "--directory") == 0) {
       if (chdir(words[1]) != 0) fail("enter the program's directory");
       words += 2;
     } else if (end - words > 1 && strcmp(*words, "--preload") == 0) {
-      preload(words[1]);
+      choose_preload(words[1]);
       words += 2;
-    } else if (end - words > 1 && strcmp(*words, "--") == 0) {
+    } else if (end - words > (is_container ? 0 : 1) && strcmp(*words, "--") == 0) {
       return words + 1;
     } else {
       errno = EINVAL;
@@ -114,7 +132,12 @@ static void reset_inherited_state(void) {
   for (int number = 1; number < NSIG; number++) signal(number, SIG_DFL);
 }
 
-static void prepare_program(void) {
+void prepare_program(void) {
+  if (preloaded != NULL) {
+    prepend_to_variable("LD_PRELOAD", preloaded);
+    /* These checks of a sanitized program would reject a preload and a tracer. */
+    prepend_to_variable("ASAN_OPTIONS", "verify_asan_link_order=0:detect_leaks=0");
+  }
   reset_inherited_state();
   personality(ADDR_NO_RANDOMIZE);    /* where that is forbidden, addresses stay random */
   prctl(PR_SET_TSC, PR_TSC_SIGSEGV); /* for `emulate_counter` */
@@ -123,6 +146,7 @@ static void prepare_program(void) {
 
 int main(int argc, char **argv) {
   char **program = apply_options(argv + (argc < 4 ? argc : 4), argv + argc);
+  if (is_container) detach_machine();
   open_control(atoi(argv[1]));
   seed_streams(strtoull(argv[2], NULL, 10));
   timer_latency_ns = atoll(argv[3]);
@@ -137,15 +161,15 @@ int main(int argc, char **argv) {
   }
   index_calls();
   create_vdso();
-  root = start_traced(program, prepare_program, PTRACE_O_TRACEVFORKDONE);
+  if (!is_container) root = start_traced(program, prepare_program, PTRACE_O_TRACEVFORKDONE);
   close(STDIN_FILENO);
-  close(STDOUT_FILENO);
+  dup2(STDERR_FILENO, STDOUT_FILENO); /* scripts in containers log to /proc/1/fd/1 */
   struct rlimit files;
   if (getrlimit(RLIMIT_NOFILE, &files) == 0) setrlimit(RLIMIT_NOFILE, &(struct rlimit){files.rlim_max, files.rlim_max});
   prctl(PR_SET_TIMERSLACK, 1);
   prctl(PR_SET_CHILD_SUBREAPER, 1);
   signal(SIGPIPE, SIG_IGN);
-  find_or_add_thread(root);
+  if (!is_container) find_or_add_thread(root);
   do {
     step(&request);
   } while (send_reply() && receive_request(&request));

@@ -66,6 +66,7 @@ static void on_exec(struct thread *thread) {
   if (caller != NULL && caller != thread) forget(caller);
   clear_call(thread);
   forget_timers(thread->pid, true);
+  reset_identity_at_exec(&thread->identity);
   thread->deadline_ns = NEVER;
   registers regs;
   if (is_host && trace(PTRACE_GETREGS, thread->tid, 0, &regs) && regs.cs != CODE_SEGMENT_64) {
@@ -78,6 +79,8 @@ static void on_exec(struct thread *thread) {
 
 static void inherit(struct thread *child, const struct thread *parent) {
   child->affinity = parent->affinity;
+  child->identity = parent->identity;
+  child->is_visitor = parent->is_visitor;
   child->may_have_signal = parent->may_have_signal;
 }
 
@@ -120,15 +123,14 @@ static bool handle_event(pid_t wanted, int flags) {
   int status;
   pid_t tid = waitpid(wanted, &status, __WALL | flags);
   if (tid < 0 && errno == ECHILD && wanted != ANY_THREAD) return handle_event(ANY_THREAD, flags); /* exec renamed it */
-  if (tid < 0 && errno != EINTR) fail("wait for the program");
+  if (tid < 0 && errno != EINTR && (errno != ECHILD || thread_count > 0)) fail("wait for the program");
   if (tid <= 0) return false;
   if (WIFSTOPPED(status)) {
     on_stop(find_or_add_thread(tid), status >> 16, WSTOPSIG(status));
-  } else if (tid == root) {
+  } else {
     if (find_thread(tid) != NULL) forget(find_thread(tid));
-    shut_down(status);
-  } else if (find_thread(tid) != NULL) {
-    forget(find_thread(tid));
+    if (tid == root) shut_down(status);
+    note_exit(tid, status);
   }
   return true;
 }
@@ -368,16 +370,23 @@ static void set_wall_clock(int64_t offset_ns) {
 /* Lets no other thread run before the simulator has acted. */
 void end_step(void) { step_end_ns = 0; }
 
+static void send_signal(int64_t command, int signal) {
+  if (command != 0) signal_command(command, signal);
+  for (int i = 0; i < thread_count && command == 0; i++)
+    if (threads[i]->tid == threads[i]->pid) kill(threads[i]->pid, signal);
+  expect_signal(0, signal);
+}
+
 void step(const struct request *request) {
   if (clocks->now_ns < request->monotonic_ns) clocks->now_ns = request->monotonic_ns;
   if (clocks->wall_offset_ns != request->wall_offset_ns) set_wall_clock(request->wall_offset_ns);
   rekey_streams(request->monotonic_ns);
   step_end_ns = request->monotonic_ns + STEP_NS;
-  for (int i = 0; i < thread_count && request->signal != 0; i++)
-    if (threads[i]->tid == threads[i]->pid) kill(threads[i]->pid, request->signal);
-  expect_signal(0, request->signal);
+  if (request->signal != 0) send_signal(request->command, request->signal);
+  else if (request->command != 0) start_command(request->command);
   release(request->released_tid);
   while (handle_event(ANY_THREAD, WNOHANG)) {} /* something outside may have woken or killed a thread */
   while (next_timer_ns() < request->monotonic_ns) fire_next_timer(); /* the kernel's timers ran during a pause */
   while (advance(request->monotonic_ns + LEAD_NS)) {}
+  report_ended_command();
 }

@@ -42,18 +42,16 @@ static bool add_path(struct site *site, struct thread *thread, position at) {
 }
 
 static bool add_descriptor(struct site *site, struct thread *thread) {
-  static struct stat log;
   struct stat file;
   char link[64], path[PATH_MAX] = "";
   int descriptor = arg(thread, 1);
-  if (!stat_descriptor(thread, descriptor, &file) || (log.st_mode == 0 && fstat(STDERR_FILENO, &log) != 0))
-    return false;
+  if (!stat_descriptor(thread, descriptor, &file)) return false;
   if (socket_of(&file) != NULL) {
     site->socket = socket_of(&file)->inode;
     strcpy(site->text, "send");
     return true;
   }
-  if (file.st_ino == log.st_ino && file.st_dev == log.st_dev) {
+  if (is_log(&file)) {
     strcpy(site->text, "log");
     return true;
   }
@@ -100,7 +98,9 @@ static void send_stack(const struct thread *thread) {
 /* Before a pending call is performed. Returns whether the thread is held. */
 bool hold_at_site(struct thread *thread) {
   struct call *call = &thread->call;
-  if (!has_sites || call->has_reported_site || (call->type = find_call_type(call->regs.orig_rax)) == NULL) return false;
+  if (!has_sites || thread->is_visitor || call->has_reported_site ||
+      (call->type = find_call_type(call->regs.orig_rax)) == NULL)
+    return false;
   call->has_reported_site = true;
   const char *effect = effect_of(thread);
   if (effect == NULL) return false;

@@ -173,7 +173,10 @@ void perform_getsockopt(struct thread *thread) {
   int descriptor = arg(thread, 1), level = arg(thread, 2), name = arg(thread, 3);
   uint64_t output = arg(thread, 4), size_address = arg(thread, 5);
   uint32_t space;
-  if (!find_socket(thread, descriptor)) return;
+  if (!find_socket(thread, descriptor)) {
+    if (is_container && level == SOL_SOCKET && name == SO_PEERCRED) stop_after_call(thread, leave_peer_credentials);
+    return;
+  }
   if (!read_memory(thread->tid, size_address, &space, sizeof space)) return complete_call(thread, -EFAULT);
   struct socket_result option = forward(thread, (struct socket_call){GET_OPTION, .first = level, .second = name});
   if (option.payload.iov_len > space) option.payload.iov_len = space;

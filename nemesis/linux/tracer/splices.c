@@ -14,7 +14,7 @@ static void leave_to_kernel(struct thread *thread, int output) {
   if (copy < 0) return;
   const struct call_type *type = thread->call.type;
   if (fstat(copy, &file) != 0 || !S_ISREG(file.st_mode)) perform_blocking(thread);
-  else if (disk_directory == NULL || type->number == SYS_sendfile) perform_file_write(thread, copy, &file);
+  else if (!has_disk() || type->number == SYS_sendfile) perform_file_write(thread, copy, &file);
   else fail_as_unavailable(thread, type->name, type->number == SYS_splice ? EINVAL : ENOSYS); /* disk.c cannot follow */
   close(copy);
 }

@@ -52,7 +52,8 @@ void attach(pid_t pid, int extra_options) {
 
 pid_t start_traced(char **argv, void (*prepare)(void), int extra_options) {
   int attached[2];
-  exec_errno = mmap(NULL, sizeof *exec_errno, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
+  if (exec_errno == NULL)
+    exec_errno = mmap(NULL, sizeof *exec_errno, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
   if (exec_errno == MAP_FAILED || pipe2(attached, O_CLOEXEC) != 0) fail("prepare the program's start");
   pid_t child = fork();
   if (child < 0) fail("fork");

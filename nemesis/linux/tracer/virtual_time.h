@@ -18,7 +18,8 @@
  *   (`fail_as_unavailable`), or ends the run (`reject_call`). None is accepted and ignored.
  *
  *   A program that is a host of a virtual cluster also gets namespaces (host.c), simulated sockets (sockets.h), and
- *   file times on its own clock (file_times.c).
+ *   file times on its own clock (file_times.c). The simulator can start further programs there (commands.c). A
+ *   container is a host with the files of an image (container.c) and emulated users (identities.c, owners.c).
  */
 #pragma once
 #include "tracee.h"
@@ -38,8 +39,9 @@
 
 struct request {
   int64_t monotonic_ns, wall_offset_ns;
-  int64_t signal;       /* to send to all processes first, or 0 */
+  int64_t signal;       /* to send first, or 0 */
   int64_t released_tid; /* a thread that is held and may continue, or 0 */
+  int64_t command;      /* the command that gets the signal, or without one is started; 0 stands for all processes */
 };
 
 /* A call with an effect outside its process, which a thread is about to make. */
@@ -58,12 +60,13 @@ struct disk_call {
 
 struct reply {
   int64_t message;
-  int64_t deadline_ns;  /* of the next timeout, on the monotonic clock; or NEVER */
-  int64_t exec_errno;   /* why the program could not be started, or 0 */
-  int64_t exit_status;  /* as from waitpid, or -1 while the program runs */
-  int64_t connections;  /* how often it connected a real socket: whatever it talks to runs on real time */
-  int64_t preemptions;  /* how often a thread was switched at a point that the seed did not determine */
-  char unsupported[64]; /* a call that cannot be simulated */
+  int64_t deadline_ns; /* of the next timeout, on the monotonic clock; or NEVER */
+  int64_t exec_errno;  /* why the program could not be started, or 0 */
+  int64_t exit_status; /* as from waitpid, or -1 while the program runs */
+  int64_t connections; /* how often it connected a real socket: whatever it talks to runs on real time */
+  int64_t preemptions; /* how often a thread was switched at a point that the seed did not determine */
+  int64_t ended_command, command_status; /* a command that has ended, or 0 */
+  char unsupported[64];                  /* a call that cannot be simulated */
   char unavailable[64]; /* a call that failed as on a kernel without it; most programs then use another */
 };
 
@@ -128,6 +131,18 @@ struct watch {
   struct socket *socket; /* if it is a simulated one */
 };
 
+#define GROUPS_MAX 64
+
+/* The users and groups of a thread in a container. Elsewhere they are all 0, and are not used. */
+struct identity {
+  struct ids {
+    uint32_t real, effective, saved, files;
+  } user, group;
+  uint32_t groups[GROUPS_MAX];
+  int group_count;
+  bool keeps_capabilities;
+};
+
 struct thread {
   pid_t tid, pid, virtual_pid;
   int stat_fd, pid_fd;
@@ -135,7 +150,9 @@ struct thread {
   struct call call;
   struct spin spin;
   struct activity activity;
+  struct identity identity;
   int pending_signal;
+  bool is_visitor;             /* it belongs to a command that is no part of the server, so it has no sites */
   bool is_interrupted;         /* its last stop was caused by the tracer alone */
   bool may_have_signal;        /* one was sent since it was last seen to have none */
   bool must_suspend;           /* another thread of its process is suspended */
@@ -156,6 +173,23 @@ struct thread {
 extern pid_t root;
 extern bool is_host;
 _Noreturn void shut_down(int status);
+void prepare_program(void);
+
+/* commands.c */
+extern const char *command_directory;
+void start_command(int64_t number);
+void signal_command(int64_t number, int signal);
+void note_exit(pid_t pid, int status);
+void report_ended_command(void);
+
+/* container.c */
+extern bool is_container;
+void enter_image(const char *directory);
+dev_t lasting_device(dev_t device);
+void make_directories(const char *path);
+void mount_into_image(const char *source, const char *target);
+void make_read_only(const char *path);
+void detach_machine(void);
 
 /* control.c */
 extern struct reply reply;

@@ -2,6 +2,7 @@
 
 `tests/linux` compares it with the real kernel. Each module imports only those below it.
 
+dns          the name server of a container
 sockets      a host's table of sockets, and the dispatch of calls
 tcp, udp     the calls on one socket
 ip_socket    what both kinds share: addresses, binding and options

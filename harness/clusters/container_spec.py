@@ -1,0 +1,199 @@
+"""The container of a Compose service, as the output of `compose config` describes it.
+
+The cluster `compose` leaves all this to Docker. A virtual cluster builds the container itself.
+
+>>> spec = container_of({"command": "db --name '$$HOST a'", "volumes": ["data:/data"], "pid": "host"}, {})
+>>> spec.command, spec.mounts[0].kind, spec.unsupported
+(('db', '--name', '$HOST a'), 'volume', ('pid',))
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator, Mapping
+from typing import Any, Literal
+
+import msgspec
+
+_APPLIED = {
+    "build", "command", "configs", "container_name", "depends_on", "deploy", "entrypoint", "env_file", "environment",
+    "expose", "extra_hosts", "group_add", "healthcheck", "hostname", "image", "init", "links", "networks", "ports",
+    "profiles", "read_only", "restart", "scale", "secrets", "stop_grace_period", "stop_signal", "tmpfs", "user",
+    "volumes", "working_dir",
+}  # fmt: skip
+#: These concern the engine, the world outside the deployment, or resources, of which a simulation has no shortage.
+_WITHOUT_EFFECT = {
+    "annotations", "attach", "cpu_count", "cpu_shares", "cpus", "cpuset", "develop", "dns", "dns_opt", "dns_search",
+    "labels", "logging", "mem_limit", "mem_reservation", "memswap_limit", "oom_score_adj", "platform", "pull_policy",
+    "shm_size", "stdin_open", "tty", "ulimits",
+}  # fmt: skip
+_KNOWN = _APPLIED | _WITHOUT_EFFECT
+
+
+class Mount(msgspec.Struct, frozen=True):
+    """A mount of a container.
+
+    Attributes:
+        source: the path of a bind mount, or the name of a volume; "" for an anonymous one.
+        is_filled: a new volume gets the image's files at the target.
+    """
+
+    kind: Literal["bind", "volume", "tmpfs"]
+    source: str
+    target: str
+    is_read_only: bool = False
+    is_filled: bool = True
+
+
+class ContainerSpec(msgspec.Struct, frozen=True):
+    """The settings of a container. An empty value or None stands for that of the image.
+
+    Attributes:
+        is_built: the file says how to build the image.
+        names: by network, the further names of the container there.
+        links: the service for each further name that only this container knows.
+        unsupported: the settings that only Docker can apply.
+    """
+
+    image: str = ""
+    is_built: bool = False
+    entry_point: tuple[str, ...] | None = None
+    command: tuple[str, ...] | None = None
+    environment: dict[str, str] = {}
+    directory: str = ""
+    user: str = ""
+    groups: tuple[str, ...] = ()
+    hostname: str = ""
+    names: dict[str, tuple[str, ...]] = {}
+    links: dict[str, str] = {}
+    extra_hosts: dict[str, str] = {}
+    mounts: tuple[Mount, ...] = ()
+    has_init: bool = False
+    is_read_only: bool = False
+    has_health_check: bool = True
+    stop_signal: str = ""
+    unsupported: tuple[str, ...] = ()
+
+
+def container_of(entry: Mapping[str, Any], document: Mapping[str, Any]) -> ContainerSpec:
+    """Read the entry of a service. The whole document has the volumes, secrets and configs that it names."""
+    entry = unescaped(entry)
+    unsupported = [
+        name for name, value in entry.items() if value and name not in _KNOWN and not name.startswith("x-")
+    ]
+    networks = _as_mapping(entry.get("networks") or ["default"])
+    unsupported += [
+        f"networks.{key}" for one in networks.values() for key in one or () if key.endswith("_address")
+    ]
+    own_names = tuple(filter(None, (entry.get("container_name"), entry.get("hostname"))))
+    health = entry.get("healthcheck") or {}
+    mounts = [*_volumes(entry, document, unsupported), *_files(entry, document, unsupported)]
+    temporaries = entry.get("tmpfs") or ()
+    temporaries = [temporaries] if isinstance(temporaries, str) else temporaries
+    mounts += (Mount("tmpfs", "", text.partition(":")[0]) for text in temporaries)
+    return ContainerSpec(
+        image=entry.get("image") or "",
+        is_built=bool(entry.get("build")),
+        entry_point=_words(entry.get("entrypoint"), "entrypoint", unsupported),
+        command=_words(entry.get("command"), "command", unsupported),
+        environment={
+            name: str(value)
+            for name, value in sorted(_as_mapping(entry.get("environment")).items())
+            if value is not None
+        },
+        directory=entry.get("working_dir") or "",
+        user=str(entry.get("user", "")),
+        groups=tuple(map(str, entry.get("group_add") or ())),
+        hostname=entry.get("hostname") or "",
+        names={name: (*own_names, *((one or {}).get("aliases") or ())) for name, one in networks.items()},
+        links={text.rpartition(":")[2]: text.partition(":")[0] for text in entry.get("links") or ()},
+        extra_hosts=_extra_hosts(entry.get("extra_hosts") or ()),
+        mounts=tuple(mounts),
+        has_init=bool(entry.get("init")),
+        is_read_only=bool(entry.get("read_only")),
+        has_health_check=not health.get("disable") and health.get("test") != ["NONE"],
+        stop_signal=str(entry.get("stop_signal") or ""),
+        unsupported=tuple(dict.fromkeys(unsupported)),
+    )
+
+
+def unescaped(value: Any) -> Any:
+    """Return a part of the output of `compose config`, which writes each `$` twice."""
+    if isinstance(value, Mapping):
+        return {str(name): unescaped(one) for name, one in value.items()}
+    if isinstance(value, list):
+        return list(map(unescaped, value))
+    return value.replace("$$", "$") if isinstance(value, str) else value
+
+
+def _as_mapping(value: Any) -> dict[str, Any]:
+    """Accept a list of `NAME` or `NAME=VALUE` in place of a mapping."""
+    if isinstance(value, Mapping):
+        return dict(value)
+    return {
+        name: text if equals else None for name, equals, text in (one.partition("=") for one in value or ())
+    }
+
+
+def _words(value: Any, name: str, unsupported: list[str]) -> tuple[str, ...] | None:
+    try:
+        return (
+            None
+            if value is None
+            else tuple(shlex.split(value) if isinstance(value, str) else map(str, value))
+        )
+    except ValueError:
+        unsupported.append(f"an unclosed quotation in {name}")
+        return None
+
+
+def _extra_hosts(value: Any) -> dict[str, str]:
+    if isinstance(value, Mapping):
+        return {name: str(address) for name, address in value.items()}
+    pairs = (text.partition("=" if "=" in text else ":") for text in value)
+    return {name: address for name, _, address in pairs}
+
+
+def _volumes(
+    entry: Mapping[str, Any], document: Mapping[str, Any], unsupported: list[str]
+) -> Iterator[Mount]:
+    for given in entry.get("volumes") or ():
+        one = _long_form(given) if isinstance(given, str) else given
+        kind, source, options = one.get("type", "volume"), one.get("source") or "", one.get("volume") or {}
+        declared = (document.get("volumes") or {}).get(source) or {}
+        unsupported += [
+            f"{key} of the volume {source}" for key in ("external", "driver_opts") if declared.get(key)
+        ]
+        if kind not in ("bind", "volume", "tmpfs") or options.get("subpath"):
+            unsupported.append(f"this kind of mount at {one['target']}")
+        else:
+            yield Mount(kind, source, one["target"], bool(one.get("read_only")), not options.get("nocopy"))
+
+
+def _long_form(text: str) -> dict[str, Any]:
+    parts = text.split(":")
+    if len(parts) == 1 or not parts[1].startswith("/"):
+        parts.insert(0, "")
+    source, target, modes = parts[0], parts[1], ",".join(parts[2:]).split(",")
+    kind = "bind" if source.startswith("/") else "volume"
+    return {
+        "type": kind,
+        "source": source,
+        "target": target,
+        "read_only": "ro" in modes,
+        "volume": {"nocopy": "nocopy" in modes},
+    }
+
+
+def _files(entry: Mapping[str, Any], document: Mapping[str, Any], unsupported: list[str]) -> Iterator[Mount]:
+    """Yield the secrets and configs, which Compose mounts from files."""
+    for section, folder in (("secrets", "/run/secrets/"), ("configs", "/")):
+        for given in entry.get(section) or ():
+            one = {"source": given} if isinstance(given, str) else given
+            target = one.get("target") or one["source"]
+            if file := ((document.get(section) or {}).get(one["source"]) or {}).get("file"):
+                yield Mount(
+                    "bind", file, target if target.startswith("/") else folder + target, is_read_only=True
+                )
+            else:
+                unsupported.append(f"{section}.{one['source']} without a file")

@@ -1,0 +1,170 @@
+"""A host of a virtual cluster that runs the programs of an image, as a container does."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import signal
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+from splitbrain.harness.clusters.container_spec import ContainerSpec, Mount
+from splitbrain.harness.clusters.deployment import HealthCheck, health_check_of_image
+from splitbrain.harness.clusters.virtual import container_view
+from splitbrain.harness.clusters.virtual.container_view import ContainerView
+from splitbrain.harness.clusters.virtual.environment import JAVA_OPTIONS
+from splitbrain.harness.clusters.virtual.host import Host
+from splitbrain.harness.clusters.virtual.images import tree
+from splitbrain.harness.clusters.virtual.images.cache import Image
+from splitbrain.harness.config.credentials.masking import mask
+from splitbrain.harness.errors import ConfigError
+from splitbrain.nemesis.linux.programs import PREPARE_TIMEOUT_S, RETRY_PAUSE_S
+from splitbrain.nemesis.linux.tracer.control import Command, CommandKind
+from splitbrain.nemesis.sites import SiteListener
+
+DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
+HEALTH_CHARS = 200
+#: A health check runs when its result is needed, but no more often than this.
+HEALTH_INTERVAL_S = 1.0
+
+
+class Blueprint:
+    """The settings of a container, with the defaults of its image. `where` names it in error messages.
+
+    Raises:
+        ConfigError: the image lacks its user, or its signal is unknown.
+    """
+
+    def __init__(
+        self, spec: ContainerSpec, image: Image, where: str, check: HealthCheck | None = None
+    ) -> None:
+        self.spec, self.image = spec, image
+        config = image.config
+        self.directory = spec.directory or config.get("WorkingDir") or "/"
+        self.health_check = health_check_of_image(config, check) if spec.has_health_check else None
+        self.mounts = (
+            *(Mount("volume", "", path) for path in sorted(config.get("Volumes") or ())),
+            *spec.mounts,
+        )
+        # An entry point in the file also discards the image's command.
+        default = () if spec.entry_point is not None else config.get("Cmd") or ()
+        entry_point = spec.entry_point if spec.entry_point is not None else config.get("Entrypoint") or ()
+        self.words = (*entry_point, *(spec.command or default))
+        try:
+            account = tree.find_account(image.root, spec.user or config.get("User") or "")
+            groups = (*account.groups, *(tree.find_group(image.root, name) for name in spec.groups))
+        except LookupError as error:
+            raise ConfigError(f"{where}: the image has {error}; give another user or group") from None
+        self.account = account._replace(groups=groups)
+        self.stop_signal = _signal_named(spec.stop_signal or config.get("StopSignal") or "SIGTERM", where)
+
+    def variables(self, hostname: str) -> dict[str, str]:
+        """Return the environment of its programs."""
+        pairs = (pair.partition("=") for pair in self.image.config.get("Env") or ())
+        defaults = {"PATH": DEFAULT_PATH, "HOSTNAME": hostname, "HOME": self.account.home}
+        variables = defaults | {name: value for name, _, value in pairs} | self.spec.environment
+        return variables | {
+            "JAVA_TOOL_OPTIONS": f"{JAVA_OPTIONS} {variables.get('JAVA_TOOL_OPTIONS', '')}".strip()
+        }
+
+
+def _signal_named(name: str, where: str) -> int:
+    if name.isdecimal() and 0 < int(name) < signal.NSIG:
+        return int(name)
+    if (found := signal.Signals.__members__.get(f"SIG{name.upper().removeprefix('SIG')}")) is None:
+        raise ConfigError(
+            f"{where} has the stop signal {name}, which is not supported; give one such as SIGTERM"
+        )
+    return found
+
+
+class Container:
+    """The programs of one container. The end of any of them ends the container.
+
+    Attributes:
+        variables: those of its programs; the harness may add defaults.
+        on_prepared: called when the commands that prepare the first start have succeeded.
+    """
+
+    def __init__(self, host: Host, view: ContainerView, blueprint: Blueprint) -> None:
+        self.host, self.view, self.blueprint = host, view, blueprint
+        host.hostname, host.preload = blueprint.spec.hostname or host.name, container_view.PRELOAD
+        self.variables = blueprint.variables(host.hostname)
+        self.on_prepared: Callable[[], None] = lambda: None
+        self._numbers: list[int] = []
+        self._task: asyncio.Task[None] | None = None
+        self._health = -math.inf, ""  # when the check last ended, and its problem
+
+    def command(
+        self, words: Sequence[str], directory: str = "", variables: Mapping[str, str] | None = None
+    ) -> Command:
+        """Describe a program with the container's user; by default also with its directory and variables."""
+        blueprint = self.blueprint
+        return Command(
+            words,
+            self.variables | dict(variables or {}),
+            directory or blueprint.directory,
+            blueprint.account.identity,
+        )
+
+    def start(
+        self,
+        programs: Sequence[Command],
+        options: Sequence[str],
+        on_site: SiteListener | None,
+        preparations: Sequence[Command] = (),
+    ) -> None:
+        """Start the container with these options for the tracer, and in it these programs."""
+        protection = ["--read-only", "/"] * self.blueprint.spec.is_read_only
+        mounts = [*self.view.prepare_start(), "--create", self.blueprint.directory, *protection]
+        self.host.start((), {}, [*mounts, *options], on_site=on_site)
+        self._numbers, self._health = [], (-math.inf, "")
+        self._task = asyncio.create_task(self._run(programs, preparations))
+
+    async def _run(self, programs: Sequence[Command], preparations: Sequence[Command]) -> None:
+        commands, loop = self.host.commands, asyncio.get_running_loop()
+        deadline_s = loop.time() + PREPARE_TIMEOUT_S
+        for command in preparations:
+            while code := await commands.start(command)[1]:
+                if loop.time() > deadline_s:
+                    return self.host.exit(code)
+                await asyncio.sleep(RETRY_PAUSE_S)
+        self.on_prepared()
+        kind: CommandKind = "server" if self.blueprint.spec.has_init else "first"
+        exits = dict(commands.start(command._replace(kind=kind)) for command in programs)
+        self._numbers = list(exits)
+        await asyncio.wait(exits.values(), return_when=asyncio.FIRST_COMPLETED)
+        code = next(one.result() for one in exits.values() if one.done())
+        return self.host.exit(code if len(exits) == 1 else code or 1)
+
+    def kill(self) -> None:
+        """Kill all its programs."""
+        if self._task is not None:
+            self._task.cancel()
+        self.host.kill()
+
+    def stop(self) -> None:
+        """Send the stop signal to the programs that it was started with, as `docker stop` does."""
+        for number in self._numbers:
+            self.host.commands.send_signal(number, self.blueprint.stop_signal)
+
+    async def health_problem(self) -> str:
+        """Return why its health check does not pass; "" if it does, or if there is none."""
+        check, loop = self.blueprint.health_check, asyncio.get_running_loop()
+        if check is None:
+            return ""
+        if not self.host.is_running or self.host.is_paused:
+            return "it is not running"
+        if loop.time() >= self._health[0] + min(check.interval_s, HEALTH_INTERVAL_S):
+            try:
+                async with asyncio.timeout(check.timeout_s):
+                    failure = (await self.host.commands.run(self.command(check.command))).failure
+            except TimeoutError:
+                failure = f"no result within {check.timeout_s:g} s"
+            failure = " ".join(mask(failure).split())[:HEALTH_CHARS]
+            self._health = loop.time(), failure and f"its health check failed with {failure}"
+        return self._health[1]
+
+    def give_to_user(self, path: Path) -> None:
+        """Make the container's user the owner of a file that the harness has created."""
+        tree.set_owner(path, self.blueprint.account.user, self.blueprint.account.group)

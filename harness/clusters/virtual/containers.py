@@ -1,0 +1,68 @@
+"""Checks and creates a virtual cluster whose servers come from an image or a Compose file."""
+
+from __future__ import annotations
+
+import functools
+from pathlib import Path
+
+from splitbrain.harness.clusters.real import scratch
+from splitbrain.harness.clusters.tracing import probe
+from splitbrain.harness.clusters.virtual import blueprints
+from splitbrain.harness.clusters.virtual.cluster import VirtualCluster
+from splitbrain.harness.clusters.virtual.container_machines import ContainerMachines, ImageMachines, order_in
+from splitbrain.harness.clusters.virtual.container_view import ContainerView
+from splitbrain.harness.clusters.virtual.deployment_machines import DeploymentMachines
+from splitbrain.harness.errors import ConfigError, SetupError
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.systems.base import Driver
+from splitbrain.nemesis.linux.tracer import preload_of
+
+
+def check(plan: Plan, system: Driver, tracer: Path) -> None:
+    """Unpack the images of a plan; raise `ConfigError` or `SetupError` if it cannot run in them."""
+    config, service = plan.config, system.service
+    assert service is not None, "the registry has checked the driver"
+    for name in ("binaries", "upgrade_to"):
+        if getattr(config, name) is not None:
+            raise ConfigError(
+                f"{name} is set, but the programs come from an image; remove one of them", setting=name
+            )
+    if config.compose_file:
+        blueprint = next(iter(blueprints.of_services(config).values()))
+    else:
+        blueprint, addresses = blueprints.of_image(config, service), dict.fromkeys(plan.nodes, "10.0.0.1")
+        for node in plan.nodes:
+            order_in(blueprint, service.argv("python3", node, addresses, blueprints.DATA, None))
+    if problem := _why_no_container(tracer, blueprint.image.root):
+        raise SetupError(
+            f"cluster 'virtual': {problem}; an image needs Linux 5.12, overlayfs in a user namespace, and extended "
+            "attributes in $TMPDIR (see docs/virtual.md), or use --cluster docker or compose"
+        )
+
+
+@functools.lru_cache(maxsize=16)
+def _why_no_container(tracer: Path, image: Path) -> str:
+    directory = scratch.make("virtual").resolve()
+    try:
+        mounts = ContainerView(directory, image, preload_of(tracer)).prepare_start()
+        return probe(
+            tracer, ["--container", "--host", "probe", "10.0.0.1", "0", "1", *mounts], is_container=True
+        )
+    except OSError as error:
+        return f"{error.filename}: {error.strerror}"
+    finally:
+        scratch.remove_tree(directory)
+
+
+def create(plan: Plan, system: Driver, run_dir: Path, tracer: Path) -> VirtualCluster:
+    """Create the cluster of one run."""
+    config, service = plan.config, system.service
+    assert service is not None, "the registry has checked the driver"
+    machines: ContainerMachines
+    if config.compose_file:
+        found = blueprints.of_services(config)
+        machines = DeploymentMachines(plan, service, run_dir, tracer, found)
+    else:
+        found = {"": blueprints.of_image(config, service)}
+        machines = ImageMachines(plan, service, run_dir, tracer, found[""])
+    return VirtualCluster(machines, system.client_code_files(), blueprints.digests(found, Path(config.store)))

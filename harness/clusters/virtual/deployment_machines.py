@@ -1,0 +1,144 @@
+"""The machines of `--cluster virtual` with a Compose file: its services, started and named as Compose does."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from splitbrain.harness.clusters.compose.project import UP_TIMEOUT_S, deployment_with_nodes
+from splitbrain.harness.clusters.deployment import Condition
+from splitbrain.harness.clusters.real.machines import Launch
+from splitbrain.harness.clusters.real.node import RealNode
+from splitbrain.harness.clusters.real.process import describe_exit
+from splitbrain.harness.clusters.virtual import file_view
+from splitbrain.harness.clusters.virtual.container import Blueprint
+from splitbrain.harness.clusters.virtual.container_machines import ContainerMachines
+from splitbrain.harness.clusters.virtual.net import dns
+from splitbrain.harness.errors import SetupError
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.systems.base import Service
+from splitbrain.nemesis.linux.tracer.control import Command
+
+POLL_S, RESTART_DELAY_S = 0.1, 1.0
+
+
+class DeploymentMachines(ContainerMachines):
+    """A container for each replica of each service. Jobs, and services that are no nodes, get no faults."""
+
+    def __init__(
+        self, plan: Plan, service: Service, directory: Path, tracer: Path, blueprints: Mapping[str, Blueprint]
+    ) -> None:
+        self._deployment = deployment = deployment_with_nodes(Path(str(plan.config.compose_file)), plan.nodes)
+        services = {
+            name: one for one in deployment.services.values() for name in deployment.nodes_of(one.name)
+        }
+        self._services = {node: services[node] for node in plan.nodes} | services
+        by_container = {name: blueprints[one.name] for name, one in self._services.items()}
+        super().__init__(plan, service, directory, tracer, by_container)
+        self.specs |= {node: services[node] for node in plan.nodes}
+
+    # -- names
+
+    def _names_of(self, name: str, network: str) -> tuple[str, ...]:
+        service = self._services[name]
+        return name, service.name, *service.container.names[network]
+
+    def _client_names(self) -> dict[str, str]:
+        names = super()._client_names()
+        for name, service in self._services.items():
+            for network in service.container.names:
+                names = dict.fromkeys(self._names_of(name, network), self._addresses[name]) | names
+        return names
+
+    def _name_files(self, name: str) -> dict[str, str]:
+        host, spec = self.hosts[name], self._services[name].container
+        dns.NameServer(host.interface, functools.partial(self._look_up, name))
+        return file_view.name_files({host.hostname: self._addresses[name], **spec.extra_hosts}, dns.ADDRESS)
+
+    def _look_up(self, asking: str, wanted: str) -> list[str]:
+        """As in Docker, a name stands for the running containers that share a network with the one that asks."""
+        spec = self._services[asking].container
+        wanted = spec.links.get(wanted, wanted).lower()
+        return [
+            self._addresses[name]
+            for name, service in self._services.items()
+            if self.hosts[name].is_running
+            and any(
+                wanted in map(str.lower, self._names_of(name, network))
+                for network in spec.names
+                if network in service.container.names
+            )
+        ]
+
+    # -- starting
+
+    async def _launch_all(self, launch: Launch) -> None:
+        deployment = self._deployment
+        for group in deployment.start_order():
+            for service in group:
+                for needed, condition in deployment.services[service].depends_on.items():
+                    for other in deployment.nodes_of(needed):
+                        await self._wait_for(other, condition, service)
+                for name in deployment.nodes_of(service):
+                    if name in self.nodes:
+                        await launch(name)
+                    else:
+                        self._start_unsupervised(name, 0)
+
+    async def _wait_for(self, name: str, condition: Condition, waiting: str) -> None:
+        host, loop, check = self.hosts[name], self.loop, self._blueprints[name].health_check
+        if condition == "service_started":
+            return
+        is_job, problem = condition == "service_completed_successfully", "it has not finished"
+        if not is_job and check is None:
+            raise SetupError(
+                f"cluster 'virtual': {waiting} waits until {name} is healthy, but that has no health check"
+            )
+        limit_s = (
+            UP_TIMEOUT_S if is_job or check is None else check.start_period_s + self.service.ready_timeout_s
+        )
+        deadline_s = loop.time() + limit_s
+        while loop.time() < deadline_s:
+            if is_job and host.exit_code == 0:
+                return
+            if host.exit_code is not None:
+                problem = f"it ended with {describe_exit(host.exit_code)}"
+                break
+            if not is_job and not (problem := await self.containers[name].health_problem()):
+                return
+            await asyncio.sleep(POLL_S)
+        raise SetupError(
+            f"cluster 'virtual': {waiting} waited for {name}, but {problem}, last output: "
+            f"{RealNode(name, self.log_file(name)).log_tail()}; see the logs in {self.directory / 'nodes'}"
+        )
+
+    def _start_unsupervised(self, name: str, restarts: int) -> None:
+        """Start a container that is no node, and apply its restart policy."""
+        host = self.hosts[name]
+
+        def on_exit() -> None:
+            if self._services[name].restart.restarts(has_failed=host.exit_code != 0, attempts=restarts):
+                self.loop.call_later(RESTART_DELAY_S, self._start_unsupervised, name, restarts + 1)
+
+        host.on_exit = on_exit
+        self._start_container(name, [self._command_beside(name, self._blueprints[name].words, 0)])
+
+    async def start(self, node: str) -> None:
+        self._start_container(node, [self._command_beside(node, self._blueprints[node].words, 0)])
+
+    def _command_beside(self, node: str, words: Sequence[str], timeout_s: float) -> Command:
+        del timeout_s
+        return self.containers[node].command(words)
+
+    async def health_problem(self, node: str) -> str:
+        return await self.containers[node].health_problem()
+
+    def _save_data(self) -> None:
+        if self.keeps_all_data:  # the file may give the services secrets that are not known here
+            super()._save_data()
+
+    def facts(self) -> dict[str, Any]:
+        return super().facts() | {"services": self._deployment.services_of_nodes(self.finished_nodes())}

@@ -1,0 +1,7 @@
+"""Container images as directories, without a container engine. Each module imports only those below it.
+
+cache    finds an image, and unpacks it once
+archive  the files that `docker save` writes
+layers   applies a layer to a directory
+tree     paths, users and owners in an unpacked image
+"""

@@ -1,0 +1,117 @@
+"""Reads the archives that `docker save` and `podman save` write, also if they are compressed."""
+
+from __future__ import annotations
+
+import gzip
+import hashlib
+import io
+import tarfile
+from pathlib import Path
+from typing import IO, Any, NamedTuple, cast
+
+import msgspec
+
+from splitbrain.harness.clusters.virtual.images.layers import LayerError, Unpacker
+
+MANIFEST = "manifest.json"
+DOCUMENT_BYTES_MAX = 16 << 20
+PADDING_BYTES_MAX = 1 << 20  # after the last file of a layer
+GZIP, ZSTD = b"\x1f\x8b", b"\x28\xb5\x2f\xfd"
+
+
+class _Entry(msgspec.Struct, rename="pascal"):
+    config: str
+    layers: list[str]
+    repo_tags: list[str] | None = None
+
+
+class _Layers(msgspec.Struct):
+    diff_ids: list[str]
+
+
+class Description(msgspec.Struct):
+    """The configuration file of an image. `config` has its entry point, variables, user and so on."""
+
+    rootfs: _Layers
+    architecture: str = ""
+    os: str = ""
+    config: dict[str, Any] | None = None
+
+
+class Member(NamedTuple):
+    """An image in an archive. Its digest is that of its configuration file, which Docker shows as the image's ID."""
+
+    digest: str
+    tags: tuple[str, ...]
+    description: Description
+    layers: tuple[str, ...]
+
+
+def members_of(file: Path) -> list[Member]:
+    """List the images of an archive, or raise `ValueError`, `OSError` or an error of decompression."""
+    members = []
+    with tarfile.open(file) as archive:
+        for entry in msgspec.json.decode(_read(archive, MANIFEST), type=list[_Entry]):
+            text = _read(archive, entry.config)
+            digest, description = (
+                hashlib.sha256(text).hexdigest(),
+                msgspec.json.decode(text, type=Description),
+            )
+            members.append(Member(digest, tuple(entry.repo_tags or ()), description, tuple(entry.layers)))
+    return members
+
+
+def unpack(file: Path, member: Member, root: Path) -> int:
+    """Unpack an image into a new directory, and return its size. Each layer must have the digest that it claims."""
+    unpacker = Unpacker(root)
+    with tarfile.open(file) as archive:
+        for name, expected in zip(member.layers, member.description.rootfs.diff_ids, strict=True):
+            layer = _DigestReader(_uncompressed(_open(archive, name)))
+            unpacker.apply(cast("IO[bytes]", layer))
+            layer.read(PADDING_BYTES_MAX)
+            if f"sha256:{layer.digest.hexdigest()}" != expected:
+                raise LayerError(f"the layer {name} does not have the digest that the image lists")
+    unpacker.finish()
+    return unpacker.size_bytes
+
+
+def full_name(name: str) -> str:
+    """Return the name of an image without the default registry, and with the default tag.
+
+    >>> full_name("docker.io/library/postgres"), full_name("registry:5000/db"), full_name("db:1")
+    ('postgres:latest', 'registry:5000/db:latest', 'db:1')
+    """
+    name = name.removeprefix("docker.io/").removeprefix("library/").removeprefix("localhost/")
+    return name if ":" in name.rpartition("/")[2] else f"{name}:latest"
+
+
+class _DigestReader:
+    def __init__(self, source: IO[bytes] | io.BufferedIOBase) -> None:
+        self._source, self.digest = source, hashlib.sha256()
+
+    def read(self, size: int) -> bytes:
+        data = self._source.read(size)
+        self.digest.update(data)
+        return data
+
+
+def _open(archive: tarfile.TarFile, name: str) -> IO[bytes]:
+    try:
+        content = archive.extractfile(name)
+    except (KeyError, RecursionError):  # the latter for links in a cycle
+        content = None
+    if content is None:
+        raise LayerError(f"it has no file {name}")
+    return content
+
+
+def _read(archive: tarfile.TarFile, name: str) -> bytes:
+    return _open(archive, name).read(DOCUMENT_BYTES_MAX)
+
+
+def _uncompressed(layer: IO[bytes]) -> IO[bytes] | io.BufferedIOBase:
+    start = layer.read(len(ZSTD))
+    layer.seek(0)
+    if start == ZSTD:
+        raise LayerError("a layer is compressed with zstd, which is not supported")
+    return gzip.GzipFile(fileobj=layer) if start.startswith(GZIP) else layer

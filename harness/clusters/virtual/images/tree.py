@@ -1,0 +1,88 @@
+"""An unpacked image: its paths as a container resolves them, its users, and the owners of its files."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import struct
+from pathlib import Path, PurePosixPath
+from typing import NamedTuple
+
+#: An ordinary user cannot give files away, so the tracer reads their owners here (`nemesis/linux/tracer/owners.c`).
+OWNER_ATTRIBUTE = "user.splitbrain.owner"
+LINKS_MAX = 40
+ACCOUNTS_BYTES_MAX = 16 << 20
+ID_MAX = 2**32 - 2
+
+
+class Account(NamedTuple):
+    """The IDs and the home directory of a container's user."""
+
+    user: int
+    group: int
+    groups: tuple[int, ...] = ()
+    home: str = "/"
+
+    @property
+    def identity(self) -> tuple[int, ...]:
+        """The user, the group, and the supplementary groups, which in Docker include that group."""
+        return self.user, self.group, *dict.fromkeys((self.group, *self.groups))
+
+
+def set_owner(path: Path, user: int, group: int) -> None:
+    """Record the owner of a regular file or a directory."""
+    os.setxattr(path, OWNER_ATTRIBUTE, struct.pack("=II", user, group), follow_symlinks=False)
+
+
+def resolve(root: Path, path: str) -> Path:
+    """Return the file that a path means in a container with this root. No link and no `..` leads outside."""
+    pending, current, links = list(reversed(path.split("/"))), root, 0
+    while pending:
+        name = pending.pop()
+        if name == "..":
+            current = current if current == root else current.parent
+        elif os.path.islink(current / name) and name not in ("", "."):  # noqa: PTH114 - a long name must not raise
+            if (links := links + 1) > LINKS_MAX:
+                raise OSError(f"{path} has too many symbolic links")
+            target = os.readlink(current / name)  # noqa: PTH115 - as text
+            pending += reversed(target.split("/"))
+            current = root if PurePosixPath(target).is_absolute() else current
+        else:
+            current /= name
+    return current
+
+
+def find_account(root: Path, name: str) -> Account:
+    """Look up `USER[:GROUP]` as Docker does, where each is a name or a number; or raise `LookupError`."""
+    user, _, group = name.partition(":")
+    user = user or "0"
+    entry = next((row for row in _table(root, "passwd", 6) if user in (row[0], row[2])), None)
+    if entry is None and not _is_id(user):
+        raise LookupError(f"no user {user}")
+    entry = entry or ["", "", user, "0", "", "/"]
+    groups = _table(root, "group", 4)
+    if group:
+        return Account(int(entry[2]), find_group(root, group), (), entry[5])
+    further = tuple(int(row[2]) for row in groups if entry[0] and entry[0] in row[3].split(","))
+    return Account(int(entry[2]), int(entry[3]) if _is_id(entry[3]) else 0, further, entry[5])
+
+
+def find_group(root: Path, group: str) -> int:
+    """Look up a group by its name or number, or raise `LookupError`."""
+    found = (
+        group if _is_id(group) else next((row[2] for row in _table(root, "group", 4) if row[0] == group), "")
+    )
+    if not found:
+        raise LookupError(f"no group {group}")
+    return int(found)
+
+
+def _is_id(text: str) -> bool:
+    return text.isascii() and text.isdecimal() and len(text) <= 10 and int(text) <= ID_MAX
+
+
+def _table(root: Path, name: str, fields: int) -> list[list[str]]:
+    with contextlib.suppress(OSError), resolve(root, f"/etc/{name}").open(errors="replace") as file:
+        rows = (line.split(":") for line in file.read(ACCOUNTS_BYTES_MAX).splitlines())
+        return [row for row in rows if len(row) >= fields and _is_id(row[2])]
+    return []

@@ -1,0 +1,61 @@
+"""Writes archives as `docker save` does, without a Docker engine."""
+
+import gzip
+import hashlib
+import io
+import json
+import re
+import shutil
+import subprocess
+import tarfile
+from pathlib import Path
+
+TIME_S = 1_600_000_000
+PASSWD = "root:x:0:0::/root:/bin/sh\napp:x:70:71::/home/app:/bin/sh\n"
+GROUP = "root:x:0:\napp:x:71:\nextra:x:72:app\n"
+
+
+def entry(name, content=None, *, mode=0o755, owner=(0, 0), link=None, hard_link=None):
+    """A regular file; without content, a directory or a link."""
+    info = tarfile.TarInfo(name)
+    info.mode, (info.uid, info.gid), info.mtime = mode, owner, TIME_S
+    if link or hard_link:
+        info.type, info.linkname = tarfile.SYMTYPE if link else tarfile.LNKTYPE, str(link or hard_link)
+    elif content is None:
+        info.type = tarfile.DIRTYPE
+    return info, content.encode() if isinstance(content, str) else content or b""
+
+
+def _tar(entries):
+    buffer = io.BytesIO()
+    with tarfile.open(fileobj=buffer, mode="w") as archive:
+        for info, content in entries:
+            info.size = len(content)
+            archive.addfile(info, io.BytesIO(content))
+    return buffer.getvalue()
+
+
+def write_archive(file, *layers, tag="test:1", compressed=False, description=None, **config):
+    blobs = [_tar(layer) for layer in layers]
+    digests = [f"sha256:{hashlib.sha256(blob).hexdigest()}" for blob in blobs]
+    rootfs = {"type": "layers", "diff_ids": digests}
+    whole = {"architecture": "amd64", "os": "linux", "config": config, "rootfs": rootfs} | (description or {})
+    files = {
+        f"{number}/layer.tar": gzip.compress(one) if compressed else one for number, one in enumerate(blobs)
+    }
+    manifest = [{"Config": "config.json", "RepoTags": [tag], "Layers": list(files)}]
+    files |= {"config.json": json.dumps(whole), "manifest.json": json.dumps(manifest)}
+    Path(file).write_bytes(_tar(entry(name, content) for name, content in files.items()))
+    return file
+
+
+def accounts():
+    return [entry("etc/passwd", PASSWD, mode=0o644), entry("etc/group", GROUP, mode=0o644)]
+
+
+def programs(*names):
+    """Programs of this machine in /bin, with their libraries."""
+    files = {f"bin/{Path(name).name}": shutil.which(name) for name in names}
+    listing = subprocess.run(["ldd", *files.values()], capture_output=True, text=True, check=False).stdout
+    files |= {path[1:]: path for path in re.findall(r"(/\S+) \(", listing)}
+    return [entry(name, Path(path).read_bytes()) for name, path in files.items()]

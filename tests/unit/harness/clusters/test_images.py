@@ -1,0 +1,142 @@
+"""Images are unpacked as Docker would, and a hostile or damaged archive changes nothing outside the cache."""
+
+import gzip
+import os
+import struct
+import sys
+
+import pytest
+
+from splitbrain.harness.errors import ConfigError
+from tests.support.image_archives import TIME_S, accounts, entry, write_archive
+
+if sys.platform != "linux":
+    pytest.skip("images need Linux", allow_module_level=True)
+
+from splitbrain.harness.clusters.virtual.images import cache, layers, tree
+
+
+@pytest.fixture
+def unpack(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
+    monkeypatch.setattr(cache, "_locks", {})
+    numbers = iter(range(100))
+    yield lambda *given, **options: cache.from_archive(
+        write_archive(tmp_path / f"{next(numbers)}.tar", *given, **options)
+    )
+    for descriptor in cache._locks.values():
+        os.close(descriptor)
+
+
+def listing(root):
+    return {str(path.relative_to(root)) for path in root.rglob("*")} - {"dev", "proc", "sys"}
+
+
+@pytest.mark.parametrize("compressed", [False, True])
+def test_later_layers_replace_and_hide_files(unpack, compressed):
+    first = [
+        entry("a/old", "1"),
+        entry("a/sub/old", "1"),
+        entry("b/gone", "1"),
+        entry("c/x", "1"),
+        entry("d", "1"),
+    ]
+    second = [
+        entry("a/sub/new", "2"),
+        entry("a/.wh..wh..opq", ""),
+        entry(".wh.b", ""),
+        entry("c", "2"),
+        entry("d"),
+    ]
+    root = unpack(first, second, compressed=compressed).root
+    assert listing(root) == {"a", "a/sub", "a/sub/new", "c", "d"}
+    assert ((root / "c").read_text(), (root / "d").is_dir()) == ("2", True)
+
+
+def test_owners_modes_and_times_are_kept_without_setuid(unpack):
+    root = unpack([entry("d", mode=0o500, owner=(70, 71)), entry("d/f", "", mode=0o4750, owner=(5, 6))]).root
+    found = [(one.stat().st_mode & 0o7777, one.stat().st_mtime) for one in (root / "d", root / "d/f")]
+    assert found == [(0o500, TIME_S), (0o750, TIME_S)]
+    assert struct.unpack("=II", os.getxattr(root / "d", tree.OWNER_ATTRIBUTE)) == (70, 71)
+
+
+def test_no_name_or_link_leads_outside(unpack, tmp_path):
+    outside = tmp_path / "outside"
+    outside.mkdir(mode=0o750)
+    (outside / "kept").write_text("kept")
+    first = [
+        entry("was-directory", mode=0o777),
+        entry("absolute", link=outside),
+        entry("up", link="../" * 20),
+    ]
+    second = [
+        entry("../../../escaped", "x"),
+        entry("absolute/kept", "x"),
+        entry(f"up{outside}/new", "x"),
+        entry("absolute/.wh.kept", ""),
+        entry("was-directory", link=outside),
+        entry("file", link=outside / "kept"),
+        entry("file", "x"),
+        entry("etc", link=outside),
+    ]
+    root = unpack(first, second).root
+    assert {path.name: path.read_text() for path in outside.iterdir()} == {"kept": "kept"}
+    assert (outside.stat().st_mode & 0o777, (root / "escaped").exists()) == (0o750, True)
+    with pytest.raises(ConfigError, match="cannot be read"):
+        unpack([entry("link", hard_link=outside / "kept")])
+    assert (outside / "kept").stat().st_nlink == 1
+
+
+@pytest.mark.parametrize(
+    ("layer", "options", "message"),
+    [
+        ([entry("a", link="a"), entry("a/b", "")], {}, "too many symbolic links"),
+        ([entry(".wh...", "")], {}, "no valid whiteout"),
+        ([entry("a", "x" * 2000)], {}, "more than"),
+        ([], {"description": {"rootfs": {"diff_ids": ["sha256:0"]}}}, "does not have the digest"),
+        ([], {"description": {"architecture": "arm64"}}, "linux/arm64"),
+    ],
+)
+def test_a_bad_image_is_rejected_and_leaves_nothing(unpack, tmp_path, monkeypatch, layer, options, message):
+    monkeypatch.setattr(layers, "BYTES_MAX", 1000)
+    with pytest.raises(ConfigError, match=message):
+        unpack(layer, **options)
+    assert [path.name for path in (tmp_path / "cache/splitbrain/images").iterdir()] == ["lock"]
+
+
+@pytest.mark.usefixtures("unpack")
+def test_a_file_that_is_no_whole_archive_is_named(tmp_path):
+    whole = write_archive(tmp_path / "whole.tar", [entry("a", os.urandom(50_000))]).read_bytes()
+    for name, content in {
+        "empty": b"",
+        "text": b"FROM x\n",
+        "cut": whole[:30_000],
+        "gz": gzip.compress(whole)[:999],
+    }.items():
+        (tmp_path / name).write_bytes(content)
+    for name in ("empty", "text", "cut", "gz", "missing"):
+        with pytest.raises(ConfigError, match=f"archive .*{name} cannot be read"):
+            cache.from_archive(tmp_path / name)
+    assert cache.from_archive(tmp_path / "whole.tar", ["docker.io/library/test:1"]).root.is_dir()
+    with pytest.raises(ConfigError, match="has test:1; write it with: docker save -o FILE other"):
+        cache.from_archive(tmp_path / "whole.tar", ["other"])
+
+
+def test_an_image_is_unpacked_once_and_the_oldest_unused_one_is_removed(unpack, monkeypatch):
+    monkeypatch.setattr(cache, "CACHE_BYTES_MAX", 150)
+    used, unused = (unpack([entry("a", text * 60)]) for text in "ab")
+    inode = (used.root / "a").stat().st_ino
+    os.close(cache._locks.pop(unused.root.parent))
+    os.utime(used.root.with_name(cache.RECORD), (1, 1))
+    os.utime(unused.root.with_name(cache.RECORD), (2, 2))
+    unpack([entry("a", "c" * 100)])
+    assert not unused.root.exists()
+    assert (unpack([entry("a", "a" * 60)]).root / "a").stat().st_ino == inode
+
+
+def test_users_are_looked_up_as_docker_does(unpack):
+    root = unpack(accounts()).root
+    identities = {name: tree.find_account(root, name).identity for name in ("", "app", "70:extra", "9")}
+    assert identities == {"": (0, 0, 0), "app": (70, 71, 71, 72), "70:extra": (70, 72, 72), "9": (9, 0, 0)}
+    with pytest.raises(LookupError, match="no user nobody"):
+        tree.find_account(root, "nobody")
