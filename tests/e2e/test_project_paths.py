@@ -24,6 +24,7 @@ SHAPES = [
     {"cluster": "local", "system": "{}:Db", "workload": "{}:Load", "binaries": "{}", "upgrade_to": "{}"},
     {"cluster": "compose", "system": "{}:Db", "compose_file": "{}", "checkers": "{}:Check"},
     {"cluster": "ssh", "system": "{}:Db", "ssh_key": "{}", "ssh_known_hosts": "{}"},
+    {"cluster": "virtual", "system": "{}:Db", "image": "{}"},
     {"scenario": "{}:test", "fault_plan": "{}"},
 ]
 
@@ -41,7 +42,9 @@ def random_project(rng, project, shape):
     """Write a project, and return its settings file and the relative path of each input."""
     file = project / rng.choice(["", "ci", "a b/c"]) / "run.toml"
     inputs = {
-        name: Path(rng.choice(["", "ci", "build/größe"]), f"{name}.py") for name in shape if name != "cluster"
+        name: Path(rng.choice(["", "ci", "build/größe"]), "db.tar" if name == "image" else f"{name}.py")
+        for name in shape
+        if name != "cluster"
     }
     lines = []
     for name, form in shape.items():

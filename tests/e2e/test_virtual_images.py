@@ -1,12 +1,16 @@
 """`--cluster virtual --image`, with archives that need no Docker engine."""
 
 import json
+import os
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
+from splitbrain.harness import plan as plans
+from splitbrain.harness.nightly import corpus
 from tests.support.hosts import output_in_image
 from tests.support.image_archives import accounts, entry, programs, write_archive
 
@@ -115,6 +119,34 @@ def test_a_failure_in_a_scratch_image_is_exact_and_a_replay_names_a_changed_imag
     assert "the image has changed (sha256" in cli("replay", "latest", "--tries", 1, cwd=project).stdout
     moved = cli("replay", "latest", "--cluster", "local", cwd=project)
     assert (moved.returncode, "give one of docker, virtual" in moved.stderr) == (254, True), moved
+
+
+@pytest.mark.long
+def test_a_saved_failure_replays_as_another_user_in_another_directory(run, project, server, tmp_path_factory):
+    write_archive(
+        project / "db.tar",
+        [server, *accounts()],
+        Entrypoint=["server", "in-place"],
+        User="app",
+        WorkingDir="/data",
+    )
+    assert run(site="write(state)").returncode == 1
+    results = json.loads(stored(project, "results.json"))
+    failure = corpus.Failure(
+        suite="s", signature=results["signature"], since="", found_by="", version=corpus.VERSION
+    )
+    saved = corpus.save(
+        project / "failures", failure, plans.read(project / "store/latest/plan.json", allow_code=True)
+    )
+    history, elsewhere = stored(project, "history.jsonl"), tmp_path_factory.mktemp("another") / "directory"
+    shutil.copytree(project, elsewhere, ignore=shutil.ignore_patterns("store", "cache"))
+    (project / "db.tar").unlink()
+    without_privileges = ("unshare", "--user", "--map-user=1000", "--map-group=1000")
+    done = subprocess.run(
+        [*without_privileges, sys.executable, "-m", "splitbrain", "replay", f"failures/{saved.name}"],
+        cwd=elsewhere, env=os.environ | {"XDG_CACHE_HOME": str(elsewhere / "cache")}, capture_output=True, check=False,
+    )  # fmt: skip
+    assert (done.returncode, stored(elsewhere, "history.jsonl")) == (1, history), done
 
 
 def test_an_entry_point_changes_owners_and_drops_privileges(run, project, server):

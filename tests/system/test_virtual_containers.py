@@ -232,7 +232,12 @@ def test_postgresql_survives_power_losses_behind_an_entry_point_that_drops_root(
     own += filter(Path.is_file, Path("/usr/share/postgresql/15").rglob("*"))
     tools = programs("sh", "id", "mkdir", "chown", "chmod", "rm", "setpriv", *map(str, own[:4]))
     files = [entry(str(file), file.read_bytes()) for file in own]
-    files += [entry("start", POSTGRES_ENTRY_POINT), entry("usr/share/zoneinfo"), entry("var/run", link="/run"), *accounts()]
+    files += [
+        entry("start", POSTGRES_ENTRY_POINT),
+        entry("usr/share/zoneinfo"),
+        entry("var/run", link="/run"),
+        *accounts(),
+    ]
     write_archive(
         tmp_path / "postgres.tar", tools, files, Entrypoint=["/start"], Cmd=["postgres", "-c", "listen_addresses=*"],
         Env=[f"PATH={POSTGRES}/bin{os.pathsep}/bin", "PGDATA=/var/lib/data"], Volumes={"/var/lib/data": {}},

@@ -28,6 +28,7 @@ from splitbrain.harness.clusters.virtual.images import archive
 from splitbrain.harness.errors import ConfigError, SetupError
 
 CACHE_BYTES_MAX = 10 << 30
+SAVE_TIMEOUT_S = 1800  # the engine writes the whole archive before it sends any of it
 RECORD, ROOT, PARTIAL = "image.json", "root", "partial"
 _UNREADABLE = (
     ValueError,
@@ -102,9 +103,11 @@ def from_engine(name: str) -> Image:
             if (entry := next(known, None)) and (found := _use(entry)):
                 return found
             file = cache / f"{PARTIAL}.tar"
+            client.api.timeout = SAVE_TIMEOUT_S
             try:
-                _save(image, name, file)
-                return _add(cache, file, archive.members_of(file)[0], image.id)
+                with images.progress(_log, f"unpacking {name}, once"):
+                    _save(image, name, file)
+                    return _add(cache, file, archive.members_of(file)[0], image.id)
             finally:
                 file.unlink(missing_ok=True)
 
