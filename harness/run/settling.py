@@ -21,7 +21,7 @@ from splitbrain.harness.systems.base import Client
 from splitbrain.harness.systems.contract import IS_SETTLED, System, has_operation, operation_of
 
 SETTLE_S = 30.0  # outlasts common retry intervals
-PROGRESS_FACTOR = 3  # the state may keep changing for so many settle times
+PROGRESS_FACTOR = 3  # the state may keep changing for so many settle times, or for as long as the load lasted
 STUCK_FACTOR = 3  # one that reports pending work is judged after so many without any change
 POLL_S = 0.5
 TRIALS = 10  # in one settle time
@@ -54,8 +54,10 @@ class Settling:
             time_s = SETTLE_S if plan.is_application and components.model is None else 0.0
         self.time_s = time_s if plan.final else 0.0
         self._quiet_factor = STUCK_FACTOR if self._has_hook else 1
-        self.bound_s = (PROGRESS_FACTOR + self._quiet_factor) * max(self.time_s, 2 * POLL_S)
-        self._obstacle = "the trial reads did not finish"
+        unit_s = max(self.time_s, 2 * POLL_S)
+        # Workers that were out for most of the run have most of its load still to do.
+        self.bound_s = max(PROGRESS_FACTOR * unit_s, plan.config.time_limit_s) + self._quiet_factor * unit_s
+        self._obstacles: dict[str, str] = {}  # the latest from `is_settled`, and from the trial reads
 
     async def wait(self, final: Sequence[PlannedOp], connect: Callable[[], Client]) -> str:
         """Return "" once the system has settled, or at the bound a message that says why it has not."""
@@ -74,11 +76,12 @@ class Settling:
             await asyncio.wait(tasks)
         for task in done:
             task.result()
+        why = "; ".join(self._obstacles.values()) or "the trial reads did not finish"
         return (
             ""
             if done
             else (
-                f"the system did not settle within {self.bound_s:g} s after all faults were healed ({self._obstacle}); "
+                f"the system did not settle within {self.bound_s:g} s after all faults were healed ({why}); "
                 "if it only needs more time, raise --settle or lower --rate"
             )
         )
@@ -89,13 +92,13 @@ class Settling:
             await asyncio.sleep(POLL_S)
             (answer,) = await _results([PlannedOp(0, 0, IS_SETTLED)], connect)
             streak = streak + 1 if answer is True else 0
-            self._obstacle = f"{IS_SETTLED}: {answer}"
+            self._obstacles[IS_SETTLED] = f"{IS_SETTLED}: {answer}"
         self.is_declared = True
 
     async def _until_unchanged(self, final: Sequence[PlannedOp], connect: Callable[[], Client]) -> None:
         now_s = asyncio.get_running_loop().time
         known: dict[int, object] = {}
-        changed_s = now_s()
+        first_s = changed_s = now_s()
         while True:
             began_s = now_s()
             results = await _results(final, connect)
@@ -103,9 +106,10 @@ class Settling:
                 index: _unordered(one) for index, one in enumerate(results) if not isinstance(one, _Failure)
             }
             if known | seen != known:
-                known, changed_s, self._obstacle = known | seen, now_s(), "its state still changes"
+                known, changed_s = known | seen, now_s()
+                self._obstacles["reads"] = f"its state still changed after {changed_s - first_s:.0f} s"
             elif len(seen) < len(final):
-                self._obstacle = f"a read fails: {results[-1]}"
+                self._obstacles["reads"] = f"a read fails: {results[-1]}"
             elif began_s - changed_s >= self.time_s * self._quiet_factor:
                 return
             await asyncio.sleep(self.time_s / TRIALS)

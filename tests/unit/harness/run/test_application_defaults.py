@@ -1,7 +1,5 @@
 """An application gets the time that it needs to start, to respond and to settle, without any option."""
 
-from unittest import mock
-
 import pytest
 
 import splitbrain
@@ -36,13 +34,24 @@ def test_the_clients_of_an_application_are_patient(adapter, stated, timeout_ms):
 
 
 @pytest.mark.parametrize("adapter", ["Shop", "Declared"])
-@pytest.mark.parametrize(("last_change_s", "is_judged"), [(2.5 * SETTLE_S, True), (3.5 * SETTLE_S, False)])
-def test_work_that_is_stuck_is_judged_even_if_other_work_ended_late(adapter, last_change_s, is_judged):
-    loop, plan = sim_loop.SimLoop(), splitbrain.draw_plan(config_of(adapter, time_limit_s=1), 1)
+@pytest.mark.parametrize(
+    ("load_s", "last_change_s", "is_judged"),
+    [(1, 2.5 * SETTLE_S, True), (1, 3.5 * SETTLE_S, False), (200, 190, True), (200, 210, False)],
+)
+def test_a_backlog_may_take_as_long_as_the_load_or_three_settle_times(
+    adapter, load_s, last_change_s, is_judged
+):
+    config = config_of(adapter, time_limit_s=load_s, rate_hz=2, faults=())
+    loop, plan = sim_loop.SimLoop(), splitbrain.draw_plan(config, 1)
     settling = Settling(plan, resolve(plan.config))
 
-    async def invoke(f, _key, _value):
-        return Outcome("ok", False if f == IS_SETTLED else [min(loop.time(), last_change_s)])
+    class Client:
+        async def invoke(self, f, _key, _value):
+            return Outcome("ok", False if f == IS_SETTLED else [min(loop.time(), last_change_s)])
 
-    problem = sim_loop.run(settling.wait(plan.final, lambda: mock.AsyncMock(invoke=invoke)), loop)
+        async def close(self):
+            pass
+
+    problem = sim_loop.run(settling.wait(plan.final, Client), loop)
     assert (not problem) == is_judged
+    assert is_judged or "its state still changed" in problem
