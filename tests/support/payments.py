@@ -29,6 +29,7 @@ def call(link, *words):
 class Shop(splitbrain.System):
     port, restart_s, mode = 8080, 1, "healthy"
     roles = ("api", "api", "db", "worker")
+    floods = (["yes"],)
 
     def files(self, _node):
         return {"server.py": SERVER.read_text()}
@@ -45,21 +46,22 @@ class Shop(splitbrain.System):
     def elements(self, link, key):
         return call(link, "ledger", key)
 
-    @splitbrain.fault(aim="one", timeout_s=30)
+    @splitbrain.fault(aim="one", timeout_s=60)
     def inspect(self, node):
         assert "settle" in node.run("cat", "journal")
         assert node.run("/usr/bin/python3", "-Sc", CONTROL) == "[]\n"
-        for argv, why in (
-            (["cat", "absent"], "exit code 1: cat: absent"),
-            (["sleep", 9], "within 2 s"),
-            (["yes"], "wrote more"),
+        for argv, timeout_s, why in (
+            (["cat", "absent"], 20, "exit code 1: cat: absent"),
+            (["sleep", 9], 2, "within 2 s"),
+            *((argv, 20, "wrote more") for argv in self.floods),
         ):
-            assert why in failure_of(node, argv)
+            failure = failure_of(node, argv, timeout_s)
+            assert why in failure, failure
 
 
-def failure_of(node, argv):
+def failure_of(node, argv, timeout_s):
     try:
-        node.run(*argv, timeout_s=2)
+        node.run(*argv, timeout_s=timeout_s)
     except CommandFailed as error:
         return str(error)
     return ""
@@ -80,6 +82,7 @@ class Prompt(Shop):
 
 class ThreeNodes(Declared):
     roles = ("api", "db", "worker")
+    floods = (["yes"], ["sh", "-c", "yes >&2"])
 
 
 class Deployed(Declared):

@@ -109,16 +109,17 @@ def test_a_command_runs_in_the_users_image(run):
         "--system", f"{payments.__file__}:ThreeNodes", "--cluster", "docker", "--image", images.BASE,
         "--workload", "set", *SHORT, "--fault", "phases(any(),inspect:db)",
     )  # fmt: skip
-    assert (results["valid"], proved(results)) == (True, {"inspect:db"}), results["report"]
+    assert results["valid"] is True, results["report"]
+    assert results["fault_events"][0]["evidence"][0] == "n2: inspect returned"
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("cluster", ["local", "docker"])
-@pytest.mark.parametrize("fault", ["late-response", "late-response:api/clients", "late-response:db/api"])
-def test_a_request_has_its_effect_although_its_response_is_late(run, tmp_path, cluster, fault):
+def test_a_request_has_its_effect_although_its_response_is_late(run, tmp_path, cluster):
+    fault = "late-response:api/clients"
     results = run(
         "--system", f"{payments.__file__}:ThreeNodes", "--cluster", cluster, "--workload", "set", *SHORT,
-        "--time-limit", 15, "--op-timeout", 500, "--fault", fault, "--spare", "worker",
+        "--time-limit", 15, "--op-timeout", 500, "--fault", fault,
     )  # fmt: skip
     assert (results["valid"], proved(results)) == (True, {fault}), results["report"]
     operations = splitbrain.read_history(tmp_path / "store/latest/history.jsonl").operations

@@ -17,6 +17,7 @@ import functools
 import importlib
 import socket
 import threading
+import time
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path, PurePosixPath
@@ -31,6 +32,7 @@ T = TypeVar("T")
 
 CONNECT_TIMEOUT_S = 10.0
 COMMAND_TIMEOUT_S = 30.0
+OUTPUT_POLL_S = 0.02
 CHANNELS_MAX = 4
 THREADS_MAX = 64
 
@@ -149,13 +151,6 @@ class Pool:
             CommandError: it failed, or took too long.
             SetupError: there is no connection.
         """
-        code, out, error = self.execute(node, command, stdin)
-        if code:
-            raise CommandError(f"{command[:80]!r} on {node} failed: {error.decode(errors='replace').strip()}")
-        return out
-
-    def execute(self, node: str, command: str, stdin: bytes = b"") -> tuple[int, bytes, bytes]:
-        """Like `run`, but return the exit code, the standard output and the standard error."""
         with self._channels[node]:
             channel = self.open_channel(node, command)
             try:
@@ -171,7 +166,32 @@ class Pool:
                 ) from None
             finally:
                 channel.close()
-        return code, out, error
+        if code:
+            raise CommandError(f"{command[:80]!r} on {node} failed: {error.decode(errors='replace').strip()}")
+        return out
+
+    def execute(self, node: str, command: str, timeout_s: float, bytes_max: int) -> tuple[int, bytes, bytes]:
+        """Run a user's command, and return its exit code, standard output and standard error.
+
+        It may be silent for all of `timeout_s`. Once a stream has more than `bytes_max`, it is abandoned with code -1.
+        """
+        out, error = bytearray(), bytearray()
+        with self._channels[node], contextlib.closing(self.open_channel(node, command)) as channel:
+            channel.shutdown_write()
+            deadline_s = time.monotonic() + timeout_s + COMMAND_TIMEOUT_S
+            while max(len(out), len(error)) <= bytes_max:
+                has_ended = channel.closed or (channel.eof_received and channel.exit_status_ready())
+                if channel.recv_ready():
+                    out += channel.recv(1 << 16)
+                elif channel.recv_stderr_ready():
+                    error += channel.recv_stderr(1 << 16)
+                elif has_ended:
+                    return channel.recv_exit_status(), bytes(out), bytes(error)
+                elif time.monotonic() > deadline_s:
+                    raise CommandError(f"a command on {node} took more than {timeout_s:g} s")
+                else:
+                    time.sleep(OUTPUT_POLL_S)
+        return -1, bytes(out), bytes(error)
 
     def ask(self, node: str, command: str, stdin: str = "", *, sudo: str = "") -> bytes:
         """The same by a shell that stays, which takes one round trip; for text.

@@ -24,7 +24,7 @@ from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
 from splitbrain.harness.systems.base import Service
-from splitbrain.harness.systems.node_commands import CommandResult
+from splitbrain.harness.systems.node_commands import OUTPUT_BYTES_MAX, CommandResult
 from splitbrain.nemesis.linux import damage as damages
 from splitbrain.nemesis.linux import disk, power
 from splitbrain.nemesis.linux.backend import Backend
@@ -179,7 +179,7 @@ class SshMachines(Machines):
     async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
         argv = beside_node(self._argv("python3", node, self._data), command, timeout_s)
         line, pool = shlex.join(["env", f"PYTHONPATH={self._site.directory}/code", *argv]), self._site.pool
-        return CommandResult.of(*await pool.call(pool.execute, node, line))
+        return CommandResult.of(*await pool.call(pool.execute, node, line, timeout_s, OUTPUT_BYTES_MAX))
 
     def _environment(self, node: str) -> dict[str, str]:
         site = self._site
