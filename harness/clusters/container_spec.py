@@ -15,6 +15,7 @@ from typing import Any, Literal
 
 import msgspec
 
+SECRETS = "/run/secrets/"
 _APPLIED = {
     "build", "command", "configs", "container_name", "depends_on", "deploy", "entrypoint", "env_file", "environment",
     "expose", "extra_hosts", "group_add", "healthcheck", "hostname", "image", "init", "links", "networks", "ports",
@@ -187,7 +188,7 @@ def _long_form(text: str) -> dict[str, Any]:
 
 def _files(entry: Mapping[str, Any], document: Mapping[str, Any], unsupported: list[str]) -> Iterator[Mount]:
     """Yield the secrets and configs, which Compose mounts from files."""
-    for section, folder in (("secrets", "/run/secrets/"), ("configs", "/")):
+    for section, folder in (("secrets", SECRETS), ("configs", "/")):
         for given in entry.get(section) or ():
             one = {"source": given} if isinstance(given, str) else given
             target = one.get("target") or one["source"]

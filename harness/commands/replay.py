@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import argparse
 import json
-import math
+import shutil
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -19,15 +19,15 @@ from splitbrain.checkers.verdict.text import one_line, one_message
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.commands.run import print_summary, run_with_progress
-from splitbrain.harness.config import durations, flags
+from splitbrain.harness.config import flags
 from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.config.validation import mistakes
-from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, ConfigError
+from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, ConfigError, SetupError
 from splitbrain.harness.nightly.replay import Replay
 from splitbrain.harness.plan import Plan
-from splitbrain.harness.record import divergence, version
+from splitbrain.harness.record import divergence, moments, version
 from splitbrain.harness.record.legacy import same_values
 from splitbrain.harness.record.results import Results, find_results
 from splitbrain.harness.run.execute import Execution
@@ -58,8 +58,13 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "confirm it on real time",
     )  # fmt: skip
     add(
-        "--until", type=durations.in_seconds, metavar="TIME",
-        help="on a virtual cluster, stop at this time of the run, and keep each node's data and logs",
+        "--until", metavar="TIME",
+        help="on a virtual cluster, stop at this time of the run, and keep each node's data and logs. fault:ID and "
+        "op:INDEX stand for the time of a fault or of a history event",
+    )  # fmt: skip
+    add(
+        "--debug", metavar="NODE",
+        help="with --until, open gdb on this node; without a terminal, write its stack traces and a core file",
     )  # fmt: skip
     add(
         "--store", metavar="DIR",
@@ -75,7 +80,12 @@ def main(args: argparse.Namespace) -> int:
     source: Path = unpack.stored(args.run_dir)
     _check_arguments(source, args)
     replay = Replay(
-        source, args.tries, args.cluster, args.until, **flags.options_of(args, ["system_options", "image"])
+        source,
+        args.tries,
+        args.cluster,
+        None if args.until is None else moments.time_of(args.until, source),
+        debugged_node=args.debug,
+        **flags.options_of(args, ["system_options", "image"]),
     )
     plan, saved, is_run = replay.plan, replay.saved, replay.is_run
     original = source.resolve()  # the new run moves the link `latest`
@@ -134,8 +144,12 @@ def _check_arguments(source: Path, args: argparse.Namespace) -> None:
         )
     if args.tries is not None and not 1 <= args.tries <= TRIES_MAX:
         raise ConfigError(f"tries is {args.tries}; give a number from 1 to {TRIES_MAX}")
-    if args.until is not None and not 0 <= args.until < math.inf:
-        raise ConfigError(f"until is {args.until:g}; give a time of the run, such as 4.5s")
+    if args.debug is not None and args.until is None:
+        raise ConfigError(
+            f"--debug {args.debug} needs the time at which to stop; add --until 4.5s, or --until fault:ID"
+        )
+    if args.debug is not None and shutil.which("gdb") is None:
+        raise SetupError("--debug needs gdb, which is not installed; on Debian: apt-get install gdb")
 
 
 def _run(
@@ -185,6 +199,7 @@ def _virtual_notes(
     if execution.plan.until_s is not None:
         kept = "logs, but not their data, which may hold secrets," if masking.known() else "data and logs"
         yield f"stopped at {execution.results.sim_seconds:g} s; the nodes' {kept} are in {execution.run_dir / 'nodes'}"
+        yield from execution.results.facts.get("debugger", ())
 
 
 def _compare(execution: Execution, recorded: bytes) -> tuple[bool, str]:

@@ -91,7 +91,7 @@ def run_with_progress(
     with contextlib.ExitStack() as stack:
         progress = (
             stack.enter_context(LiveProgress(console, plan))
-            if console.is_terminal
+            if console.is_terminal and plan.debugged_node is None  # gdb needs the terminal
             else PlainProgress(console, plan)
         )
         return (subject or subject_of(plan.config)).execute(plan, run_dir, progress)

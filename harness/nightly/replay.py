@@ -57,6 +57,7 @@ class Replay:
         until_s: the time at which to stop.
         system_options: options to set in addition to the plan's, or in their place.
         image: an image or an archive in place of the plan's.
+        debugged_node: the node to debug at `until_s`.
 
     Attributes:
         is_moved: it runs on another kind of cluster than the source did.
@@ -77,6 +78,7 @@ class Replay:
         until_s: float | None = None,
         system_options: Mapping[str, Any] | None = None,
         image: str | None = None,
+        debugged_node: str | None = None,
     ) -> None:
         self.is_run = source.is_dir() and not (source / files.FAILURE).exists()
         plan, self.saved = _read_run(source, cluster) if self.is_run else _read_plan(source)
@@ -95,7 +97,13 @@ class Replay:
                 f"--until needs a virtual cluster, and this run is on cluster {plan.config.cluster!r}; remove --until, "
                 "or first reproduce the run with --cluster virtual"
             )
-        self.plan = self._next_plan = single_run.prepare(replace(plan, until_s=until_s))
+        if debugged_node not in (None, *plan.nodes):
+            raise ConfigError(
+                f"debug is {debugged_node!r}, which is no node; give one of {', '.join(plan.nodes)}"
+            )
+        self.plan = self._next_plan = single_run.prepare(
+            replace(plan, until_s=until_s, debugged_node=debugged_node)
+        )
         self._is_deterministic = plan.config.repeats_itself
         is_exact = self.is_run and self._is_deterministic and not system_options
         self._stops_early = tries is None

@@ -61,6 +61,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
             the same keys when the system falls behind.
         reads_every_node: whether the final reads cover only the keys that were used, and are repeated on each node.
         until_s: on a virtual cluster, the time at which the run stops and keeps the nodes' data, or None.
+        debugged_node: the node that is handed to a debugger at that time, or None.
         suite_options: in a saved failure, the names of the system options that its suite set; the seed drew the rest.
         is_application: whether the system was taken for an application, with roles that depend on each other.
     """
@@ -81,6 +82,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     until_s: float | None = None
     suite_options: tuple[str, ...] = ()
     is_application: bool = False
+    debugged_node: str | None = None
 
 
 class _StoredSettings(msgspec.Struct):

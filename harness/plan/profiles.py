@@ -107,7 +107,8 @@ def _with_failpoints(config: Config, seed: int, stated: Collection[str]) -> Conf
         own = _safe_adapter_faults(config)
         mix = [pick(Streams(seed).stream("search/faults"), own)] if own else []
     else:
-        mix = [name for name in mix if name in config.faults]
+        # An application gets these in its long seeds. In a short one it would have no time to recover from them.
+        mix = [name for name in mix if name in config.faults and not layout_of(config).is_application]
     return replace(config, faults=(failpoint.name, *mix))
 
 

@@ -1,11 +1,14 @@
 """Faults between two system calls find the bugs of an unmodified server, and spare a correct one."""
 
 import json
+import re
 import shutil
 import subprocess
 from pathlib import Path
 
 import pytest
+
+from splitbrain.harness.config.credentials import masking
 
 pytestmark = pytest.mark.usefixtures("host_tracer")
 
@@ -64,6 +67,30 @@ def test_a_kill_at_a_named_site_is_exact_and_names_the_function(run, project):
         == "n1 is killed before write(state), in save_state, called by serve"
     )
     assert results["checks"]["exercised"]["sites"]["write(state) after truncate(state)"] == 1
+
+
+@pytest.mark.skipif(shutil.which("gdb") is None, reason="no gdb; on Debian: apt-get install gdb")
+@pytest.mark.parametrize("has_secret", [False, True])
+def test_the_debugger_gets_the_node_as_it_was_just_before_its_kill(
+    run, cli, project, monkeypatch, has_secret
+):
+    adapter = project / "one_register.py"
+    adapter.write_text(adapter.read_text() + "\n    password = ''\n")
+    monkeypatch.setenv("PW", "made-up-secret")
+    monkeypatch.setattr(masking, "_known", set())
+    run("kill", "in-place", *("--system-option", "password=env:PW") * has_secret, site="write(state)")
+    for words, message in (
+        (("--debug", "n1"), "add --until"),
+        (("--until", "fault:b"), "one of fault:a.1, op:"),
+    ):
+        done = cli("replay", "latest", *words, cwd=project)
+        assert (done.returncode, message in done.stderr) == (254, True), done
+    done = cli("replay", "latest", "--until", "fault:a.1", "--debug", "n1", cwd=project)
+    nodes = project / "store/latest/nodes"
+    assert "the stack traces of n1 are in" in done.stdout, done
+    assert re.search(r"held before write.state.(.|\n)*#1 .* in save_state", (nodes / "n1.stacks").read_text())
+    assert (nodes / "n1.core").exists() != has_secret
+    assert has_secret or (nodes / "n1/state").stat().st_size == 0
 
 
 def test_an_adapter_may_remove_an_empty_file_before_a_restart(run, project):

@@ -13,6 +13,7 @@ from tests.support.image_archives import entry, write_archive
 SEQUENCES = "150"
 
 
+@pytest.mark.system
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can change users on the real kernel")
 def test_generated_calls_have_the_results_of_linux(host_tracer, tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))

@@ -10,6 +10,7 @@ cluster              the event loop, and the faults that the simulator injects
 deployment_machines  the services of a Compose file, as `Machines`
 container_machines   the same for the nodes of an image
 machines             the same for programs of this machine, and the clients' process
+debugger             gdb on a stopped host
 blueprints           the containers of a plan
 container            the programs of one container
 container_view       the files that it sees

@@ -10,7 +10,7 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.harness.clusters.compose import project
-from splitbrain.harness.clusters.container_spec import ContainerSpec, Mount
+from splitbrain.harness.clusters.container_spec import SECRETS, ContainerSpec, Mount
 from splitbrain.harness.clusters.deployment import ServiceSpec
 from splitbrain.harness.clusters.virtual.container import Blueprint
 from splitbrain.harness.clusters.virtual.images import cache
@@ -99,7 +99,7 @@ def digests(blueprints: Mapping[str, Blueprint], store: Path) -> dict[str, str]:
             [msgspec.json.encode([words, public, spec.user])]
         )
         for mount in spec.mounts:
-            if mount.kind == "bind" and not mount.target.startswith("/run/secrets/"):
+            if mount.kind == "bind" and not mount.target.startswith(SECRETS):
                 found[f"the mount {mount.target}{suffix}"] = _digest(
                     _contents(Path(mount.source), store.resolve())
                 )

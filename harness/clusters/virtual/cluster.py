@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.run_loop import RunLoop
+from splitbrain.harness.clusters.virtual.debugger import debug
 from splitbrain.harness.clusters.virtual.environment import fingerprints
 from splitbrain.harness.clusters.virtual.machines import VirtualMachines
 from splitbrain.harness.config.credentials.masking import read_tail
@@ -74,6 +75,8 @@ class VirtualCluster(RealCluster):
         self._digests |= digests or {}
         self._environment = fingerprints(programs, machines.project)
         self._is_open = self._is_cut_short = False
+        self._until_us = sim_loop.NEVER_US
+        self._debugger_messages: list[str] = []
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         machines = self.machines
@@ -97,7 +100,23 @@ class VirtualCluster(RealCluster):
         self._is_open = True
         self.machines.finish_installation()
         if (until_s := self.machines.plan.until_s) is not None:
-            self.machines.loop.call_later(until_s, self.interrupt)
+            loop = self.machines.loop
+            self._until_us = loop.now_us + round(until_s * 1e6)
+            loop.post(self._until_us + 1 - loop.now_us, self._stop)
+
+    def _stop(self) -> None:
+        """End a run that has a time for that, and first debug its node."""
+        machines, self._until_us = self.machines, sim_loop.NEVER_US
+        if (node := machines.plan.debugged_node) is not None:
+            folder = machines.directory / "nodes"
+            self._debugger_messages = debug(machines.hosts[node], folder, has_secrets=machines.has_secrets())
+        self.interrupt()
+
+    async def kill(self, node: str) -> None:
+        if self.machines.loop.now_us >= self._until_us:  # the time of a kill stands for the moment before it
+            self._stop()
+            await asyncio.Future()
+        await super().kill(node)
 
     def _advice_on_date(self, message: str = "") -> str:
         """Name the setting `date` if a message, the end of a log or a client's error rejects a certificate's dates."""
@@ -121,6 +140,7 @@ class VirtualCluster(RealCluster):
             "programs": self._digests,
             "environment": self._environment,
             "date_advice": self._advice_on_date(),
+            **({"debugger": self._debugger_messages} if self._debugger_messages else {}),
         }
 
     def log_matches(self) -> Sequence[LogMatch] | str | None:

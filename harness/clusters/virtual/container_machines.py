@@ -7,6 +7,7 @@ import signal
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from splitbrain.harness.clusters.container_spec import SECRETS
 from splitbrain.harness.clusters.real.machines import empty_directory
 from splitbrain.harness.clusters.virtual import container_view, file_view
 from splitbrain.harness.clusters.virtual.blueprints import DATA
@@ -15,6 +16,7 @@ from splitbrain.harness.clusters.virtual.container_view import ContainerView
 from splitbrain.harness.clusters.virtual.images import tree
 from splitbrain.harness.clusters.virtual.machines import VirtualMachines
 from splitbrain.harness.clusters.virtual.volumes import Volumes, size_of
+from splitbrain.harness.config.credentials.detection import is_secret
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import Service
@@ -65,6 +67,12 @@ class ContainerMachines(VirtualMachines):
         self.containers[name].start(
             commands, self._disk_options(name), self._on_site if has_sites else None, preparations
         )
+
+    def has_secrets(self) -> bool:
+        variables = (pair for one in self.containers.values() for pair in one.variables.items())
+        mounts = (mount for one in self._blueprints.values() for mount in one.mounts)
+        has_files = any(mount.target.startswith(SECRETS) for mount in mounts)
+        return super().has_secrets() or has_files or any(is_secret(*pair) for pair in variables)
 
     def finish_installation(self) -> None:
         """Make durable what the entry points have set up: a power loss is to test the servers."""

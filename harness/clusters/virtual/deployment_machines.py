@@ -137,7 +137,7 @@ class DeploymentMachines(ContainerMachines):
         return await self.containers[node].health_problem()
 
     def _save_data(self) -> None:
-        if self.keeps_all_data:  # the file may give the services secrets that are not known here
+        if self.keeps_all_data and not self.has_secrets():
             super()._save_data()
 
     def facts(self) -> dict[str, Any]:

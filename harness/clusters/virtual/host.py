@@ -22,6 +22,7 @@ from splitbrain.harness.config.credentials.masking import read_tail
 from splitbrain.harness.config.seeds import Streams, below, pick
 from splitbrain.harness.errors import CutShort
 from splitbrain.harness.sim.kernel.loop import NEVER_US
+from splitbrain.nemesis.linux import tree
 from splitbrain.nemesis.linux.tracer.control import RUNNING, DiskHandler, call_name
 from splitbrain.nemesis.sites import SiteListener
 
@@ -176,6 +177,17 @@ class Host:
     def is_at_site(self) -> bool:
         """Whether a thread is held at a site."""
         return self._sites is not None and bool(self._sites.holds)
+
+    def held_stacks(self) -> dict[int, str]:
+        """Describe each thread that is held at a site."""
+        return self._sites.describe_holds() if self._sites is not None else {}
+
+    def detach(self) -> list[int]:
+        """Stop the processes for good, so that a debugger can attach; return their IDs on this machine."""
+        assert self._running is not None, "it has a program"
+        (tracee, process), self.is_paused, self._waiting_since_s = self._running, True, None
+        tracee.control.step(0, 0, self._check_wait, detaches=True)
+        return list(tree.members(process.pid)[2:])  # after the two of the tracer
 
     def release(self, tid: int) -> None:
         """Let a held thread continue."""

@@ -166,6 +166,10 @@ class VirtualMachines(Machines):
         directories = self._disks[host].directories if host in self._disks else ()
         return [word for directory in directories for word in ("--disk", str(directory))]
 
+    def has_secrets(self) -> bool:
+        """Return whether the memory of a node may hold a secret."""
+        return bool(masking.known())
+
     def finish_installation(self) -> None:
         """Note that the cluster is ready for the first time."""
 

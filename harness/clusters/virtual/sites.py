@@ -26,7 +26,7 @@ class HostSites:
         release: lets a held thread continue.
 
     Attributes:
-        holds: the threads that are held; cleared when the incarnation ends.
+        holds: the threads that are held, each with its call and stack; cleared when the incarnation ends.
     """
 
     def __init__(
@@ -37,11 +37,11 @@ class HostSites:
         root: Path,
         release: Callable[[int], None],
     ) -> None:
-        self.holds: set[int] = set()
+        self.holds: dict[int, tuple[str, Stack]] = {}
         self._node, self._listener, self._sockets, self._root = node, listener, sockets, root
         self._release_thread = release
         self._previous: dict[int, str] = {}  # the last site of each thread
-        self._held: Visit | None = None
+        self._held: tuple[int, Visit] | None = None
 
     def visit(self, call: SiteCall) -> bool:
         """Return whether to hold the thread before this call."""
@@ -52,19 +52,26 @@ class HostSites:
         visit = Visit(self._node, effect, text, site, 0 if effect == "log" else call.callers)
         if (hold := self._listener(visit)) is None:
             return False
-        self._held = visit
-        self.holds.add(call.tid)
+        self._held = call.tid, visit
         hold.add_done_callback(lambda _: self._release(call.tid))
         return True
 
     def on_held(self, stack: Stack) -> None:
         """Name the functions in which the thread is held."""
         assert self._held is not None, "the stack follows its site"
-        self._held.functions = backtrace.callers(stack, self._root)
+        tid, visit = self._held
+        visit.functions = backtrace.callers(stack, self._root)
+        self.holds[tid] = visit.call, stack
+
+    def describe_holds(self) -> dict[int, str]:
+        """Return the call and the functions of each thread that is held."""
+        return {
+            tid: "\n  in ".join((call, *backtrace.functions(stack, self._root)))
+            for tid, (call, stack) in self.holds.items()
+        }
 
     def _release(self, tid: int) -> None:
-        if tid in self.holds:
-            self.holds.remove(tid)
+        if self.holds.pop(tid, None):
             self._release_thread(tid)
 
     def _describe_send(self, inode: int) -> tuple[Effect, str, str]:

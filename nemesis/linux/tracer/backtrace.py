@@ -16,7 +16,7 @@ from splitbrain.nemesis.linux.tracer.symbols import Binary
 FRAMES_MAX, SHOWN = 24, 2
 _MAPPING = re.compile(rb"^(\w+)-(\w+) r-xp (\w+) \S+ \d+ +/(.*)$", re.MULTILINE)
 #: The functions of these libraries, and of the standard libraries of C, Go and Rust, say nothing about the server.
-_LIBRARY = re.compile(r"lib(c|pthread|stdc\+\+|c\+\+)[.-]|ld-")
+_LIBRARY = re.compile(r"lib(c|ffi|pthread|stdc\+\+|c\+\+)[.-]|ld-")
 _STANDARD = re.compile(
     r"(syscall|os|io|bufio|net|fmt|log|runtime|internal|crypto|encoding)[./]|golang\.org/x/|std::|core::|__"
 )
@@ -34,6 +34,14 @@ def callers(stack: Stack, root: Path) -> tuple[str, ...]:
             if name and not _LIBRARY.match(file) and not _STANDARD.match(name):
                 names.append(name.rpartition("/")[2])
     return tuple(names)
+
+
+def functions(stack: Stack, root: Path) -> list[str]:
+    """Return all frames that can be read, each as its function or else its file. This needs no symbol table in Go."""
+    names: list[str] = []
+    with contextlib.suppress(OSError, ValueError, LookupError, struct.error):
+        names.extend(name or f"({file})" for file, name in _frames(stack, root))
+    return names
 
 
 def _frames(stack: Stack, root: Path) -> Iterator[tuple[str, str]]:

@@ -220,13 +220,16 @@ class Control:
         signal: int = 0,
         released_tid: int = 0,
         command: int = 0,
+        *,
+        detaches: bool = False,
     ) -> Reply | None:
         """Run the program until it is idle; return None if the tracer has ended.
 
         `on_wait` is called every `WAIT_US` of a long step, and ends the wait by raising an exception.
+        The other arguments are the fields of `struct request`.
         """
         try:
-            self._send((monotonic_ns, wall_offset_ns, signal, released_tid, command, 0))
+            self._send((monotonic_ns, wall_offset_ns, signal, released_tid, command, detaches))
             while True:
                 try:
                     size = self._socket.recv_into(self._buffer)

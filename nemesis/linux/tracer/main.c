@@ -171,7 +171,8 @@ int main(int argc, char **argv) {
   signal(SIGPIPE, SIG_IGN);
   if (!is_container) find_or_add_thread(root);
   do {
-    step(&request);
+    if (request.detaches) detach_all();
+    else step(&request);
   } while (send_reply() && receive_request(&request));
   shut_down(0);
 }

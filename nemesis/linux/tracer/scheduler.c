@@ -390,3 +390,16 @@ void step(const struct request *request) {
   while (advance(request->monotonic_ns + LEAD_NS)) {}
   report_ended_command();
 }
+
+/* No thread gets further than the end of its call, and a pending call is not made. */
+void detach_all(void) {
+  for (int i = 0; i < thread_count; i++) {
+    struct thread *thread = threads[i];
+    if (thread->state == ZOMBIE || thread->state == IN_VFORK) continue;
+    if (thread->state == IN_KERNEL && trace(PTRACE_INTERRUPT, thread->tid, 0, 0))
+      TEMP_FAILURE_RETRY(waitpid(thread->tid, NULL, __WALL));
+    if (thread->call.is_pending) skip_call(thread->tid, &thread->call.regs, -EINTR);
+    syscall(SYS_tgkill, thread->pid, thread->tid, SIGSTOP);
+    trace(PTRACE_DETACH, thread->tid, 0, 0);
+  }
+}

@@ -42,6 +42,7 @@ struct request {
   int64_t signal;       /* to send first, or 0 */
   int64_t released_tid; /* a thread that is held and may continue, or 0 */
   int64_t command;      /* the command that gets the signal, or without one is started; 0 stands for all processes */
+  int64_t detaches;     /* instead of a step, leave all processes stopped for a debugger */
 };
 
 /* A call with an effect outside its process, which a thread is about to make. */
@@ -236,6 +237,7 @@ uint64_t descriptor_field(int copy, const char *label, int base);
 /* scheduler.c */
 void step(const struct request *request);
 void end_step(void);
+void detach_all(void);
 bool run_to_trap(pid_t tid, int request, int signal);
 void recheck_sleepers(uint64_t address);
 void expect_signal(pid_t target, int signal);

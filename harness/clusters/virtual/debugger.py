@@ -1,0 +1,93 @@
+"""Hands a stopped host to gdb: in a terminal for the user, and otherwise for stack traces and a core file."""
+
+from __future__ import annotations
+
+import contextlib
+import resource
+import subprocess
+import sys
+from pathlib import Path
+
+from splitbrain.harness.clusters.virtual.host import Host
+from splitbrain.harness.config.credentials.masking import mask
+
+TIMEOUT_S, PROCESSES_MAX, FRAMES_MAX, CORE_BYTES_MAX = 300, 32, 64, 4 << 30
+
+
+def has_terminal() -> bool:
+    """Return whether a user can work with gdb."""
+    return all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout))
+
+
+def debug(host: Host, folder: Path, *, has_secrets: bool) -> list[str]:
+    """Debug a host, which gets no further step; return messages for the user. Files are written into `folder`."""
+    if not host.is_running:
+        return [f"{host.name} was not running at that time; give an earlier one"]
+    held = host.held_stacks()
+    processes = sorted(host.detach(), key=lambda pid: (not _thread_ids(pid) & held.keys(), -_memory_of(pid)))
+    summary = [f"thread {tid} is held before {text}" for tid, text in held.items()]
+    if has_terminal() and processes:
+        others = f"other processes, for `attach`: {', '.join(map(str, processes[1:]))}" * (len(processes) > 1)
+        sys.stdout.write("".join(f"{line}\n" for line in (*summary, others) if line))
+        sys.stdout.flush()
+        subprocess.run(_gdb(processes[0]), check=False)  # noqa: S603 - fixed words
+        return []
+    stacks, core = folder / f"{host.name}.stacks", folder / f"{host.name}.core"
+    arguments = f"set print frame-arguments {'none' if has_secrets else 'scalars'}"
+    traces = (
+        f"process {_name_of(pid)}\n{_batch(pid, arguments, f'thread apply all backtrace {FRAMES_MAX}')}"
+        for pid in processes[:PROCESSES_MAX]
+    )
+    stacks.write_text(mask("\n".join((*summary, *traces))), encoding="utf-8")
+    messages = [f"the stack traces of {host.name} are in {stacks}"]
+    if has_secrets:
+        return [*messages, "no core file was written, because it could hold secrets"]
+    for pid in processes[:1]:
+        output = _batch(pid, f"generate-core-file {core.name}", directory=folder)
+        if "Saved corefile" in output and core.stat().st_size < CORE_BYTES_MAX:
+            messages.append(f"the core file of {_name_of(pid)} is {core}")
+        else:
+            core.unlink(missing_ok=True)
+            messages.append(
+                f"no core file of up to {CORE_BYTES_MAX >> 30} GiB could be written: {output.strip()[-200:]}"
+            )
+    return messages
+
+
+def _gdb(pid: int) -> list[str]:
+    """The process has its own files. Symbols are never downloaded."""
+    settings = ("set debuginfod enabled off", f"set sysroot /proc/{pid}/root")
+    return ["gdb", "-q", *(f"-iex={one}" for one in settings), f"/proc/{pid}/exe", f"-p={pid}"]
+
+
+def _batch(pid: int, *commands: str, directory: Path | None = None) -> str:
+    try:
+        return subprocess.run(  # noqa: S603 - fixed words
+            [*_gdb(pid), "-nx", "-batch", *(f"-ex={command}" for command in commands)],
+            cwd=directory, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+            errors="replace", timeout=TIMEOUT_S, check=False, preexec_fn=_limit_files,
+        ).stdout  # fmt: skip
+    except subprocess.TimeoutExpired:
+        return f"gdb did not finish within {TIMEOUT_S} s"
+
+
+def _limit_files() -> None:
+    with contextlib.suppress(ValueError):  # the limit is lower already
+        resource.setrlimit(resource.RLIMIT_FSIZE, (CORE_BYTES_MAX, CORE_BYTES_MAX))
+
+
+def _thread_ids(pid: int) -> set[int]:
+    """Return the threads of a process, as its host numbers them."""
+    lines = (
+        file.read_text(errors="replace").partition("NSpid:")[2]
+        for file in Path(f"/proc/{pid}/task").glob("*/status")
+    )
+    return {int(line.partition("\n")[0].split()[-1]) for line in lines}
+
+
+def _memory_of(pid: int) -> int:
+    return int(Path(f"/proc/{pid}/statm").read_text().split()[1])
+
+
+def _name_of(pid: int) -> str:
+    return Path(f"/proc/{pid}/comm").read_text(errors="replace").strip()
