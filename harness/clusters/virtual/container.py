@@ -168,3 +168,4 @@ class Container:
     def give_to_user(self, path: Path) -> None:
         """Make the container's user the owner of a file that the harness has created."""
         tree.set_owner(path, self.blueprint.account.user, self.blueprint.account.group)
+        path.chmod(0o755 if path.is_dir() else 0o644)

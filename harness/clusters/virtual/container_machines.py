@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import shutil
 import signal
 from collections.abc import Mapping, Sequence
@@ -98,12 +99,16 @@ class ContainerMachines(VirtualMachines):
 
     def _save_data(self) -> None:
         """Move the volumes into the run directory, each to the first node that has it."""
-        for node in self._names if self.containers else ():
+        for node in (name for name in self._names if name in self.containers):
             container = self.containers[node]
             copies = {Path(mount.target) for mount in container.blueprint.mounts if mount.kind == "bind"}
-            for target, volume in container.view.volumes.items():
-                if target not in copies and volume.exists():
-                    place = self._data_of(node) / self._kept_name(target, volume)
+            places = {
+                self._data_of(node) / self._kept_name(target, volume): volume
+                for target, volume in container.view.volumes.items()
+                if target not in copies
+            }
+            for place, volume in sorted(places.items()):
+                with contextlib.suppress(OSError):  # another node has it; no verdict depends on these files
                     place.parent.mkdir(exist_ok=True)
                     shutil.move(volume, place)
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from splitbrain.harness.clusters.container_spec import Mount
 from splitbrain.harness.clusters.real.scratch import remove_tree
-from splitbrain.harness.clusters.virtual.images.tree import set_owner
+from splitbrain.harness.clusters.virtual.images.tree import make_directory
 from splitbrain.harness.clusters.virtual.volumes import Volumes
 
 #: The harness's files in a container. Programs that walk their file system leave out /dev.
@@ -35,9 +35,9 @@ class ContainerView:
         self._scratch, self._image = scratch, image
         self._temporaries: list[Path] = []
         self._options: list[str] = []
-        for name in ("changes", "root", "sys", "dev/.host", PRIVATE.relative_to("/")):
-            (scratch / name).mkdir(mode=0o755, parents=True)
-        set_owner(scratch / "changes", 0, 0)
+        for name in ("changes", "root", "sys", "dev", "dev/.host"):
+            make_directory(scratch / name)
+        make_directory(self.real_path(PRIVATE), 0o777)  # any user writes its assertions there
         (scratch / "image").symlink_to(image)
         for name, target in LINKS.items():
             (scratch / "dev" / name).symlink_to(target)
@@ -89,7 +89,5 @@ class ContainerView:
         """Empty what does not outlast a restart, and return the options that make the tracer mount everything."""
         for directory in (self._scratch / "work", *self._temporaries):
             remove_tree(directory)
-            directory.mkdir()
-            directory.chmod(0o1777)
-            set_owner(directory, 0, 0)
+            make_directory(directory, 0o1777)
         return ["--image", os.fspath(self._scratch), *self._options]

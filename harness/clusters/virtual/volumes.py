@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from splitbrain.harness.clusters.container_spec import Mount
-from splitbrain.harness.clusters.virtual.images.tree import resolve, set_owner
+from splitbrain.harness.clusters.virtual.images.tree import make_directory, resolve
 from splitbrain.harness.errors import ConfigError
 
 COPY_BYTES_MAX, COPY_FILES_MAX = 1 << 30, 100_000
@@ -38,8 +38,7 @@ class Volumes:
             if mount.kind == "bind" and os.path.exists(mount.source):  # noqa: PTH110 - likewise
                 self._copy(Path(mount.source).resolve(), self._paths[key])
             else:
-                self._paths[key].mkdir(mode=0o755)
-                set_owner(self._paths[key], 0, 0)
+                make_directory(self._paths[key])
         path, original = self._paths[key], resolve(image, mount.target)
         if mount.kind == "volume" and mount.is_filled and original.is_dir() and not any(path.iterdir()):
             self._copy(original, path)

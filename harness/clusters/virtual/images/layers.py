@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import IO
 
 from splitbrain.harness.clusters.real.scratch import remove_tree
-from splitbrain.harness.clusters.virtual.images.tree import ID_MAX, resolve, set_owner
+from splitbrain.harness.clusters.virtual.images.tree import ID_MAX, make_directory, resolve, set_owner
 
 BYTES_MAX, FILES_MAX = 16 << 30, 1_000_000
 WHITEOUT, OPAQUE = ".wh.", ".wh..wh..opq"
@@ -72,8 +72,7 @@ class Unpacker:
     def _make_directory(self, path: Path) -> None:
         if not path.is_dir():
             self._make_directory(path.parent)
-            path.mkdir()
-            set_owner(path, 0, 0)
+            make_directory(path)
             self._directories[path] = 0o755, 0
 
     def _add(self, members: tarfile.TarFile, member: tarfile.TarInfo, path: Path) -> None:

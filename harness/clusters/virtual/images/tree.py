@@ -34,6 +34,13 @@ def set_owner(path: Path, user: int, group: int) -> None:
     os.setxattr(path, OWNER_ATTRIBUTE, struct.pack("=II", user, group), follow_symlinks=False)
 
 
+def make_directory(path: Path, mode: int = 0o755) -> None:
+    """Create a directory that belongs to a container's root, with a mode that no umask changes."""
+    path.mkdir(parents=True)
+    set_owner(path, 0, 0)
+    path.chmod(mode)
+
+
 def resolve(root: Path, path: str) -> Path:
     """Return the file that a path means in a container with this root. No link and no `..` leads outside."""
     pending, current, links = list(reversed(path.split("/"))), root, 0
