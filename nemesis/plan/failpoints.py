@@ -25,7 +25,7 @@ KILL_INTERVAL_MS = 2500
 PAUSE_SHARE = 0.6  # of a window
 RECOVERY_CRASH_CHANCE = 0.5  # more would keep a server in its start-up
 ACTIONS = ("kill", "kill", "hold and kill", "hold and kill", "hold and kill")
-CLUSTER_ACTIONS = (*ACTIONS, "kill all", "pause", "failover")
+CLUSTER_ACTIONS = (*ACTIONS, "kill all", "pause", "failover", "failover", "failover")
 #: An election makes few file changes, so one of the first few is chosen. The hold lets two polls see the new leader.
 FAILOVER_SITES, FAILOVER_HOLDS_MS = 5, (250.0, 400.0)
 

@@ -51,7 +51,8 @@ def describe(path):
 print("seen", sys.argv[1:], os.getcwd(), socket.gethostname(), os.getuid(), os.getgid(), sorted(os.getgroups()))
 print("seen", [os.environ.get(name) for name in ("PRICE", "FROM_FILE", "UNSET", "HOME", "HOSTNAME")])
 print("seen", {name: attempt(lambda: len({one[4][0] for one in socket.getaddrinfo(name, 1)})) for name in (
-    "replica", "nickname", "probe-host", "hidden", "job", "outside", "linked")})
+    "replica", "nickname", "probe-host", "hidden", "job", "outside")})
+print("seen", attempt(socket.gethostbyname, "linked") == attempt(socket.gethostbyname, "single"))
 print("seen", {path: attempt(write, path) for path in (
     "/etc/x", "/shared/x", "/shared/done", "/bound/file", "/fixed/file", "/scratch/x", "/dev/shm/x", "/filled/x")})
 print("seen", [attempt(describe, path) for path in ("/shared/done", "/filled", "/scratch/x", "/etc/shadow", "/tmp")])
@@ -75,6 +76,7 @@ services:
     command: sh -c 'sleep 1; touch /tmp/up; exec sleep 999'
     healthcheck: {test: 'test -e /tmp/up && test -n "$$HOSTNAME"', interval: 1s}
     networks: {default: {aliases: [nickname]}}
+  single: *base
   hidden:
     <<: *base
     networks: [other]
@@ -89,7 +91,7 @@ services:
     environment: ["PRICE=5$$", UNSET]
     env_file: variables.env
     extra_hosts: ["outside:127.0.0.5"]
-    links: ["replica:linked"]
+    links: ["single:linked"]
     tmpfs: /scratch
     secrets: [token]
     volumes: ["./probe.py:/probe.py:ro", "shared:/shared", "./bound:/bound", "./bound:/fixed:ro", /filled]
@@ -169,7 +171,7 @@ def test_a_container_sees_what_it_would_under_docker(run, probed, tmp_path):
             [line for line in log.splitlines() if line.startswith("seen")],
             results["facts"]["services"],
         )
-    assert len(seen["compose"][0]) == 6
+    assert len(seen["compose"][0]) == 7
     assert seen["virtual"] == seen["compose"]
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import importlib
 import ipaddress
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from typing import Any
 
 from splitbrain.harness.errors import SetupError
@@ -17,8 +17,11 @@ from splitbrain.harness.errors import SetupError
 TRIES_MAX = 5
 
 
-def fix_addresses(client: Any, network: Any, containers: Sequence[Any]) -> None:
-    """Fix the addresses in a network, before any of these containers has started."""
+def fix_addresses(client: Any, network: Any, containers: Mapping[Any, Mapping[str, str]]) -> None:
+    """Fix the addresses in a network, before any of these containers has started.
+
+    Each comes with the service of each of its links. Compose 1 links a container only to those that run.
+    """
     if network.attrs["Driver"] != "bridge" or not _ipv4_pool(network):
         return
     endpoints = {
@@ -36,7 +39,8 @@ def fix_addresses(client: Any, network: Any, containers: Sequence[Any]) -> None:
             container,
             # Compose 1 reconnects a container that lacks its short ID as an alias.
             aliases=[*(endpoint.get("Aliases") or ()), container.id[:12]],
-            links=[link.partition(":")[::2] for link in endpoint.get("Links") or ()],
+            links=[link.partition(":")[::2] for link in endpoint.get("Links") or ()]
+            or [(service, alias) for alias, service in containers[container].items() if alias != service],
             ipv4_address=chosen[container].get("IPv4Address") or next(free, None),
             ipv6_address=chosen[container].get("IPv6Address"),
             link_local_ips=chosen[container].get("LinkLocalIPs"),

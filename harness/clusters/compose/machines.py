@@ -112,7 +112,9 @@ class ComposeMachines(Machines):
 
     def _fix_addresses(self, project: Project) -> None:
         for network in self._client.networks.list(filters={"label": f"{LABEL}={project.name}"}):
-            fix_addresses(self._client, network, self._of_project())
+            services = self._deployment.services
+            links = {one: services[one.labels[SERVICE_LABEL]].container.links for one in self._of_project()}
+            fix_addresses(self._client, network, links)
 
     def _take_over_restarts(self) -> None:
         """Leave restarts to the supervisor. After Docker's, a container would lack its network faults and its log."""
