@@ -16,6 +16,8 @@ def post(api, path, *values):
 
 class Mailer(splitbrain.System):
     port, refusals = 8080, (ConnectionRefusedError,)
+    # A failpoint can leave PostgreSQL's lock files empty, and an operator must then remove them.
+    remove_if_empty = ("/var/lib/postgresql/data/postmaster.pid", "/var/run/postgresql/.s.PGSQL.5432.lock")
 
     def connect(self, node, timeout_s):
         return HTTPConnection(node.address, self.port, timeout=timeout_s)

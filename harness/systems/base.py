@@ -168,6 +168,7 @@ class Service(ABC):
             application's, it keeps the load, the kinds of fault, the client nodes and the readiness of a database.
         has_leader: whether a node can report that it leads.
         keep: the files of a node's directory that are stored with the run; None leaves the directory as it is.
+        remove_if_empty: see `System.remove_if_empty`.
         is_bundled: whether the server is part of splitbrain, so that nothing else must be installed or examined.
         calls_kernel: whether its programs make system calls without the C library.
         programs: the files of this machine that nodes run.
@@ -196,6 +197,7 @@ class Service(ABC):
     may_be_database = False
     has_leader = True
     keep: tuple[str, ...] | None = None
+    remove_if_empty: tuple[str, ...] = ()
     programs: tuple[Path, ...] = ()
     install = user = ""
     binaries: str | None = None

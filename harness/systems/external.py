@@ -65,7 +65,7 @@ class ExternalService(Service):
         steps = () if binaries or image else (_apt(system.packages), system.install)
         self.install = " && ".join(filter(None, steps))
         self.client_port, self.user = system.port, system.user
-        self.keep = tuple(system.keep)
+        self.keep, self.remove_if_empty = tuple(system.keep), tuple(system.remove_if_empty)
         self.programs = tuple(_located(Path(program), binaries) for program in system.programs if not image)
         self.look_timeout_s = system.look_timeout_s
         self.tells_digests = type(system).digests is not System.digests

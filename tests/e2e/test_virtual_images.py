@@ -149,6 +149,15 @@ def test_a_saved_failure_replays_as_another_user_in_another_directory(run, proje
     assert (done.returncode, stored(elsewhere, "history.jsonl")) == (1, history), done
 
 
+@pytest.mark.parametrize("volumes", [{}, {"/var/run/db": {}}], ids=["layer", "volume"])
+def test_an_adapter_may_remove_an_empty_file_anywhere_in_a_container(run, project, server, volumes):
+    (project / "db.py").write_text(f"{ADAPTER}\nInImage.remove_if_empty = ['/var/run/db/state']\n")
+    config = {"Entrypoint": ["server", "in-place"], "WorkingDir": "/run/db", "Volumes": volumes}
+    write_archive(project / "db.tar", [server, entry("run"), entry("var/run", link="../run")], **config)
+    run(site="write(state)")
+    assert json.loads(stored(project, "results.json"))["checks"]["harness"]["valid"] is True
+
+
 def test_an_entry_point_changes_owners_and_drops_privileges(run, project, server):
     tools = programs("sh", "id", "stat", "cat", "chown", "setpriv")
     files = [*accounts(), entry("start", ENTRY_POINT), entry("starts", ""), entry("var/lib/db", mode=0o700)]

@@ -29,7 +29,6 @@ def call(link, *words):
 class Shop(splitbrain.System):
     port, restart_s, mode = 8080, 1, "healthy"
     roles = ("api", "api", "db", "worker")
-    floods = (["yes"],)
 
     def files(self, _node):
         return {"server.py": SERVER.read_text()}
@@ -53,7 +52,8 @@ class Shop(splitbrain.System):
         for argv, timeout_s, why in (
             (["cat", "absent"], 20, "exit code 1: cat: absent"),
             (["sleep", 9], 2, "within 2 s"),
-            *((argv, 20, "wrote more") for argv in self.floods),
+            (["yes"], 20, "wrote more"),
+            (["sh", "-c", "yes >&2"], 20, "wrote more"),
         ):
             failure = failure_of(node, argv, timeout_s)
             assert why in failure, failure
@@ -82,7 +82,6 @@ class Prompt(Shop):
 
 class ThreeNodes(Declared):
     roles = ("api", "db", "worker")
-    floods = (["yes"], ["sh", "-c", "yes >&2"])
 
 
 class Deployed(Declared):

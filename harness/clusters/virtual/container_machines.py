@@ -64,6 +64,10 @@ class ContainerMachines(VirtualMachines):
     def _start_container(
         self, name: str, commands: Sequence[Command], preparations: Sequence[Command] = ()
     ) -> None:
+        view = self.containers[name].view
+        for file in (view.real_path(DATA / path) for path in self.service.remove_if_empty):
+            if file.is_file() and not file.stat().st_size:
+                file.unlink()
         has_sites = self.site_listener is not None and name in self.nodes
         self.containers[name].start(
             commands, self._disk_options(name), self._on_site if has_sites else None, preparations
@@ -138,9 +142,6 @@ class ImageMachines(ContainerMachines):
         data, is_new = container.view.volumes[DATA], node not in self._prepared
         if is_new:
             self._write_files(container, data, order.files)
-        for file in (tree.resolve(data, name) for name in order.remove_if_empty):
-            if file.is_file() and not file.stat().st_size:
-                file.unlink()
 
         def finish_preparation() -> None:
             if is_new and node in self._disks:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from splitbrain.harness.clusters.container_spec import Mount
 from splitbrain.harness.clusters.real.scratch import remove_tree
-from splitbrain.harness.clusters.virtual.images.tree import make_directory
+from splitbrain.harness.clusters.virtual.images.tree import make_directory, resolve
 from splitbrain.harness.clusters.virtual.volumes import Volumes
 
 #: The harness's files in a container. Programs that walk their file system leave out /dev.
@@ -52,13 +52,14 @@ class ContainerView:
         self._options += ["--mount", str(source), str(target), *(["--read-only", str(target)] * is_read_only)]
 
     def real_path(self, path: Path) -> Path:
-        """Return the path that a private file, or one in a volume, has for the harness."""
-        for target, source in reversed(
-            {PRIVATE: self._scratch / PRIVATE.relative_to("/"), **self.volumes}.items()
-        ):
-            if path.is_relative_to(target):
-                return source / path.relative_to(target)
-        return self._scratch / "changes" / path.relative_to("/")
+        """Return the path that a file which the container has written has for the harness."""
+        if path.is_relative_to(PRIVATE):
+            return resolve(self._scratch, str(path))
+        inside = resolve(self._image, str(path))
+        for target, source in reversed(self.volumes.items()):
+            if inside.is_relative_to(mount_point := resolve(self._image, str(target))):
+                return resolve(source, str(inside.relative_to(mount_point)))
+        return resolve(self._scratch / "changes", str(inside.relative_to(self._image)))
 
     def describe_machine(self, files: Mapping[str, str]) -> None:
         """Add or replace these files in /etc, /proc and /sys."""
