@@ -15,10 +15,11 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import READS, WRITES, History, Op, is_mismatch
 from splitbrain.checkers.history.assumptions import INVALID, UNUSED, VALID, Alternative, Assumption
 from splitbrain.checkers.history.events import Events
-from splitbrain.checkers.history.synonyms import REMOVALS, TAKES
+from splitbrain.checkers.history.synonyms import REMOVALS, SPELLINGS, TAKES
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.interpret.fields import FieldMapping
-from splitbrain.checkers.interpret.vocabulary import hints_at, is_unrelated_error, outcome_of
+from splitbrain.checkers.interpret.records import TAKE_VALUES
+from splitbrain.checkers.interpret.vocabulary import hints_at, outcome_of, rules_out
 
 #: The names of these assumptions in ``--field ignore=``.
 REASONS, SENTINELS = "reasons", "sentinels"
@@ -46,7 +47,7 @@ def with_stated_meanings(lines: Sequence[Op], mapping: FieldMapping) -> Sequence
         if _is_lookup(op) and _spelling(op) in sentinels:
             return replace(op, value=None)
         for meaning, pattern in mapping.errors if _has_error(op) else ():
-            if op.f not in _MEANINGS[meaning][0] or not _matches(str(op.error), pattern):
+            if op.f not in _MEANINGS[meaning][0] or not _matches(str(op.error), pattern, meaning):
                 continue
             if meaning == "mismatch" and mapping.terms is None:
                 return replace(op, type="fail", error=meaning)
@@ -56,9 +57,9 @@ def with_stated_meanings(lines: Sequence[Op], mapping: FieldMapping) -> Sequence
     return list(map(restated, lines)) if mapping.errors else lines
 
 
-def _matches(error: str, pattern: str) -> bool:
+def _matches(error: str, pattern: str, meaning: str) -> bool:
     if pattern == _ALL:
-        return not is_unrelated_error(error)
+        return not rules_out(meaning, error)
     return error == pattern or fnmatchcase(error.lower(), pattern.lower())
 
 
@@ -68,7 +69,7 @@ def may_be_answer(op: Op, *, needs_hint: bool = True) -> bool:
     if meaning is None or not _has_error(op) or (op.type == "fail" and is_mismatch(op, bare=False)):
         return False
     error = str(op.error)
-    return not is_unrelated_error(error) and (not needs_hint or hints_at(meaning, error))
+    return not rules_out(meaning, error) and (not needs_hint or hints_at(meaning, error))
 
 
 def assumptions_on_errors(
@@ -77,7 +78,8 @@ def assumptions_on_errors(
     """Yield an assumption for each meaning that some errors could have; `flags` are field names that serve as errors.
 
     An error that writes have too must name the meaning. So must that of a stated failure, if the file also reports the
-    meaning in another way. An error without any hint is tried only if the file has neither statuses nor another way.
+    meaning in another way. An error without any hint is tried only if the file has neither statuses nor another way,
+    which may be an error with a hint, and if no update has it too.
     """
     if REASONS in history.ignored or not any(map(_has_error, history.samples)):
         return
@@ -85,6 +87,10 @@ def assumptions_on_errors(
     events = lines.one_of_each_label() if isinstance(lines, Events) else lines
     failures = {(op.type, op.f, op.error): op for op in events if _has_error(op) and op.error not in flags}
     general = {op.error for op in failures.values() if op.f in WRITES}
+    of_updates = {op.error for op in failures.values() if SPELLINGS.get(op.f, op.f) in TAKE_VALUES}
+    hinted = {
+        op.f for op in failures.values() if op.f in _LOOKUPS and op.error not in general and may_be_answer(op)
+    }
     for meaning, (fs, description) in _MEANINGS.items():
         has_other_way = any(op.f in fs and _is_plainly_negative(op) for op in history.samples)
         tried, untried = set[str](), set[str]()
@@ -92,7 +98,10 @@ def assumptions_on_errors(
             if op.error in general or (op.type == "fail" and has_other_way):
                 is_plausible = outcome_of(op.error) == meaning
             else:
-                is_plausible = may_be_answer(op, needs_hint=has_statuses or has_other_way or op.f in REMOVALS)
+                needs_hint = (
+                    has_statuses or has_other_way or op.f in REMOVALS | hinted or op.error in of_updates
+                )
+                is_plausible = may_be_answer(op, needs_hint=needs_hint)
             (tried if is_plausible else untried).add(str(op.error))
         for texts, overturns in ((sorted(tried), VALID), (sorted(untried - tried), ())):
             if texts:
@@ -106,6 +115,12 @@ def assumptions_on_errors(
                     f"--field ignore={REASONS}",
                     "was taken to say nothing about the data" if overturns else UNUSED,
                 )
+
+
+def is_absent_by(op: Op, mappings: Collection[str]) -> bool:
+    """Whether the error of a lookup names an absent key, and one of these values of ``--field`` reads it so."""
+    is_named = op.f in _LOOKUPS and _has_error(op) and outcome_of(op.error) == "absent"
+    return is_named and any(f"absent={text}" in mappings for text in (op.error, _ALL))
 
 
 def _is_lookup(op: Op) -> bool:

@@ -59,7 +59,7 @@ _NOT_ABOUT_DATA = re.compile(
 )
 _HINTS = {
     "absent": re.compile(
-        r"found|find|(?:not|n'?t|non)_?exist|(?<![a-z])miss|missing|absent|such|empty|(?<![a-z])(?:nil|null)|"
+        r"found|find|(?:not|n'?t|non)_?(?:exist|present)|(?<![a-z])(?:miss|nil|null)|missing|absent|such|empty|"
         r"no_?(?:value|row|node(?!s|_av)|data|doc|entry|item|record|result)|key_?error|unknown_?key|(?<!\d)404(?!\d)"
     ),
     "mismatch": re.compile(
@@ -126,15 +126,17 @@ def _outcome_of_word(text: str) -> str | None:
     return "mismatch" if any(map(_MISMATCH.fullmatch, clauses)) and not _UNRELATED.search(name) else None
 
 
-def is_unrelated_error(text: str) -> bool:
-    """Whether an error is known to say nothing about the data.
+def rules_out(meaning: str, text: str) -> bool:
+    """Whether an error is known not to have the meaning ``absent`` or ``mismatch``.
 
-    >>> [is_unrelated_error(text) for text in ("leader not found", "i/o timeout", "server returned 404", "E17")]
+    >>> [rules_out("absent", text) for text in ("leader not found", "conflict", "server returned 404", "E17")]
     [True, True, False, False]
     """
     outcome = outcome_of(text)
-    pattern = _NOT_ABOUT_DATA if any(hints_at(meaning, text) for meaning in _HINTS) else _UNRELATED
-    return outcome == "info" or (outcome not in _HINTS and pattern.search(field_of(text)) is not None)
+    if outcome == "info" or (outcome, meaning) == ("fail", "absent"):
+        return True
+    pattern = _NOT_ABOUT_DATA if any(hints_at(one, text) for one in _HINTS) else _UNRELATED
+    return outcome not in _HINTS and pattern.search(field_of(text)) is not None
 
 
 def hints_at(meaning: str, text: str) -> bool:

@@ -13,6 +13,7 @@ from splitbrain.checkers.history import (
 )
 from splitbrain.checkers.history.assumptions import Assumption
 from splitbrain.checkers.history.values import same
+from splitbrain.checkers.interpret.errors import is_absent_by
 from splitbrain.checkers.interpret.records import ALONE
 from splitbrain.checkers.judge.stored_verdict import verdicts_of_run
 from splitbrain.checkers.judge.trials import Trial
@@ -75,9 +76,21 @@ class Judgement:
                     self.history or history, by_names=not isinstance(self.model, UserModel)
                 )
             )
+            and not self._has_checked_absence(history)
         ):
             verdicts[0] = replace(verdicts[0], valid="unknown", cause=cause)
         return merge([*verdicts, *verdicts_of_run(history.source, verdicts, is_requested=self.is_requested)])
+
+    def _has_checked_absence(self, history: History) -> bool:
+        """Whether a read failed because its key was absent, and a trial has passed with that as its result."""
+        passed = {
+            mapping
+            for assumption, outcomes in self.trials
+            for alternative in assumption.alternatives
+            if outcomes.get(alternative.option) == "valid"
+            for mapping in alternative.fields
+        }
+        return bool(passed) and any(is_absent_by(op, passed) for op in history.lines)
 
 
 def as_known(verdict: Verdict, history: History) -> Verdict:

@@ -57,6 +57,11 @@ class _Answer(NamedTuple):
     def is_silent(self) -> bool:
         return self.completion.value is None or same(self.completion.value, self.invocation.value)
 
+    @property
+    def is_plain_swap(self) -> bool:
+        """Whether it is a cas whose result only says that it swapped, whatever the other updates return."""
+        return self.invocation.f == "cas" and (self.is_silent or self.completion.value is True)
+
     def returns_operand(self, position: int) -> bool:
         """Whether it is a cas that returns its expected value (0), or its new one (1)."""
         pair = self.invocation.value
@@ -252,7 +257,7 @@ def _are_receipts(
     if kinds == {dict} and all(hashable(one.completion.value) not in written for one in answers):
         return True
     if f in {*WRITES, "delete", "cas"} and len(answers) == 1:  # too few to show a pattern of their own
-        answers = _answers(history, *WRITES, "delete", "cas")
+        answers = [one for one in _answers(history, *WRITES, "delete", "cas") if not one.is_plain_swap]
         others, kinds = (
             [one for one in answers if not one.is_silent],
             {type(one.completion.value) for one in answers},

@@ -100,6 +100,10 @@ def test_times_and_lines_must_agree(rows, by_time, by_lines):
         (op("get", error="quota exceeded"), "valid"),
         (op("get", error="table not found"), "absent"),
         (op("get", error="E17"), "absent"),
+        (op("get", error="item not present", status="fail"), "absent"),
+        (op("get", error="rejected"), "valid"),
+        (op("get", error="conflict"), "valid"),
+        (op("cas", [1, 2], error="conflict"), "mismatch"),
         (op("cas", [1, 2], error="term mismatch"), "valid"),
         (op("cas", [1, 2], error="value mismatch: got 3"), "invalid"),
         (op("cas", [1, 2], error="compare failed"), "mismatch"),
@@ -115,6 +119,37 @@ def test_the_meaning_of_an_error(last, expected):
         check(rows)
     assert [check(rows, fields=[one]).valid for one in (option, "ignore=reasons")] == ["invalid", "valid"]
     assert check(in_turn(last, op("put", 3), op("get", 3))).valid == "valid", "both readings pass"
+
+
+@pytest.mark.parametrize(
+    ("operations", "expected"),
+    [
+        ([op("get", error="NoNode"), op("put", 1), op("get", error="E17")], "valid"),
+        ([op("get", error="E17"), op("put", 1), op("get", error="NoNode")], "rejected"),
+        (
+            [op("get", error="NoNode"), op("put", 1), op("put", 2, error="NoNode"), op("get", error="E17")],
+            "rejected",
+        ),
+        ([op("incr", 1), op("incr", 2, error="E17"), op("get", error="E17")], "valid"),
+        ([op("incr", 1), op("incr", 2, error="KeyError"), op("get", error="KeyError")], "rejected"),
+        ([op("put", 1), op("cas", [1, 2], error="E17"), op("get", error="E17")], "rejected"),
+    ],
+)
+def test_the_other_errors_of_a_file_may_rule_out_a_meaning(operations, expected):
+    assert outcome_of(in_turn(*operations, op("get", 1))) == expected
+
+
+@pytest.mark.parametrize("write", [as_json_lines, as_csv])
+def test_a_read_that_fails_because_its_key_is_absent_is_an_observation(write):
+    def outcome(*operations, **options):
+        return outcome_of(io.StringIO(write(in_turn(*operations))), **options)
+
+    put = op("put", 1, status="ok")
+    absent, failed = (op("get", status="fail", error=text) for text in ("no such key", "leader not found"))
+    assert outcome(failed, absent, put) == "valid"
+    assert outcome(put, absent) == "rejected"
+    assert outcome(put, absent, fields=["ignore=reasons"]) == "unknown"
+    assert outcome(absent | {"f": "delete"}, failed, put) == "unknown"
 
 
 def test_a_stated_status_beats_the_presence_of_an_error():
@@ -176,6 +211,9 @@ def test_a_stated_status_beats_the_presence_of_an_error():
         ([op("put", 5, result={"rev": 1}), op("get", 5)], "valid"),
         ([op("put", 5, result=1004), op("delete", result=1005)], "valid"),
         ([op("put", 5, result=1004), op("get", 5)], "rejected"),
+        ([op("put", 5, result=1004), op("cas", [5, 6]), op("delete", result=1006)], "valid"),
+        ([op("put", 5, result=1004), op("cas", [5, 6], result=True), op("delete", result=1006)], "valid"),
+        ([op("put", 5, result=1004), op("cas", [5, 6]), op("delete", result=6)], "rejected"),
         ([op("put", 5), op("cas", [5, 6], result=6), op("get", 6)], "valid"),
         ([op("put", 5), op("cas", [5, 6], result=5), op("get", 6)], "valid"),
         (
