@@ -445,7 +445,10 @@ class _Fields(FieldTable):
     def _take_results(self) -> None:
         """Use a field such as ``result`` where it holds an answer; keep it where it may hold an outcome."""
         for name in list(filter(may_hold_answers, self.columns)):
-            rest: list[Any] = [None] * len(self.lines)
+            rest: list[Any] = [
+                (value or None) if op.type == "invoke" and op.f in TAKE_VALUES and op.value is None else None
+                for op, value in zip(self.lines, self.columns[name], strict=True)
+            ]
             echoes = self._echoed_writes(self.columns[name])
             for place in self.answered():
                 rest[place] = None if place in echoes else self._take_result(place, self.columns[name][place])
@@ -507,8 +510,6 @@ class _Fields(FieldTable):
             if op.f in REMOVALS and outcome_of(value) == "absent":
                 self.lines[place] = replace(op, value=False)
                 return None
-            if op.value == value:  # the reader took the word for the answer
-                self.lines[place] = replace(op, value=None)
             return value
         if isinstance(value, bool) and op.f in REFUSABLE:
             if (
@@ -520,7 +521,7 @@ class _Fields(FieldTable):
             return None
         if op.f in ACKNOWLEDGED or (op.f in READS and op.value is not None and not is_keyed_result(op, None)):
             return None if value == "" else value
-        if value != "" or op.f in READS:
+        if value != "" or op.f in READS or (op.f in TAKERS and value in self._written):
             self.lines[place] = _with_result(op, value)
         return None
 

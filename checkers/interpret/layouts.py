@@ -265,15 +265,11 @@ class ScannedRecords:
         if is_unnamed or any(row.get("process") is None and has_id(row) for row in rows):  # see `event_lists`
             raise UnusualError
         reading = read_events(Parsed(rows, self._form, str), "", self._mapping)
-        for row in map(plain, records):
-            is_merged = row.get("result") is not None and isinstance(row.get("value"), list)
-            is_read_or_txn = field_of(row.get("f")) != "cas" and self._mapping.terms is None
-            if (
-                (is_merged and is_read_or_txn)
-                or reading.numbered != (row.get("index") is not None)
-                or "type" not in row
-            ):
-                raise UnusualError
+        if any(
+            reading.numbered != (row.get("index") is not None) or "type" not in row
+            for row in map(plain, records)
+        ):
+            raise UnusualError
         if not any(type(op.process) is int for op in reading.lines):
             clients = number_clients(reading.lines, self._mapping.ignored)
             reading = (

@@ -19,12 +19,13 @@ from splitbrain.checkers.formats.jsonl import (
     object_on,
     split_header,
 )
-from splitbrain.checkers.history import Op
+from splitbrain.checkers.history import READS, Op
 from splitbrain.checkers.history.values import number
 from splitbrain.checkers.interpret.fields import NO_MAPPING, FieldMapping, has_only
 from splitbrain.checkers.interpret.maps import with_header
 from splitbrain.checkers.interpret.reading import Reading
 from splitbrain.checkers.interpret.records import FIELDS, operation, plain, word_of
+from splitbrain.checkers.interpret.vocabulary import outcome_of
 
 _op_decoder = msgspec.json.Decoder(Op, float_hook=number)
 #: Skips all values, and fails at a name that is not one of `Op`.
@@ -122,7 +123,11 @@ def decode_line(
             return op, has_time
     fields = plain(mapping.renamed(object_on(raw, number, source)))
     has_time = fields.get("time_ns") is not None
-    return operation(fields | {"time": None}, place, f"{source}: line {number}"), has_time
+    op = operation(fields | {"time": None}, place, f"{source}: line {number}")
+    result = fields.get("result")
+    is_outcome = "value" in fields and outcome_of(result) == "ok"
+    is_answer = op.type == "ok" and op.f in READS and op.value is None and not is_outcome
+    return msgspec.structs.replace(op, value=result) if is_answer else op, has_time
 
 
 def decode_usual_line(

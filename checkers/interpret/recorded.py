@@ -115,8 +115,6 @@ def move_to_values(rows: Sequence[Row], terms: ModelTerms, form: str) -> None:
             row["value"] = _take_input(row, terms, is_whole=True, is_pair=str(row.get("f")) in paired)
         if row.get("f") is None and "type" in row:
             row["f"] = "txn" if terms.mentions("txn") else UNNAMED
-        if "result" in row:  # an outcome, which must not become the value
-            row["result.outcome"] = row.pop("result")
 
 
 def _name(row: Row, f: Any) -> str:

@@ -130,8 +130,6 @@ def operation(fields: dict[str, Any], place: int, where: Position | str) -> Op:
     """
     kind = word_of(fields.get("type"))
     value, f, process = fields.get("value"), fields.get("f"), fields.get("process")
-    if fields.get("result") is not None:
-        value = _value_with_result(fields, kind, where)
     if f is None and is_transaction(value):
         f = "txn"
     if kind is None or f is None:
@@ -158,30 +156,6 @@ def operation(fields: dict[str, Any], place: int, where: Position | str) -> Op:
         revision=whole["revision"],
         final=fields.get("final") is True,
     )
-
-
-def _value_with_result(fields: dict[str, Any], kind: str | None, where: Position | str) -> Any:
-    """Return the value of an event that also has a field ``result``, which may hold the response.
-
-    Raises:
-        HistoryError: the written value is in ``result``.
-    """
-    value, result, f = fields.get("value"), fields["result"], word_of(fields.get("f"))
-    if str(result).strip().lower() in {"ok", "success"} and ("value" in fields or f not in READS):
-        return value  # an outcome, not a response
-    kind = "" if kind is None else kind.lower()
-    if kind == "invoke" and f in TAKE_VALUES and "value" not in fields:
-        raise HistoryError(
-            f"{where} is a write with the result {show(freeze(result), 40)} but no value; store the "
-            "written value in a field named value"
-        )
-    if kind != "ok" or f == "cas" or f in TAKE_VALUES or (isinstance(result, bool) and f not in READS):
-        return value
-    if is_transaction(value) and is_transaction(result):
-        return result
-    if f in READS and isinstance(value, list | tuple) and len(value) == 2 and value[1] is None:
-        return [value[0], result]  # a key and its value
-    return result if value is None else value
 
 
 def word_of(value: Any) -> str | None:

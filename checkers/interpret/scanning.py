@@ -417,7 +417,7 @@ class _EdnReader(_MapReader):
         names: dict[int, str] = {}
         for place, name, value in zip(triples, triples, triples, strict=True):
             field = names.get(name) or names.setdefault(name, field_of(decode(name)))
-            if field in FIELDS or field == "result" or field in self.extras.setdefault(place, {}):
+            if field in FIELDS or field in self.extras.setdefault(place, {}):
                 raise UnusualError
             self.extras[place][field] = decode(value)
 

@@ -36,7 +36,7 @@ _CODES = 8
 _CONSTANT_FROM = 3
 _LOCKING = frozenset({"acquire", "release", "lock", "unlock"})
 _COUNTING = frozenset({"add", "subtract", "increment", "decrement"})
-_CODE_NAMES = frozenset({*RESULT_NAMES, "status", "state", "outcome", "code", "rc", "ret", "res"})
+_CODE_NAMES = frozenset({*RESULT_NAMES, "ret", "res"})
 
 
 class UnusedFields(FieldTable):

@@ -50,7 +50,7 @@ _TRANSIENT = (
 )
 _UNRELATED = re.compile(
     rf"{_TRANSIENT}|{_COMPONENT}|(?<![a-z])node(?![a-z])|cancel|abort|retry|again|internal|(?<!\d)5\d\d(?!\d)|"
-    r"^(?:true|1|error|unknown(?:_error)?)$"
+    r"^(?:true|1|unknown_error)$"
 )
 #: Errors that stay unrelated despite a hint, because it is about a component: "leader not found", "no such host".
 _NOT_ABOUT_DATA = re.compile(
@@ -72,7 +72,7 @@ _FAILURE = re.compile(
 )
 _STATUS_NAME = re.compile(r"(?:^|_)(?:status|state|outcome|result|code|rc)(?:$|_)")
 _FLAG_PREFIX = re.compile(r"^(?:is|was|has|did|cas)_|\?$")
-_FLAG_NAMES = {"swapped": "ok", "ok": "ok", "err": "info", "timedout": "info"}
+_FLAG_NAMES = {"swapped": "ok", "err": "info"}
 _FOUND_NAMES = frozenset({"found", "exists", "existed", "present"})
 #: Names of fields that describe how an operation was served, and never what it did.
 _ANNOTATION = re.compile(

@@ -67,6 +67,33 @@ def test_an_answer_beside_its_key():
     assert (read.key, read.result) == ("x", 3)
 
 
+@pytest.mark.parametrize("name", ["result", "output"])
+def test_the_names_of_an_answer_are_read_alike(name):
+    def outcome(*operations):
+        rows = [
+            {"process": 0, "f": f} | event
+            for f, call, result in operations
+            for event in ({"type": "invoke"} | call, {"type": "ok", name: result})
+        ]
+        return check(parse_history(as_lines(rows).encode())).valid
+
+    assert outcome(("enqueue", {"value": ""}, None), ("dequeue", {}, "")) == "valid"
+    keyed = [
+        one
+        for key in range(300)
+        for one in (("write", {"value": [key, key + 1]}, None), ("read", {"value": [key, None]}, key + 1))
+    ]
+    rows = [
+        {"process": 0, "f": f, "type": kind, name: result if kind == "ok" else None} | call
+        for f, call, result in keyed
+        for kind in ("invoke", "ok")
+    ]
+    assert check(rows).valid == check(parse_history(as_lines(rows).encode())).valid == "valid"
+    assert check(parse_history(as_lines([*rows[:-1], rows[-1] | {name: 1}]).encode())).valid == "invalid"
+    with pytest.raises(HistoryError, match="no line has a field named value"):
+        outcome(("write", {name: 5}, None), ("read", {}, 5))
+
+
 def test_an_answer_in_a_single_line():
     """As a check reads it while the file grows."""
     raw = b'{"index":3,"time_ns":5,"process":1,"type":"ok","f":"read","result":7}\n'

@@ -578,7 +578,7 @@ def test_a_table_without_its_header():
 )
 def test_values_under_another_name(text):
     """Nulls that are written and read would agree with any model."""
-    with pytest.raises(HistoryError, match="store the written value in a field named value"):
+    with pytest.raises(HistoryError, match=r"no line has a field named value.* --field value=result"):
         parse_history(text.encode())
     with pytest.raises(HistoryError, match="no line has a field named value"):
         parse_history(text.replace("result", "content").encode())
