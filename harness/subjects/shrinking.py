@@ -112,9 +112,9 @@ def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, origina
     try:
         shrunk = shrinker.shrink()
     finally:
-        store.link_newest(
-            stored.store, stored.run_dir.name if stored.run_dir.parent == stored.store else None
-        )
+        best = shrinker.best_run.execution
+        newest = best.run_dir if best is not None else stored.run_dir
+        store.link_newest(stored.store, newest.name if newest.parent == stored.store else None)
     run = shrinker.best_run
     if run.execution is None:
         return Reduction(plan, "", shrunk)

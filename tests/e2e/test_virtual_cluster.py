@@ -138,6 +138,7 @@ def test_the_built_in_server_replays_under_clock_and_network_faults(cli, tmp_pat
 def test_a_shrunk_failure_is_exact(cli, run, tmp_path):
     shrunk = json.loads(cli("shrink", run(*FORGETS)[1], "--tries", 1, "--json", cwd=tmp_path).stdout)
     assert shrunk["operations"] <= 6
+    assert (tmp_path / "store/latest").resolve().name == Path(shrunk["run_dir"]).name
     replayed = cli("replay", shrunk["run_dir"], cwd=tmp_path)
     assert (replayed.returncode, IDENTICAL in replayed.stdout) == (1, True)
 

@@ -205,6 +205,50 @@ def test_the_example_restarts_its_worker_and_replays_exactly(run, cli, tmp_path,
     assert "byte for byte the same" in cli("replay", "latest", cwd=tmp_path).stdout
 
 
+@pytest.mark.long
+@pytest.mark.usefixtures("engine")
+def test_a_failure_moves_to_docker_and_back_with_its_image(run, cli, tmp_path, engine):
+    shutil.copy(ROOT / "tests/support/one_register.py", tmp_path)
+    subprocess.run(
+        ["cc", "-static", "-o", tmp_path / "server", ROOT / "tests/support/one_register.c"], check=True
+    )
+    script = "#!/bin/sh\nrm -f state; exec /bin/server\n"  # it forgets its value at each start
+    files = [entry("bin/server", (tmp_path / "server").read_bytes()), entry(f"{tmp_path}/server", script)]
+    write_archive(
+        tmp_path / "db.tar",
+        [entry("tmp"), *files, *programs("sh", "rm")],
+        tag=(tag := f"splitbrain-test-moved:{os.getpid()}"),
+    )
+    (tmp_path / "server").unlink()
+    load = (
+        "--keys",
+        1,
+        "--ops-per-key",
+        9999,
+        "--time-limit",
+        6,
+        "--rate",
+        20,
+        "--option",
+        "reads=90",
+        "--fault",
+        "kill",
+    )
+    assert (
+        run("--system", "one_register.py:OneRegister", "--cluster", "virtual", "--image", "db.tar", *load)[
+            "valid"
+        ]
+        is False
+    )
+    try:
+        for cluster in ("docker", "virtual"):
+            done = cli("replay", "latest", "--cluster", cluster, cwd=tmp_path)
+            assert (done.returncode, "the failure was reproduced" in done.stdout) == (1, True), done
+    finally:
+        for image in engine.images.list(tag):
+            image.remove()
+
+
 def test_a_musl_image_replays_exactly(run, cli, tmp_path):
     if shutil.which("musl-gcc") is None:
         pytest.skip("no musl; on Debian: apt-get install musl-tools")
