@@ -13,6 +13,8 @@ Rules of this module
     6. Joined logs may have different clocks (`checkers.interpret.clocks`). Machines do not share that of ``time_ns``,
        so a violation by those times must also be one in the order of the lines. A log that was sorted by a field has
        one clock.
+    7. The logs of one test cover much the same time. If times go back only by a small part of the history, the file
+       may also be one log with several clocks, so a violation by the times must also be one by the lines.
 """
 
 from __future__ import annotations
@@ -247,7 +249,8 @@ class FileOrder:
                 Assumption(subject, verdicts, (_BY_TIME,), _BY_LINES.option, "was taken from the lines")
             )
         is_joined = not (is_chosen or is_reversed or self._is_in_blocks(keys))
-        overturns = EITHER if not is_clear else INVALID if is_joined and lines_pair and self._timed else ()
+        may_be_skewed = is_joined and lines_pair and (self._timed or self._has_only_short_falls(keys))
+        overturns = EITHER if not is_clear else INVALID if may_be_skewed else ()
         doubt = Assumption(subject, overturns, (_BY_LINES,), _BY_TIME.option, "was taken from the times")
         notes = [] if is_chosen else [self._note("time", times, fall)]
         notes += [] if split is None else ["a process whose times start again got a new number from there on"]
@@ -264,6 +267,12 @@ class FileOrder:
             return True
         places = self._client_places
         return has_constant_offsets(take(self._processes, places), take(keys, places))
+
+    def _has_only_short_falls(self, keys: Column) -> bool:
+        """Whether the times of clients never go back by half of the history's duration (rule 7)."""
+        times = take(keys, self._client_places)
+        fall: int = max(map(operator.sub, times, times[1:]), default=0)
+        return fall > 0 and 2 * fall < max(times) - min(times)
 
     def _has_seam(self, keys: Column) -> bool:
         """Whether the times go back at a line that no process has events on both sides of, as between two logs."""

@@ -250,7 +250,16 @@ class _Shape:
             "counter": self._collection,
             "fifo-queue": self._queue,
         }.get(model, self._plain)
-        return refine(model)
+        choice = refine(model)
+        return replace(choice, rivals=(*self._empty_objects(), *choice.rivals)) if names <= READS else choice
+
+    def _empty_objects(self) -> Iterator[Assumption]:
+        """Without updates, nothing shows that the object is a register: a new counter is 0, and a new set is empty."""
+        results = (op.value for op in self._sample() if op.type == "ok" and op.value is not None)
+        first = next(results, None)
+        if first is not False and first in (0, [], (), frozenset()):
+            model = "counter" if first == 0 else "set"
+            yield _rival(model, f"if the object is a {model} that was never updated", is_decisive=True)
 
     def _plain(self, target: Target, more: str = "", *rivals: Assumption) -> Choice:
         return Choice(target, _fits(target, self.fs, more), rivals)

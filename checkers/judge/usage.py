@@ -43,6 +43,9 @@ _FULLER_MODELS = {
     "reentrant-mutex": ("reentrant-fenced-mutex",),
 }
 _MODELS_WITH_OWNERS = ("owned-mutex", "fenced-mutex")
+_PUTS = frozenset({"enqueue", "push"})
+#: A lower number that all puts return, other than 0 and 1, is rather a length than a status code.
+_STATUS_CODE_MIN = 100
 _LENGTHS_BUDGET = Budget(seconds=10.0)
 _SPELLINGS_MAX = 4  # of acknowledgments that are recognized on columns
 
@@ -105,6 +108,10 @@ def assumptions_of(history: History, name: str, uses: Mapping[str, Use]) -> Iter
             f"leave the {part.part} out, with --field ignore={part.part} or by not recording them",
             needs_one=True,
         )
+    if name == REPORTING_KV and "results" not in history.ignored:
+        for f in sorted(history.client_fs() & {*WRITES, "delete"}):
+            if {hashable(one.completion.value) for one in _answers(history, f)} == {NO_RESULT}:
+                yield Assumption(f"the result of each {f} (taken for an acknowledgment)")
 
 
 def _checks_result(model: str, f: str) -> bool:
@@ -174,7 +181,10 @@ def _unused_results(history: History, answers: Sequence[_Answer], *, may_report:
     distinct, first = {hashable(one.completion.value) for one in answers}, others[0].completion
     written = _written(history)
     if len(distinct) == 1 and _is_status(history, others, written, may_report=may_report):
-        return [UnusedPart("results", first)] if may_report and first.value in (0, 1) else []
+        may_be_length = first.f in {*_PUTS, "append"} and type(first.value) is int
+        return (
+            [UnusedPart("results", first)] if may_be_length or (may_report and first.value in (0, 1)) else []
+        )
     if _flags(answers, written):
         is_evident = may_report and (FALSE in distinct or distinct == {0, 1})
         return [UnusedPart("results", first, True, is_evident)]
@@ -232,7 +242,8 @@ def _is_status(
         return False
     if result in (0, 1):
         return True
-    if hashable(result) in written or outcome_of(str(result)) == "absent":
+    is_length = f in _PUTS and type(result) is int and 0 < result < _STATUS_CODE_MIN
+    if is_length or hashable(result) in written or outcome_of(str(result)) == "absent":
         return False
     is_amount = isinstance(result, int | float) and f not in ACKNOWLEDGED | REMOVALS
     return not is_amount and (len(answers) > 1 or result in (200, 201, 204))
@@ -265,13 +276,33 @@ def _are_receipts(
     if len(answers) < 2 or len(kinds) > 1 or 2 * len(others) <= len(answers):
         return False
     results = {(hashable(one.invocation.key), hashable(one.completion.value)) for one in answers}
-    if kinds == {int} and f in {"enqueue", "push", "append"}:
-        is_offset = f == "append" or len(results) == len(answers)
+    if kinds == {int} and f in {*_PUTS, "append"}:
+        is_offset = f == "append" or (len(results) == len(answers) and not _falls_like_length(history, f))
         return all(one.completion.value >= 0 for one in answers) if is_offset else _are_lengths(history, f)
     fresh = sum(result not in written for _, result in results)
     return (kinds == {dict} or (f in {*ACKNOWLEDGED, "delete"} and kinds != {bool})) and 2 * fresh > len(
         answers
     )
+
+
+def _falls_like_length(history: History, f: str) -> bool:
+    """Whether no result is too large for a length, unlike IDs, and one is below an earlier one, unlike offsets."""
+    longest = len(history.initial) if isinstance(history.initial, list | tuple) else 0
+    highest: dict[Hashable, int] = {}  # by key
+    floors: dict[
+        int | str, tuple[Hashable, int]
+    ] = {}  # by process: the key, and its highest result at the invocation
+    results, has_fall = [], False
+    for op in history.lines:
+        if op.f == f and op.type == "invoke":
+            longest, key = longest + 1, hashable(op.key)
+            floors[op.process] = key, highest.get(key, 0)
+        elif op.f == f and op.type == "ok" and op.process in floors and type(op.value) is int:
+            key, floor = floors[op.process]
+            highest[key] = max(highest.get(key, 0), op.value)
+            has_fall = has_fall or op.value < floor
+            results.append(op.value)
+    return has_fall and max(results) <= longest
 
 
 def _are_lengths(history: History, f: str) -> bool:

@@ -130,3 +130,27 @@ def test_a_file_that_fits_a_correct_and_a_faulty_system_needs_an_option(name):
         "valid",
         "invalid",
     ]
+
+
+def queue_returning(*results):
+    """Return the operations of a queue that is empty before its second put, and whose puts return these results."""
+    first, second, third = (
+        op(0, "offer", 5 + n, 30 * n, 30 * n + 5, result=result) for n, result in enumerate(results)
+    )
+    return [first, op(0, "poll", None, 10, 20, result=5), second, third]
+
+
+@pytest.mark.parametrize("receipts", [(1, 1, 1), (1, 2, 3)], ids=["acknowledgments", "offsets"])
+def test_wrong_lengths_that_equal_the_receipts_of_a_correct_queue_pass_with_a_note(receipts):
+    """The true lengths are 1, 1 and 2. No checker can tell a queue that miscounts from one that returns receipts."""
+    verdict = check(io.StringIO(as_json_lines(queue_returning(*receipts))))
+    assert verdict.valid == "valid"
+    assert any("the check ignored the result of each enqueue" in note for note in verdict.notes)
+
+
+def test_puts_that_always_return_null_pass_with_a_note():
+    """A store that loses previous values records the same as one whose puts return nothing."""
+    rows = [PUT, op(0, "put", 2, 22, 25), *twice("delete", None, 2, None)]
+    verdict = check(io.StringIO(as_json_lines(rows)))
+    assert (verdict.valid, verdict.model) == ("valid", "kv-with-results")
+    assert any("the check ignored the result of each put" in note for note in verdict.notes)

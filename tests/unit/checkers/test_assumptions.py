@@ -246,6 +246,42 @@ def test_the_lengths_that_concurrent_puts_return_must_fit_together(lengths, expe
     assert outcome_of(in_turn(*puts, op("poll", result=6), op("offer", 9, result=3))) == expected
 
 
+@pytest.mark.parametrize(("put", "take"), [("offer", "poll"), ("push", "pop")])
+@pytest.mark.parametrize(
+    ("results", "expected"),
+    [
+        ((1, 2, 3), "valid"),
+        ((907, 15, 320), "valid"),
+        ((200, 200, 200), "valid"),
+        ((1, 3, 2), "rejected"),
+        ((2, 1, 3), "rejected"),
+        ((2, 2, 2), "rejected"),
+    ],
+)
+def test_wrong_lengths_pass_only_if_they_fit_another_convention(put, take, results, expected):
+    first, *others = (op(put, 5 + n, result=result) for n, result in enumerate(results))
+    assert outcome_of(in_turn(first, op(take, result=5), *others)) == expected
+
+
+@pytest.mark.parametrize(("read", "empty", "model"), [("read", 0, "counter"), ("read", [], "set")])
+def test_reads_alone_do_not_show_the_kind_of_object(read, empty, model):
+    rows = in_turn(op(read, result=empty), op(read, result=empty))
+    with pytest.raises(HistoryError, match=f"but valid with --model {model}"):
+        check(rows)
+    assert [check(rows, one).valid for one in (model, "kv")] == ["valid", "invalid"]
+    assert check(in_turn(op(read, result=empty), op(read, result=3))).valid == "invalid"
+
+
+def test_logs_that_hardly_overlap_may_be_one_log_with_several_clocks():
+    rows = pair(0, "write", 1, 10, 20) + pair(1, "read", 1, 30, 40) + pair(0, "read", 1, 90, 100)
+    rows += pair(2, "write", 2, 70, 80)
+    with pytest.raises(HistoryError, match=r"but valid with --order lines .* or --order time"):
+        check(rows)
+    assert [check(rows, order=order).valid for order in ("time", "lines")] == ["invalid", "valid"]
+    assert check([*rows[:4], *pair(0, "read", 2, 90, 100), *rows[6:]]).valid == "valid"
+    assert check([*rows[:4], *pair(0, "read", 3, 90, 100), *rows[6:]]).valid == "invalid"
+
+
 @pytest.mark.parametrize(("swapped", "kept"), [(1, 0), (5, 6), (6, 6)])
 def test_the_result_of_a_cas_may_say_that_it_failed(swapped, kept):
     rows = [op("put", 5), op("cas", [5, 6], result=swapped), op("cas", [5, 7], result=kept)]

@@ -204,7 +204,7 @@ TRANSFER = (1, "transfer", "{:from 0}", "{:from 0}")
             PASSED % ":model #knossos.model.Register{:value 0}",
             "valid",
         ),
-        ("zk", edn((0, "read", "nil", 0)), None, PASSED % "", "invalid"),
+        ("zk", edn((0, "read", "nil", 0), (0, "write", 1, 1)), None, PASSED % "", "invalid"),
         ("g-set", LAGGING_SET, None, None, "valid"),
         ("sets", LAGGING_SET, None, PASSED % ":stable-count 1", "valid"),
         ("sets", LAGGING_SET, None, "{:valid? false, :stable-count 1}", "invalid"),
