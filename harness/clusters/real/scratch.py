@@ -23,13 +23,21 @@ def make(kind: str) -> Path:
 
 def remove_tree(directory: Path) -> None:
     """Remove a directory as far as possible, also if it has directories that their owner may not change."""
+    _make_writable(directory)
     shutil.rmtree(directory, ignore_errors=True)
+
+
+def _make_writable(directory: Path) -> None:
+    """Allow the removal of everything in a directory, unless it is a link or belongs to another user."""
+    with contextlib.suppress(OSError):
+        if directory.is_symlink() or directory.stat().st_uid != os.geteuid():
+            return
+        directory.chmod(0o700)
     for parent, names, _ in os.walk(directory):
-        for path in (Path(parent), *(Path(parent, name) for name in names)):
+        for path in (Path(parent, name) for name in names):
             with contextlib.suppress(OSError):
-                if not path.is_symlink():
+                if not path.is_symlink() and not os.access(path, os.R_OK | os.W_OK | os.X_OK):
                     path.chmod(0o700)
-    shutil.rmtree(directory, ignore_errors=True)
 
 
 def passing(kind: str) -> tempfile.TemporaryDirectory[str]:
@@ -62,6 +70,6 @@ def sweep() -> list[str]:
     """Remove them; says what was removed, and what could not be."""
     lines = []
     for directory in left():
-        remove_tree(directory)
-        lines += netns.remove_directory(directory) or [f"removed {directory}"]
+        _make_writable(directory)
+        lines += netns.remove_directory(directory)
     return lines

@@ -7,6 +7,7 @@ import sys
 
 import pytest
 
+from splitbrain.harness.clusters.real.scratch import remove_tree
 from splitbrain.harness.errors import ConfigError
 from tests.support.image_archives import TIME_S, accounts, entry, write_archive
 
@@ -132,6 +133,14 @@ def test_an_image_is_unpacked_once_and_the_oldest_unused_one_is_removed(unpack, 
     unpack([entry("a", "c" * 100)])
     assert not unused.root.exists()
     assert (unpack([entry("a", "a" * 60)]).root / "a").stat().st_ino == inode
+
+
+def test_removing_a_tree_does_not_follow_a_link_in_its_place(tmp_path):
+    (tmp_path / "target").mkdir()
+    (tmp_path / "target").chmod(0o755)
+    (tmp_path / "link").symlink_to("target")
+    remove_tree(tmp_path / "link")
+    assert (tmp_path / "target").stat().st_mode & 0o777 == 0o755
 
 
 def test_users_are_looked_up_as_docker_does(unpack):
