@@ -3,7 +3,7 @@
 Some results of `anomaly` read like sentences, because releases cut signatures from messages. They are identifiers now.
 """
 
-# ruff: noqa: D102 - the protocol describes the methods
+
 
 from __future__ import annotations
 
