@@ -13,8 +13,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from splitbrain._compat.old_names import MOVED
 from splitbrain._lazily import found_at
-from splitbrain._old_names import MOVED
 
 if TYPE_CHECKING:
     from splitbrain.checkers.budget import Budget

@@ -1,13 +1,11 @@
-"""What killed runs have left on this machine and in its Docker engine, and its removal.
+"""Finds and removes what killed runs left on this machine and in its Docker engine.
 
-Rules of this module
-    1. Only what carries a label or a name of ours, and whose owner is gone, is touched.
-    2. What could not be removed, or not be looked for, is said as well; such sentences begin with `could not`.
+Only resources that carry our label or name, and whose owning process is gone, are removed. A failure to search or to
+remove is reported too, in a message that begins with `could not`.
 
-Theory of operation
-    `splitbrain doctor --heal` calls `sweep`. As a program this module is what `clusters.real.watcher` becomes when a
-    run was killed. An engine may still be making a container for it then, or may be starting again itself: so it looks
-    some times more, and for longer where something could not be removed.
+`splitbrain doctor --heal` calls `sweep`. The watcher (`clusters.real.host.watcher`) runs this module as a program when
+a run was killed. The engine may then still be creating a container, or be restarting, so the program sweeps several
+times, and for longer if a removal failed.
 """
 
 from __future__ import annotations
@@ -17,7 +15,7 @@ import time
 from splitbrain.harness.clusters import log_masking
 from splitbrain.harness.clusters.compose import provider as compose
 from splitbrain.harness.clusters.docker import containers
-from splitbrain.harness.clusters.real import cgroups, scratch
+from splitbrain.harness.clusters.real.host import cgroups, scratch
 from splitbrain.nemesis.linux import netns
 
 COULD_NOT = "could not "

@@ -13,7 +13,7 @@ import sys
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
-from splitbrain.harness.clusters.real import scratch
+from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.record.files import EVENTS
 

@@ -12,7 +12,8 @@ from pathlib import Path
 import msgspec
 
 from splitbrain.checkers.compiled import fast
-from splitbrain.harness.clusters.real import fuse_disks, scopes
+from splitbrain.harness.clusters.real.faults import fuse_disks
+from splitbrain.harness.clusters.real.host import scopes
 
 PATH = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
 CLOCK_SOURCE = Path("/sys/devices/system/clocksource/clocksource0/current_clocksource")

@@ -73,7 +73,9 @@ def check(plan: Plan) -> None:
     _check_driver(config, system)
     _check_abilities(plan, system)
     if not is_simulated:
-        from splitbrain.harness.clusters.real import fuse_disks, preflight, watcher  # noqa: PLC0415 - slow to load
+        from splitbrain.harness.clusters.real import preflight  # noqa: PLC0415 - slow to load
+        from splitbrain.harness.clusters.real.faults import fuse_disks  # noqa: PLC0415 - slow to load
+        from splitbrain.harness.clusters.real.host import watcher  # noqa: PLC0415 - slow to load
 
         preflight.check(plan, system)
         fuse_disks.check(plan)

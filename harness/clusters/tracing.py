@@ -16,7 +16,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 from types import SimpleNamespace
 
-from splitbrain.harness.clusters.real.remembered import cache_directory
+from splitbrain.harness.clusters.real.host.measurement_cache import cache_directory
 from splitbrain.harness.config.seeds import HasRandom, Streams, below, pick
 from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.loop import NEVER_US, US_PER_S

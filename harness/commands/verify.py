@@ -15,9 +15,9 @@ from rich.markup import escape
 
 from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
-from splitbrain.harness.clusters.real import scratch
 from splitbrain.harness.clusters.real.access import AdapterAccess
 from splitbrain.harness.clusters.real.cluster import RealCluster
+from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.commands.adapter_checks import Finding, Verifier
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.config import flags

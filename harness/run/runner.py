@@ -36,6 +36,7 @@ from typing import Any
 
 import msgspec
 
+from splitbrain._compat.clusters import exits_of
 from splitbrain.checkers.plugins.user_checker import NO_FINAL_READS, is_own
 from splitbrain.harness.clusters.base import (
     LOAD_BALANCER,
@@ -132,7 +133,7 @@ def run(
         recorder.record("nemesis", "info", NO_FINAL_READS)
     runner.injector.close()
     runner.result.problems += runner.injector.problems
-    runner.result.exits[:0] = _exits_of(cluster)
+    runner.result.exits[:0] = exits_of(cluster)
     runner.result.problems += runner.result.crashes
     runner.result.violations = cluster.violations()
     runner.result.violated_ns = cluster.violated_ns() if isinstance(cluster, Insight) else None
@@ -165,12 +166,6 @@ def _first_node_failure_ns(record: RunRecord) -> int | None:
     if record.replicas is not None and record.replicas.difference is not None:
         times_s.append(ReplicasDiffer(*record.replicas.difference).detected_s)
     return max(0, round(min(times_s) * 1e9)) if times_s else None
-
-
-def _exits_of(cluster: Cluster) -> list[NodeExit]:
-    """Return the exits of the nodes. A cluster that was written for version 0.3.0 or older has only their messages."""
-    deaths = getattr(cluster, "deaths", None)
-    return cluster.exits() if deaths is None else [NodeExit("", 1, "status", message) for message in deaths()]
 
 
 def _node_events(cluster: Cluster, runner: _Runner) -> list[NodeEvent]:
@@ -272,7 +267,7 @@ class _Runner:
         """Return whether a failure is known before the whole history is checked."""
         recovery = self.result.recovery
         is_stuck = recovery is not None and (recovery.unready or recovery.read_error or recovery.write_error)
-        return bool(self.violation or self.is_stopped or is_stuck or unexcused(_exits_of(self.cluster)))
+        return bool(self.violation or self.is_stopped or is_stuck or unexcused(exits_of(self.cluster)))
 
     async def _poll_nodes(self) -> str:
         cluster, service = self.cluster, self.system.service
@@ -461,7 +456,7 @@ class _Runner:
         connect = functools.partial(self._unrecorded_client, "probe")
         healed_ns = max((fault.stopped_ns or 0 for fault in self.result.faults), default=0)
         recovery.is_healed = not self.injector.problems
-        is_excused = not recovery.is_healed or recovery.damaged or unexcused(_exits_of(self.cluster))
+        is_excused = not recovery.is_healed or recovery.damaged or unexcused(exits_of(self.cluster))
         if not is_excused and not recovery.unready and recovery.read_error is None:
             writes = write_probe.writes_to_repeat(self.recorder.ops, healed_ns)
             with waiting(self.announce, "a write to succeed", recovery.timeout_s):

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from splitbrain.harness.clusters.real import scratch
+from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.record import divergence, store
 from splitbrain.harness.run.execute import Execution

@@ -177,7 +177,7 @@ def _with_declared_times(config: Config, adapter: System) -> Config:
 
 
 def _with_measured_times(config: Config, system: Driver, adapter: System, log: Log) -> Config:
-    from splitbrain.harness.clusters.real import remembered  # noqa: PLC0415 - loaded only for real nodes
+    from splitbrain.harness.clusters.real.host import measurement_cache  # noqa: PLC0415 - loaded only for real nodes
     from splitbrain.harness.report.artifacts import present  # noqa: PLC0415
     from splitbrain.harness.run import calibration  # noqa: PLC0415
 
@@ -196,7 +196,7 @@ def _with_measured_times(config: Config, system: Driver, adapter: System, log: L
             *map(_rounded_up_ms, calibration.measure(plan, resolve(plan.config), adapter, log, present))
         )
 
-    timing = remembered.recall(_identity(plan, system), measure, Timing)
+    timing = measurement_cache.recall(_identity(plan, system), measure, Timing)
     if config.failover_s is None and not timing.failover_ms:
         log(f"warning: {FIXED_PRIMARY_NOTE}")
         config = replace(config, assume_fixed_primary=True)

@@ -10,7 +10,7 @@ from splitbrain.checkers import Op, read_history
 from splitbrain.checkers.formats import unpack
 from splitbrain.harness import clusters
 from splitbrain.harness.clusters.maelstrom.cluster import tracer_of
-from splitbrain.harness.clusters.real import scratch
+from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import resolve

@@ -3,8 +3,6 @@
 Some results of `anomaly` read like sentences, because releases cut signatures from messages. They are identifiers now.
 """
 
-
-
 from __future__ import annotations
 
 import re

@@ -18,7 +18,7 @@ OLD_NAMES = frozenset(("raft", "harness", "checkers", "nemesis"))
 
 
 class OldNameFinder:
-    """Passes imports from the four packages, under either of their names, to `splitbrain._old_names`."""
+    """Passes imports from the four packages, under either of their names, to `splitbrain._compat.old_names`."""
 
     finds_old_names = True
 
@@ -28,7 +28,7 @@ class OldNameFinder:
         if name.removeprefix("splitbrain.").partition(".")[0] not in OLD_NAMES:
             return None
         try:
-            from splitbrain._old_names import FINDER
+            from splitbrain._compat.old_names import FINDER
         except ImportError:  # another module named `splitbrain` hides ours
             return None
         return FINDER.find_spec(name, path, target)

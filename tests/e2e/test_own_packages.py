@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain._old_names import MOVED
+from splitbrain._compat.old_names import MOVED
 
 SCENARIO = """
 import asyncio

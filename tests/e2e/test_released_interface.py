@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 import splitbrain
-from splitbrain._old_names import MOVED
+from splitbrain._compat.old_names import MOVED
 from splitbrain.nemesis.plan.impacts import Impact
 from splitbrain.nemesis.plan.kinds import FaultKind
 from tests.support.interface import flags, json_fields, python_api, snapshot

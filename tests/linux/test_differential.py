@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.clusters.real.remembered import cache_directory
+from splitbrain.harness.clusters.real.host.measurement_cache import cache_directory
 from splitbrain.nemesis.linux.tracer import build_virtual_time
 from tests.support.hosts import native_output, output_as_node
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.clusters.real import fuse_disks
+from splitbrain.harness.clusters.real.faults import fuse_disks
 from splitbrain.harness.report.page import source, timeline
 from tests.system.verdicts import demand_valid
 

@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from splitbrain.harness.clusters.real import balancer
+from splitbrain.harness.clusters.real.host import balancer
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems.raft.service import RaftService
 

@@ -10,8 +10,8 @@ import pytest
 
 from splitbrain.harness import config, plan
 from splitbrain.harness.clusters.local import provider as local
-from splitbrain.harness.clusters.real import cgroups, scopes
-from splitbrain.harness.clusters.real.cgroups import Groups, Limits
+from splitbrain.harness.clusters.real.host import cgroups, scopes
+from splitbrain.harness.clusters.real.host.cgroups import Groups, Limits
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems.raft import RaftDriver
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.clusters.real import fuse_disks
+from splitbrain.harness.clusters.real.faults import fuse_disks
 from tests.support.durability_table import CORRECT, SHIM, WRONG
 from tests.system.verdicts import demand_valid
 

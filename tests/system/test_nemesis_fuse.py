@@ -13,7 +13,7 @@ import pytest
 
 from splitbrain.harness import clusters, config, plan, systems
 from splitbrain.harness.clusters.local import machines as local
-from splitbrain.harness.clusters.real import fuse_disks
+from splitbrain.harness.clusters.real.faults import fuse_disks
 from splitbrain.nemesis.linux.netns import Netns
 from splitbrain.nemesis.target import BYTES_LOST, HEALTHY_DISK, SYNC_MISSED, Damage, DiskRule
 from tests.system.verdicts import demand_valid, wait_for_answers

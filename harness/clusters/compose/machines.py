@@ -26,8 +26,8 @@ from splitbrain.harness.clusters.deployment import Deployment
 from splitbrain.harness.clusters.docker.client_container import ClientContainer, has_route
 from splitbrain.harness.clusters.docker.containers import Box, engine, exec_in, in_thread
 from splitbrain.harness.clusters.docker.output import Outputs
-from splitbrain.harness.clusters.real import scratch
-from splitbrain.harness.clusters.real.commands import run_process
+from splitbrain.harness.clusters.real.host import scratch
+from splitbrain.harness.clusters.real.host.commands import run_process
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import Launch, Machines
 from splitbrain.harness.errors import ConfigError, SetupError

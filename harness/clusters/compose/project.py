@@ -23,7 +23,7 @@ import yaml
 
 from splitbrain.harness.clusters.deployment import Deployment, from_compose
 from splitbrain.harness.clusters.docker.containers import engine, this_host
-from splitbrain.harness.clusters.real.docker_context import context_name
+from splitbrain.harness.clusters.real.host.docker_context import context_name
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.nemesis.linux import owners

@@ -23,8 +23,8 @@ from splitbrain.harness.clusters.compose.project import (
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker import provider as docker
 from splitbrain.harness.clusters.docker.containers import Box, engine, short
-from splitbrain.harness.clusters.real import scratch
 from splitbrain.harness.clusters.real.cluster import RealCluster
+from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan

@@ -25,7 +25,7 @@ from splitbrain import checkers, harness
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker.builder import owned_by_root
 from splitbrain.harness.clusters.docker.containers import IDLE, Box, in_thread
-from splitbrain.harness.clusters.real import bundle, scratch
+from splitbrain.harness.clusters.real.host import bundle, scratch
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.run_loop import cancel

@@ -34,8 +34,8 @@ from typing import Any, TypeVar
 
 from splitbrain._origin import install_command
 from splitbrain.harness.clusters.docker import addresses
-from splitbrain.harness.clusters.real.cgroups import Limits
-from splitbrain.harness.clusters.real.docker_context import DEFAULT_ENGINE, engine_address
+from splitbrain.harness.clusters.real.host.cgroups import Limits
+from splitbrain.harness.clusters.real.host.docker_context import DEFAULT_ENGINE, engine_address
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.nemesis.linux import owners
 from splitbrain.nemesis.linux.shells import ShellReach

@@ -26,8 +26,8 @@ from typing import Any
 import splitbrain
 from splitbrain.harness.clusters.docker import builder
 from splitbrain.harness.clusters.docker.containers import engine, output_of, short, temporary
-from splitbrain.harness.clusters.real import bundle, scratch
-from splitbrain.harness.clusters.real.shims import KINDS
+from splitbrain.harness.clusters.real.faults.shims import KINDS
+from splitbrain.harness.clusters.real.host import bundle, scratch
 from splitbrain.harness.config.paths import is_image_archive
 from splitbrain.harness.errors import SetupError
 

@@ -20,17 +20,14 @@ from splitbrain.harness.clusters.docker.containers import Box, engine, exec_in, 
 from splitbrain.harness.clusters.docker.node import CONTROL, DATA, SHIM_FILES
 from splitbrain.harness.clusters.docker.output import Outputs
 from splitbrain.harness.clusters.docker.user_image import UserImage
-from splitbrain.harness.clusters.real import (
-    balancer,
-    kept,
-    scratch,
-    shims,
-)
-from splitbrain.harness.clusters.real.commands import run_process
+from splitbrain.harness.clusters.real import retention
+from splitbrain.harness.clusters.real.faults import shims
+from splitbrain.harness.clusters.real.faults.shims import ShimFiles
+from splitbrain.harness.clusters.real.host import balancer, scratch
+from splitbrain.harness.clusters.real.host.commands import run_process
+from splitbrain.harness.clusters.real.host.process import CLOCK_SCRIPT, ahead_ms, state_of
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import Launch, Machines, Restart, beside_node
-from splitbrain.harness.clusters.real.process import CLOCK_SCRIPT, ahead_ms, state_of
-from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
@@ -44,7 +41,7 @@ from splitbrain.nemesis.target import Damage, ProcessState
 
 T = TypeVar("T")
 
-KEPT = PurePosixPath("/run/kept.tar")  # what is to be kept of the data
+KEPT = PurePosixPath("/run/retention.tar")  # what is to be kept of the data
 
 
 def installations(plan: Plan) -> tuple[Path, ...]:
@@ -191,10 +188,10 @@ class DockerMachines(Machines):
         keep = self.service.keep or ()
         for node in self._names if keep or self.fetches_data else ():
             with contextlib.suppress(Exception):  # no verdict depends on them, and the cleanup must go on
-                script = kept.packing(PurePosixPath(DATA), keep, with_data=self.fetches_data)
+                script = retention.packing(PurePosixPath(DATA), keep, with_data=self.fetches_data)
                 self._box.run(node, f"{script} >{KEPT}")
-                kept.unpack(self._box.get(node, KEPT), self.directory / "nodes")
-                kept.unpack(
+                retention.unpack(self._box.get(node, KEPT), self.directory / "nodes")
+                retention.unpack(
                     (self.directory / "nodes" / KEPT.name).read_bytes(), self.directory / "nodes" / node
                 )
                 (self.directory / "nodes" / KEPT.name).unlink()

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from splitbrain.harness.clusters.real.cgroups import Limits
+from splitbrain.harness.clusters.real.host.cgroups import Limits
 from splitbrain.harness.errors import ConfigError
 
 

@@ -17,16 +17,12 @@ from splitbrain.harness.clusters.docker import containers, images, promised, sys
 from splitbrain.harness.clusters.docker.containers import Box, engine, short
 from splitbrain.harness.clusters.docker.machines import DockerMachines, installations
 from splitbrain.harness.clusters.docker.user_image import UserImage
-from splitbrain.harness.clusters.real import (
-    fuse_disks,
-    remembered,
-    scratch,
-    shims,
-)
-from splitbrain.harness.clusters.real.cgroups import limits_of
 from splitbrain.harness.clusters.real.cluster import RealCluster
-from splitbrain.harness.clusters.real.docker_context import engine_address
-from splitbrain.harness.clusters.real.examination import with_fuse
+from splitbrain.harness.clusters.real.faults import fuse_disks, shims
+from splitbrain.harness.clusters.real.faults.examination import with_fuse
+from splitbrain.harness.clusters.real.host import measurement_cache, scratch
+from splitbrain.harness.clusters.real.host.cgroups import limits_of
+from splitbrain.harness.clusters.real.host.docker_context import engine_address
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SetupError, SplitbrainError
 from splitbrain.harness.plan import Plan
@@ -68,7 +64,7 @@ def probe() -> Abilities:
 
 def cached_probe() -> Abilities:
     """Return the cached result of `probe` for this image and this engine."""
-    return remembered.recall(f"docker {images.node_image()} {engine_address()}", probe, Abilities)
+    return measurement_cache.recall(f"docker {images.node_image()} {engine_address()}", probe, Abilities)
 
 
 async def _probe_container(box: Box) -> Abilities:

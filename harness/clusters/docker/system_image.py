@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from splitbrain.harness.clusters.docker import builder, containers, images
-from splitbrain.harness.clusters.real import scratch
+from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.systems.base import Driver, Service
 

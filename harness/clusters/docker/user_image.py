@@ -21,7 +21,7 @@ from typing import Any
 from splitbrain.harness.clusters.docker import builder, images, system_image
 from splitbrain.harness.clusters.docker.containers import Box, archive_of, output_of, short, temporary
 from splitbrain.harness.clusters.docker.node import CONTROL, DATA, SHIM_FILES, keeper
-from splitbrain.harness.clusters.real import bundle
+from splitbrain.harness.clusters.real.host import bundle
 from splitbrain.harness.clusters.real.node import TAIL_BYTES, RealNode
 from splitbrain.harness.config.credentials.masking import read_tail
 from splitbrain.harness.errors import ConfigError, SetupError

@@ -14,9 +14,13 @@ from pathlib import Path, PurePosixPath
 from typing import BinaryIO
 
 from splitbrain.harness.clusters.base import LOAD_BALANCER
-from splitbrain.harness.clusters.real import balancer, kept, scratch, shims
-from splitbrain.harness.clusters.real.cgroups import Groups
-from splitbrain.harness.clusters.real.commands import run_process
+from splitbrain.harness.clusters.real import retention
+from splitbrain.harness.clusters.real.faults import shims
+from splitbrain.harness.clusters.real.faults.shims import ShimFiles
+from splitbrain.harness.clusters.real.host import balancer, scratch
+from splitbrain.harness.clusters.real.host.cgroups import Groups
+from splitbrain.harness.clusters.real.host.commands import run_process
+from splitbrain.harness.clusters.real.host.process import describe_exit, state_of
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import (
     Launch,
@@ -25,8 +29,6 @@ from splitbrain.harness.clusters.real.machines import (
     empty_directory,
     read_local_assertions,
 )
-from splitbrain.harness.clusters.real.process import describe_exit, state_of
-from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
@@ -127,7 +129,7 @@ class LocalMachines(Machines):
             shutil.rmtree(self._scratch, ignore_errors=True)
         if self.service.keep is not None:
             for node in self._names:
-                kept.tidy(self._data_of(node), self.service.keep, with_data=self.keeps_data)
+                retention.tidy(self._data_of(node), self.service.keep, with_data=self.keeps_data)
 
     async def dial(self, node: str) -> Connection:
         assert self._net is not None, "the cluster is open"

@@ -12,10 +12,11 @@ from pathlib import Path
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
 from splitbrain.harness.clusters.local.machines import LocalMachines, build_shims
-from splitbrain.harness.clusters.real import balancer, remembered, scratch, shims
-from splitbrain.harness.clusters.real.cgroups import Groups, limits_of
 from splitbrain.harness.clusters.real.cluster import RealCluster
-from splitbrain.harness.clusters.real.examination import unbuildable_shims, with_fuse
+from splitbrain.harness.clusters.real.faults import shims
+from splitbrain.harness.clusters.real.faults.examination import unbuildable_shims, with_fuse
+from splitbrain.harness.clusters.real.host import balancer, measurement_cache, scratch
+from splitbrain.harness.clusters.real.host.cgroups import Groups, limits_of
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
@@ -43,7 +44,7 @@ def probe() -> Abilities:
 
 def _cached_probe() -> Abilities:
     """Return the cached result of `probe`."""
-    return remembered.recall("local", probe, Abilities)
+    return measurement_cache.recall("local", probe, Abilities)
 
 
 def check(plan: Plan) -> None:

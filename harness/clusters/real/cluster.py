@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from splitbrain.harness.clusters.real import kept
+from splitbrain.harness.clusters.real import retention
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.run_loop import RunLoop, cancel
@@ -162,7 +162,7 @@ class RealCluster(RealTarget):
         if (patterns := self.machines.service.keep) is not None:
             patterns = (*patterns, *(portable_name(pattern, is_pattern=True) for pattern in patterns))
             for node in self.nodes:
-                kept.tidy(self.machines.directory / "nodes" / node, patterns)
+                retention.tidy(self.machines.directory / "nodes" / node, patterns)
 
     # -- results
 

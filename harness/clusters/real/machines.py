@@ -12,12 +12,12 @@ from pathlib import Path, PurePath
 from typing import Any, Protocol
 
 from splitbrain.harness.clusters.deployment import RestartPolicy, ServiceSpec
-from splitbrain.harness.clusters.real import shims
-from splitbrain.harness.clusters.real.cgroups import limits_of
-from splitbrain.harness.clusters.real.fuse_disks import FuseDisks
+from splitbrain.harness.clusters.real.faults import shims
+from splitbrain.harness.clusters.real.faults.fuse_disks import FuseDisks
+from splitbrain.harness.clusters.real.faults.shims import ShimFiles
+from splitbrain.harness.clusters.real.host.cgroups import limits_of
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.node import RealNode
-from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.model import layout_of
 from splitbrain.harness.systems.base import (
@@ -80,7 +80,7 @@ class Machines(ABC):
         specs: how each node is deployed.
         network, shims: set by `open`.
         network_lock: allows one change of the network at a time.
-        keeps_data: the nodes' data that is in the run directory stays there, within `kept.DATA_BYTES_MAX`.
+        keeps_data: the nodes' data that is in the run directory stays there, within `retention.DATA_BYTES_MAX`.
         fetches_data: the nodes' data that is elsewhere is copied there, within the same limit.
         shim_kinds: the `LD_PRELOAD` libraries that the plan's faults need.
         poll_s_min: the shortest pause between two requests for a node's status.

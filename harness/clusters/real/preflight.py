@@ -14,8 +14,8 @@ import shutil
 
 from splitbrain.harness import workloads
 from splitbrain.harness.clusters.abilities import library_of
-from splitbrain.harness.clusters.real import fuse_disks
-from splitbrain.harness.clusters.real.linked import asks_kernel
+from splitbrain.harness.clusters.real.faults import fuse_disks
+from splitbrain.harness.clusters.real.faults.interposition import asks_kernel
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.model import layout_of

@@ -11,7 +11,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
-from splitbrain.harness.clusters.real import watcher
+from splitbrain.harness.clusters.real.host import watcher
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import CutShort, Interrupted, SplitbrainError
 from splitbrain.nemesis.linux import children

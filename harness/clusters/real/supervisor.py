@@ -7,12 +7,12 @@ import signal
 from collections.abc import Awaitable, Callable
 
 from splitbrain.harness.clusters.real.assertions import ServerAssertions
-from splitbrain.harness.clusters.real.disks import Disk
 from splitbrain.harness.clusters.real.events import EventStream
+from splitbrain.harness.clusters.real.faults.disks import Disk
+from splitbrain.harness.clusters.real.faults.slowness import SlowProcesses
+from splitbrain.harness.clusters.real.host.process import describe_exit
 from splitbrain.harness.clusters.real.machines import Machines
-from splitbrain.harness.clusters.real.process import describe_exit
 from splitbrain.harness.clusters.real.restarts import Restarts
-from splitbrain.harness.clusters.real.slowness import SlowProcesses
 from splitbrain.harness.errors import SplitbrainError
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.node_exits import Cause, NodeExit

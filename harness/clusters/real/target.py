@@ -10,9 +10,9 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any, TypeVar
 
 from splitbrain.harness.clusters.base import RefusedError
-from splitbrain.harness.clusters.real import linked
 from splitbrain.harness.clusters.real.access import ACCESS
 from splitbrain.harness.clusters.real.events import EventStream
+from splitbrain.harness.clusters.real.faults import interposition
 from splitbrain.harness.clusters.real.machines import Machines
 from splitbrain.harness.clusters.real.monitor import Monitor
 from splitbrain.harness.clusters.real.run_loop import RunLoop
@@ -144,7 +144,7 @@ class RealTarget:
     async def _wait_for_clock_read(self, node: str) -> None:
         """Wait until the server itself has read the shifted clock, or raise `RefusedError`."""
         if program := await asyncio.to_thread(
-            lambda: linked.deaf(linked.untraced(self.machines.pids(node)), "libsbclock")
+            lambda: interposition.deaf(interposition.untraced(self.machines.pids(node)), "libsbclock")
         ):
             raise RefusedError(
                 f"{program} of {node} reads the time directly from the kernel, which bypasses the LD_PRELOAD shim"

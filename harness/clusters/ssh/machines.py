@@ -12,11 +12,13 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path, PurePosixPath
 
 from splitbrain.harness.clusters.base import LOAD_BALANCER
-from splitbrain.harness.clusters.real import balancer, kept, scratch, shims
+from splitbrain.harness.clusters.real import retention
+from splitbrain.harness.clusters.real.faults import shims
+from splitbrain.harness.clusters.real.faults.shims import ShimFiles
+from splitbrain.harness.clusters.real.host import balancer, scratch
+from splitbrain.harness.clusters.real.host.process import CLOCK_SCRIPT, ahead_ms, state_of
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import ASSERTION_BYTES_MAX, Launch, Machines, beside_node
-from splitbrain.harness.clusters.real.process import CLOCK_SCRIPT, ahead_ms, state_of
-from splitbrain.harness.clusters.real.shims import ShimFiles
 from splitbrain.harness.clusters.ssh.connections import CommandError, pool_for
 from splitbrain.harness.clusters.ssh.site import Site
 from splitbrain.harness.config import Config
@@ -127,9 +129,9 @@ class SshMachines(Machines):
         keep = self.service.keep or ()
         if keep or self.fetches_data:
             with contextlib.suppress(SetupError, CommandError, OSError):  # as a log
-                script = kept.packing(self._site.directory / "data", keep, with_data=self.fetches_data)
+                script = retention.packing(self._site.directory / "data", keep, with_data=self.fetches_data)
                 archive = await self._site.pool.call(self._site.pool.run, node, script)
-                kept.unpack(archive, self.directory / "nodes" / node)
+                retention.unpack(archive, self.directory / "nodes" / node)
 
     async def _fetch_log(self, node: str) -> None:
         try:

@@ -9,9 +9,9 @@ from pathlib import Path
 
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
-from splitbrain.harness.clusters.real import balancer
 from splitbrain.harness.clusters.real.cluster import RealCluster
-from splitbrain.harness.clusters.real.examination import unbuildable_shims
+from splitbrain.harness.clusters.real.faults.examination import unbuildable_shims
+from splitbrain.harness.clusters.real.host import balancer
 from splitbrain.harness.clusters.ssh.connections import pool_for
 from splitbrain.harness.clusters.ssh.hosts import parse_host
 from splitbrain.harness.clusters.ssh.machines import SshMachines, login_of

@@ -29,7 +29,7 @@ from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from typing import Any
 
-from splitbrain.harness.clusters.real import bundle, scratch
+from splitbrain.harness.clusters.real.host import bundle, scratch
 from splitbrain.harness.clusters.ssh.connections import COMMAND_TIMEOUT_S, CommandError, Pool
 from splitbrain.harness.clusters.ssh.hosts import Host
 from splitbrain.harness.errors import SetupError

@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from splitbrain.harness.clusters.container_spec import Mount
-from splitbrain.harness.clusters.real.scratch import remove_tree
+from splitbrain.harness.clusters.real.host.scratch import remove_tree
 from splitbrain.harness.clusters.virtual.images.tree import make_directory, resolve
 from splitbrain.harness.clusters.virtual.volumes import Volumes
 

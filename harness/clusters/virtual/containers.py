@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from pathlib import Path
 
-from splitbrain.harness.clusters.real import scratch
+from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.clusters.tracing import probe
 from splitbrain.harness.clusters.virtual import blueprints
 from splitbrain.harness.clusters.virtual.cluster import VirtualCluster

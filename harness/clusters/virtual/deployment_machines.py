@@ -10,9 +10,9 @@ from typing import Any
 
 from splitbrain.harness.clusters.compose.project import UP_TIMEOUT_S, deployment_with_nodes
 from splitbrain.harness.clusters.deployment import Condition
+from splitbrain.harness.clusters.real.host.process import describe_exit
 from splitbrain.harness.clusters.real.machines import Launch
 from splitbrain.harness.clusters.real.node import RealNode
-from splitbrain.harness.clusters.real.process import describe_exit
 from splitbrain.harness.clusters.virtual import file_view
 from splitbrain.harness.clusters.virtual.container import Blueprint
 from splitbrain.harness.clusters.virtual.container_machines import ContainerMachines

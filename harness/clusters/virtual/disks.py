@@ -38,7 +38,7 @@ class _FailedCall(OSError):
 
 
 class VirtualDisk:
-    """The disk of one node. It takes the commands of a `harness.clusters.real.fuse_disks.DiskServer`.
+    """The disk of one node. It takes the commands of a `harness.clusters.real.faults.fuse_disks.DiskServer`.
 
     Args:
         data: has all its directories.

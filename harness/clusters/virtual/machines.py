@@ -16,7 +16,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from splitbrain.harness.clusters.real import kept, scratch
+from splitbrain.harness.clusters.real import retention
+from splitbrain.harness.clusters.real.host import scratch
+from splitbrain.harness.clusters.real.host.process import describe_exit
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import (
     LINE_BYTES_MAX,
@@ -27,7 +29,6 @@ from splitbrain.harness.clusters.real.machines import (
     empty_directory,
     read_local_assertions,
 )
-from splitbrain.harness.clusters.real.process import describe_exit
 from splitbrain.harness.clusters.tracing import UPTIME_US, current_cpu
 from splitbrain.harness.clusters.virtual import environment, file_view, streams
 from splitbrain.harness.clusters.virtual.container_view import ContainerView
@@ -180,7 +181,7 @@ class VirtualMachines(Machines):
         self._resources.close()
         if self.service.keep is not None and not self.keeps_all_data:
             for node in self._names:
-                kept.tidy(self._data_of(node), self.service.keep, with_data=self.keeps_data)
+                retention.tidy(self._data_of(node), self.service.keep, with_data=self.keeps_data)
 
     def facts(self) -> dict[str, Any]:
         return {

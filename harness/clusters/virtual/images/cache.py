@@ -22,8 +22,8 @@ import msgspec
 
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker.containers import engine, short
-from splitbrain.harness.clusters.real.remembered import cache_directory
-from splitbrain.harness.clusters.real.scratch import remove_tree
+from splitbrain.harness.clusters.real.host.measurement_cache import cache_directory
+from splitbrain.harness.clusters.real.host.scratch import remove_tree
 from splitbrain.harness.clusters.virtual.images import archive
 from splitbrain.harness.errors import ConfigError, SetupError
 

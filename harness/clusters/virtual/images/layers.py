@@ -14,7 +14,7 @@ import tarfile
 from pathlib import Path
 from typing import IO
 
-from splitbrain.harness.clusters.real.scratch import remove_tree
+from splitbrain.harness.clusters.real.host.scratch import remove_tree
 from splitbrain.harness.clusters.virtual.images.tree import ID_MAX, make_directory, resolve, set_owner
 
 BYTES_MAX, FILES_MAX = 16 << 30, 1_000_000

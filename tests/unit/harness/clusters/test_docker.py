@@ -21,7 +21,7 @@ from splitbrain.harness import config, plan
 from splitbrain.harness.clusters.compose import provider as compose
 from splitbrain.harness.clusters.docker import containers, images
 from splitbrain.harness.clusters.docker import provider as docker
-from splitbrain.harness.clusters.real import balancer, bundle, remembered
+from splitbrain.harness.clusters.real.host import balancer, bundle, measurement_cache
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.systems.raft import RaftDriver
 from splitbrain.harness.systems.raft.service import RaftService
@@ -30,7 +30,7 @@ from splitbrain.nemesis.linux.backend import PROBES, Abilities
 
 @pytest.fixture(autouse=True)
 def _nothing_remembered(monkeypatch):
-    monkeypatch.setattr(remembered, "recall", lambda _, attempt, _kind: attempt())
+    monkeypatch.setattr(measurement_cache, "recall", lambda _, attempt, _kind: attempt())
 
 
 def planned(*faults, **options):

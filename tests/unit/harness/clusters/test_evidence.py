@@ -5,7 +5,7 @@ import subprocess
 
 import pytest
 
-from splitbrain.harness.clusters.real import kept
+from splitbrain.harness.clusters.real import retention
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.record import files, node_logs
@@ -38,13 +38,13 @@ def test_a_panic_that_is_written_in_pieces_is_found_once(tmp_path):
 @pytest.mark.parametrize("is_remote", [False, True])
 @pytest.mark.parametrize(("with_data", "names"), [(False, {"x.log"}), (True, {"x.log", "a b", "c"})])
 def test_the_smallest_files_are_kept_up_to_the_limit(tmp_path, monkeypatch, is_remote, with_data, names):
-    monkeypatch.setattr(kept, "DATA_BYTES_MAX", 10)
+    monkeypatch.setattr(retention, "DATA_BYTES_MAX", 10)
     for name, size in {"a b": 3, "c": 5, "d": 6, "x.log": 50}.items():
         (tmp_path / name).write_bytes(bytes(size))
     folder = tmp_path / "copy" if is_remote else tmp_path
     if is_remote:
-        script = kept.packing(tmp_path, ["*.log"], with_data=with_data)
-        kept.unpack(subprocess.check_output(["sh", "-c", script]), folder)
+        script = retention.packing(tmp_path, ["*.log"], with_data=with_data)
+        retention.unpack(subprocess.check_output(["sh", "-c", script]), folder)
     else:
-        kept.tidy(folder, ["*.log"], with_data=with_data)
+        retention.tidy(folder, ["*.log"], with_data=with_data)
     assert {file.name for file in folder.iterdir()} == names

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from splitbrain.harness.clusters.real.scratch import remove_tree
+from splitbrain.harness.clusters.real.host.scratch import remove_tree
 from splitbrain.harness.errors import ConfigError
 from tests.support.image_archives import TIME_S, accounts, entry, write_archive
 

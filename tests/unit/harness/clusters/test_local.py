@@ -9,7 +9,8 @@ import pytest
 
 from splitbrain.harness import clusters, config, plan
 from splitbrain.harness.clusters.local import provider as local
-from splitbrain.harness.clusters.real import remembered, shims
+from splitbrain.harness.clusters.real.faults import shims
+from splitbrain.harness.clusters.real.host import measurement_cache
 from splitbrain.harness.clusters.real.monitor import Monitor
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.systems import by_name
@@ -20,7 +21,7 @@ from splitbrain.nemesis.linux.network import NetworkError
 
 @pytest.fixture(autouse=True)
 def _nothing_remembered(monkeypatch):
-    monkeypatch.setattr(remembered, "recall", lambda _, attempt, _kind: attempt())
+    monkeypatch.setattr(measurement_cache, "recall", lambda _, attempt, _kind: attempt())
 
 
 def planned(*faults):
@@ -158,14 +159,14 @@ def test_what_the_machine_can_is_tried_again_only_where_something_changed(monkey
         return abilities(netem="unknown qdisc")
 
     for _ in range(2):
-        assert remembered.recall("local", attempt, Abilities) == abilities(netem="unknown qdisc")
+        assert measurement_cache.recall("local", attempt, Abilities) == abilities(netem="unknown qdisc")
     assert len(tried) == 1
-    remembered.recall("docker another-image", attempt, Abilities)
+    measurement_cache.recall("docker another-image", attempt, Abilities)
     monkeypatch.setenv("PATH", "/nowhere")
-    monkeypatch.setattr(remembered, "TOOLS", ("another",))
-    remembered.recall("local", attempt, Abilities)
+    monkeypatch.setattr(measurement_cache, "TOOLS", ("another",))
+    measurement_cache.recall("local", attempt, Abilities)
     assert len(tried) == 3
     (tmp_path / "splitbrain").rename(tmp_path / "old")
     (tmp_path / "splitbrain").write_text("no directory")
-    remembered.recall("local", attempt, Abilities)
+    measurement_cache.recall("local", attempt, Abilities)
     assert len(tried) == 4

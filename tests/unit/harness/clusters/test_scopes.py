@@ -5,8 +5,8 @@ import subprocess
 import pytest
 
 from splitbrain.harness.clusters import machine
-from splitbrain.harness.clusters.real import cgroups, scopes
-from splitbrain.harness.clusters.real.cgroups import Groups, Limits
+from splitbrain.harness.clusters.real.host import cgroups, scopes
+from splitbrain.harness.clusters.real.host.cgroups import Groups, Limits
 from splitbrain.harness.errors import SetupError
 
 

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from splitbrain.harness import cli, clusters
 from splitbrain.harness import plan as plans
-from splitbrain.harness.clusters.real import linked
 from splitbrain.harness.clusters.real import preflight as suitable
+from splitbrain.harness.clusters.real.faults import interposition
 from splitbrain.harness.commands import run
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.flags import command_of
@@ -173,10 +173,10 @@ def test_postgresql_takes_the_version_on_the_path(tmp_path, monkeypatch):
 
 def test_a_binary_is_read_once(of):
     config = of("Slow", rate_hz=1.0)
-    linked._scan.cache_clear()
+    interposition._scan.cache_clear()
     for _ in range(2):
         suitable.check(plans.draw(config, 0), system_of(config))
-    assert linked._scan.cache_info().misses == 1
+    assert interposition._scan.cache_info().misses == 1
 
 
 def test_system_options_set_attributes_of_the_adapter(of):

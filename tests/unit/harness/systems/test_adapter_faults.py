@@ -7,7 +7,8 @@ from msgspec.structs import replace
 
 import splitbrain
 from splitbrain.harness import clusters, config, plan
-from splitbrain.harness.clusters.real import fuse_disks, log_patterns
+from splitbrain.harness.clusters.real import log_patterns
+from splitbrain.harness.clusters.real.faults import fuse_disks
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.errors import ConfigError, SetupError

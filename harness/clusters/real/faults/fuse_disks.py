@@ -20,7 +20,7 @@ from typing import Any, Protocol
 import msgspec
 
 from splitbrain._origin import install_command
-from splitbrain.harness.clusters.real.docker_context import engine_address
+from splitbrain.harness.clusters.real.host.docker_context import engine_address
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.nemesis.abilities import BEFORE_SYNC

@@ -20,7 +20,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from splitbrain.harness.clusters.real import scopes
+from splitbrain.harness.clusters.real.host import scopes
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.nemesis.linux import owners

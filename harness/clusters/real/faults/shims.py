@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path, PurePosixPath
 
-from splitbrain.harness.clusters.real import fuse_disks
+from splitbrain.harness.clusters.real.faults import fuse_disks
 from splitbrain.harness.plan import Plan
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux import clock, disk, power

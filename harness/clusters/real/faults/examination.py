@@ -6,7 +6,8 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from splitbrain.harness.clusters.abilities import library_of
-from splitbrain.harness.clusters.real import fuse_disks, scratch, shims
+from splitbrain.harness.clusters.real.faults import fuse_disks, shims
+from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.nemesis.linux import shim
 
 

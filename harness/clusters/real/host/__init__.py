@@ -1,0 +1,11 @@
+"""The resources that a run on real nodes uses on the machine of the harness.
+
+process, commands   inspect and run local processes
+cgroups, scopes     CPU and memory limits, set directly or through systemd
+scratch             temporary directories
+watcher             a process that cleans up if the harness is killed
+balancer            the load balancer
+bundle              the code and libraries that are copied to other machines
+docker_context      the address of the Docker engine
+measurement_cache   the results of slow probes
+"""
