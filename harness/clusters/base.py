@@ -1,14 +1,15 @@
-"""What every kind of cluster offers to the runner: the nemesis' `Target`, a way to talk to nodes, and a clock.
+"""The interface between the runner and a cluster: a target for the nemesis, a transport, a clock, and observations.
 
-Rules of this module
+Invariants
     1. `now_ns` is one monotonic clock for the whole run; it is 0 when the cluster is opened.
-    2. `close` ends everything that the cluster started, on every way out.
+    2. `close` stops everything that the cluster started, however the run ends.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, Protocol, TypeVar, runtime_checkable
+from dataclasses import dataclass, field
+from typing import Any, Protocol, TypeVar
 
 from splitbrain.harness.record.facts import DiskLoss, LogMatch, Recovery
 from splitbrain.harness.record.node_events import NodeEvent
@@ -17,159 +18,138 @@ from splitbrain.harness.systems.base import CommittedRequests
 from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.node_exits import NodeExit
-from splitbrain.nemesis.target import ServerTarget, Target
+from splitbrain.nemesis.target import Target
 
 T = TypeVar("T")
 
-LOAD_BALANCER = "lb"  # what clients call what stands in front of the nodes, where there is one
+LOAD_BALANCER = "lb"  # the node name under which clients reach the load balancer
+
+#: Called with a message between nodes: when it was sent and when it arrived or was dropped (in ns of the cluster's
+#: clock), its sender, its receiver, its text, and whether it was dropped.
+MessageListener = Callable[[int, int, str, str, str, bool], None]
 
 
 class RefusedError(RuntimeError):
-    """The system would not do what the nemesis asked for; the message says why."""
+    """The system rejected a request of the nemesis; the message gives the reason."""
 
 
-class Cluster(Target, Protocol):
-    """A running cluster of the system under test."""
+@dataclass(frozen=True, slots=True)
+class Observations:
+    """What a cluster observed during a run. A field keeps its default if the cluster cannot observe it.
+
+    Attributes:
+        exits: the nodes that exited although the nemesis did not kill them.
+        facts: counts and settings to store with the results, such as messages sent or the network backend.
+        violations: the system's invariants that were violated; None if the nodes' state is not visible.
+        violated_ns: when the first of them was violated.
+        replicas: the comparison of the nodes' data; None if the system reports no digests.
+        log_matches: see `OptionalFeatures.log_matches`.
+        disk_losses: what disk faults discarded, in order of time.
+        events: the events of real nodes; None in the simulator, where subscribers get every event as it happens.
+        log_times: when the lines of real nodes' logs appeared; see `harness.record.node_logs`.
+        problems: what went wrong while the cluster was closed, including resources that were left behind.
+    """
+
+    exits: Sequence[NodeExit] = ()
+    facts: dict[str, Any] = field(default_factory=dict)
+    violations: Sequence[InvariantViolation] | None = None
+    violated_ns: int | None = None
+    replicas: Replicas | None = None
+    log_matches: Sequence[LogMatch] | str | None = None
+    disk_losses: Sequence[DiskLoss] = ()
+    events: Sequence[NodeEvent] | None = None
+    log_times: dict[str, list[tuple[int, int]]] | None = None
+    problems: Sequence[str] = ()
+
+
+class OptionalFeatures(Protocol):
+    """The methods that only some clusters need. A cluster inherits these defaults, which do nothing."""
 
     kind: str
 
+    # -- simulated clusters
+
+    def watch_nothing(self) -> None:
+        """Do not check the system's invariants, which makes the run faster; call it before `open`."""
+        return
+
+    def end_when_violated(self) -> None:
+        """Interrupt the run as soon as an invariant is violated."""
+        return
+
+    def on_message(self, listener: MessageListener) -> None:
+        """Report all later messages between nodes to the listener."""
+        del listener
+
+    # -- real servers
+
+    def finished_jobs(self) -> list[str]:
+        """Return the nodes that turned out to be one-shot jobs."""
+        return []
+
+    async def poll_violation(self) -> str:
+        """Describe a panic, or replicas that differ; "" if there is none so far."""
+        return ""
+
+    def role_changes(self) -> Sequence[NodeEvent]:
+        """Return the latest events that begin, confirm or end a leadership."""
+        return ()
+
+    async def recover(self) -> Recovery | None:
+        """After the faults are healed, wait until the nodes respond and one leads, or until their timeout."""
+        return None
+
+    async def compare_replicas(self) -> None:
+        """Compare the nodes' data a last time, after the load has ended and the faults are healed."""
+        return
+
+    def log_matches(self) -> Sequence[LogMatch] | str | None:
+        """Return the log lines that match the system's patterns; an error message; or None if it has no patterns."""
+        return None
+
+    def keep_data(self, *, has_failed: bool) -> None:
+        """Leave the nodes' data in the run directory. Remote data is fetched only if the run `has_failed`."""
+        del has_failed
+
+    def discard_data(self) -> None:
+        """Remove that data, except for the files that the system names; call it after the run."""
+        return
+
+    # -- systems that export their log
+
+    async def committed(self, leader: str | None) -> CommittedRequests | str:
+        """Return the requests in the leader's committed log, or the reason why they are not known for certain."""
+        del leader
+        return f"a cluster of kind {self.kind} exports no log"
+
+
+class Cluster(Target, OptionalFeatures, Protocol):
+    """A cluster of the system under test; one instance serves one run."""
+
+    @property
+    def client_nodes(self) -> Sequence[str]:
+        """The nodes that serve clients; known once the cluster is open."""
+
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Run the harness' coroutine on this cluster's event loop, from opening to closing."""
+        """Run `main`, which opens and closes the cluster, on the cluster's event loop."""
 
     async def open(self) -> None:
         """Start all nodes and wait until they are ready."""
 
     async def close(self) -> None:
-        """End everything that was started."""
+        """Stop everything that was started."""
 
     def transport(self) -> Transport:
-        """A way to reach the nodes."""
+        """Return a transport with which one client reaches the nodes."""
 
     def now_ns(self) -> int:
-        """Nanoseconds since the cluster was opened."""
+        """Return the nanoseconds since the cluster was opened."""
 
     def interrupt(self) -> None:
-        """Make `run` end with `Interrupted` soon; safe in a signal handler."""
+        """Make `run` raise `Interrupted` soon; safe in a signal handler."""
 
     def exits(self) -> list[NodeExit]:
-        """Return the nodes that ended although the nemesis did not kill them."""
+        """Return the nodes that have exited so far although the nemesis did not kill them."""
 
-    def violations(self) -> Sequence[InvariantViolation] | None:
-        """Invariants of the system that its nodes were seen to break; None where nobody can look at them."""
-
-    def facts(self) -> dict[str, Any]:
-        """What is worth storing with the results: counts of messages, the backend that was used."""
-
-
-@runtime_checkable
-class Insight(Protocol):
-    """A cluster that sees its nodes break an invariant at the very moment."""
-
-    def violated_ns(self) -> int | None:
-        """When the first one was broken, on the run's clock; None where none was."""
-
-    def watch_nothing(self) -> None:
-        """Leave the invariants alone, which makes the run faster; to be called before the nodes start."""
-
-    def end_when_violated(self) -> None:
-        """From now on that ends the run at once."""
-
-
-@runtime_checkable
-class LogExporter(Protocol):
-    """A cluster that can tell what is in the system's committed log."""
-
-    async def committed(self, leader: str | None) -> CommittedRequests | str:
-        """All requests that are, where `leader` leads; or a sentence why that is not known for certain."""
-
-
-@runtime_checkable
-class Replicated(Protocol):
-    """A cluster that compares what its nodes hold."""
-
-    async def compare_replicas(self) -> None:
-        """Once more, now that the load is over and everything is healed."""
-
-    def replicas(self) -> Replicas | None:
-        """What came of it; None where the system does not tell what its nodes hold."""
-
-
-@runtime_checkable
-class DiskRecorder(Protocol):
-    """A cluster that records what its disk faults discard."""
-
-    def disk_losses(self) -> Sequence[DiskLoss]:
-        """Return the losses of all nodes, in order of time."""
-
-
-@runtime_checkable
-class LogSearcher(Protocol):
-    """A cluster that searches the output of its nodes after the run."""
-
-    def log_matches(self) -> Sequence[LogMatch] | str | None:
-        """Return the lines that match the system's patterns; an error message; or None if it has no patterns."""
-
-
-@runtime_checkable
-class ServerCluster(ServerTarget, Protocol):
-    """A cluster whose nodes show what they are only once they run."""
-
-    def finished_jobs(self) -> list[str]:
-        """Return the nodes that turned out to be one-shot jobs."""
-
-
-@runtime_checkable
-class Recovering(Protocol):
-    """A cluster whose nodes take a while to be back after everything was healed."""
-
-    async def recover(self) -> Recovery:
-        """Wait until those that run answer and one of them leads, or until they have had their time."""
-
-
-#: Is told of a message: when it was sent and when it ended, in ns of the cluster's clock, from whom, to whom, what it
-#: says, and whether it was lost.
-Hearing = Callable[[int, int, str, str, str, bool], None]
-
-
-@runtime_checkable
-class Overheard(Protocol):
-    """A cluster that can repeat what its nodes say to each other."""
-
-    def overhear(self, hearing: Hearing) -> None:
-        """Tell all messages between nodes from now on."""
-
-
-@runtime_checkable
-class Leaving(Protocol):
-    """A cluster outside of this process, which may not get rid of all that it has made."""
-
-    def left(self) -> Sequence[str]:
-        """Sentences on what went wrong when it was closed, and on what is still there."""
-
-
-@runtime_checkable
-class EventRecorder(Protocol):
-    """A cluster that knows more of its nodes' events after the run than it could report during it."""
-
-    def node_events(self) -> list[NodeEvent]:
-        """Return all events, on the clock of the run."""
-
-
-@runtime_checkable
-class Observable(Protocol):
-    """A cluster of real servers, whose logs and data help to locate a failure."""
-
-    async def poll_violation(self) -> str:
-        """Describe a panic, or replicas that differ; "" if there is none so far."""
-
-    def role_changes(self) -> Sequence[NodeEvent]:
-        """Return the latest events that begin, confirm or end a leadership."""
-
-    def log_times(self) -> dict[str, list[tuple[int, int]]]:
-        """Return when the lines of the nodes' logs appeared; see `harness.record.node_logs`."""
-
-    def keep_data(self, *, has_failed: bool) -> None:
-        """Leave the nodes' data in the run directory. Remote data is fetched only if the run `has_failed`."""
-
-    def discard_data(self) -> None:
-        """Remove that data, except for the files that the system names; call it after the run."""
+    def observations(self) -> Observations:
+        """Return what was observed; call it after `run`."""

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-from splitbrain.harness.clusters.base import Cluster, LogSearcher
+from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.clusters.log_masking import masked_afterwards
 from splitbrain.harness.record.files import portable_name
 from splitbrain.harness.record.log_limit import shorten
@@ -29,7 +29,7 @@ def finished_afterwards(run_dir: Path, cluster: Cluster, *, keeps_names: bool = 
 
 
 def _shorten_logs(folder: Path, cluster: Cluster) -> None:
-    matches = cluster.log_matches() if isinstance(cluster, LogSearcher) else None
+    matches = cluster.log_matches()
     panics = () if matches is None or isinstance(matches, str) else matches
     for log in folder.glob("*.log"):
         shorten(log, [panic.offset for panic in panics if panic.node == log.stem])

@@ -1,142 +1,152 @@
-"""Driving a run by a generator that looks at what happens, instead of by a plan.
+"""The load of a run in which a generator chooses each operation from the outcomes so far.
 
-Theory of operation
-    The generator is asked with the time of the run and the workers that are free, as `harness.generators.simulate`
-    asks it with virtual ones: completions are told before it is asked again, and an answer that lies in the future is
-    kept until its time, or until something happens that may change it.
+The generator is polled with the current time and the free workers, as in `harness.generators.simulate`. It gets all
+completions before it is polled again. An operation with a future time is held until then, unless a completion arrives
+that may change the generator's choice.
 
-    What was asked for is written down as a plan when the run is over (`performed`): `splitbrain replay` and `shrink`
-    work with that plan, which has no generator any more. In the simulator the generator itself repeats itself too: its
-    chance is a stream of the seed.
+The operations are stored as a plan after the run, and `replay` and `shrink` use that plan without the generator. In the
+simulator the generator is deterministic too, because its random numbers come from the run's seed.
 
-Rules of this module
-    1. A generator that waits while nothing is going on will wait for ever: that is an error, and the run is not valid.
-    2. The threads are clients. Faults come from the plan, drawn or by hand, reactive ones among them: there is no
-       thread of the nemesis, and a generator for one waits for ever.
+The generator's threads are the workers. There is no nemesis thread: faults come from the plan. A generator that waits
+while no operation is in flight would wait for ever, so that is an error, and the run is not valid.
 """
 
 from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable
-from typing import Any
+from collections.abc import Sequence
 
-from splitbrain.harness.generators.base import Context, Event, Generator, Kind, Pending, is_deaf, lift
+from splitbrain.harness.config.seeds import Streams
+from splitbrain.harness.generators.base import Context, Event, Generator, Pending, is_deaf, lift
 from splitbrain.harness.generators.simulate import GeneratorError
-
-US_PER_S = 1_000_000
-
-Perform = Callable[
-    [Event], Awaitable[tuple[Kind, Any, int]]
-]  # how it ended, its value, the worker's process now
+from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.run.context import US_PER_S, RunContext
+from splitbrain.harness.run.load import LoadSource
+from splitbrain.harness.run.worker import Worker
 
 
-async def drive(
-    generator: Any, *, concurrency: int, seed: int, limit_us: int, now_us: Callable[[], int], perform: Perform
-) -> None:
-    """Let the generator decide what the workers do, until it is exhausted or the time is up.
+class GeneratedLoad(LoadSource):
+    """Performs the operations of a generator, or of a value that `lift` accepts, until it ends or the time is up."""
 
-    Raises:
-        GeneratorError: it waits for what cannot come.
-    """
-    run = _Drive(lift(generator), concurrency, seed, perform)
-    try:
-        await run.go(limit_us, now_us)
-    finally:
-        for task in list(run.tasks):
-            task.cancel()
-
-
-class _Drive:
-    def __init__(self, generator: Generator, concurrency: int, seed: int, perform: Perform) -> None:
-        self.tasks: dict[asyncio.Task[None], None] = {}
+    def __init__(self, generator: object) -> None:
         self._generator = generator
-        self._perform = perform
-        self._processes: list[int | str] = list(range(concurrency))
-        self._context = Context.start(concurrency, seed=seed, nemesis=False)
-        self._context.processes = self._processes
-        self._done: asyncio.Queue[tuple[Event, int] | BaseException] = asyncio.Queue()
-        self._going_on = 0
-        self._left_s: Callable[[], float] = lambda: 0.0
 
-    async def go(self, limit_us: int, now_us: Callable[[], int]) -> None:
+    async def perform(self, run: RunContext, workers: Sequence[Worker]) -> None:
+        try:
+            await _Interpreter(lift(self._generator), run, workers).run()
+        except GeneratorError as error:
+            run.record.problems.append(str(error))
+
+
+class _Interpreter:
+    """Runs each event of a generator in a task, and passes the completions back to the generator."""
+
+    def __init__(self, generator: Generator, run: RunContext, workers: Sequence[Worker]) -> None:
+        self._generator = generator
+        self._run = run
+        self._workers = workers
+        self._limit_us = run.limit_ns // 1000
+        seed = int(Streams(run.plan.seed).stream("workload/generator").random() * 2**53)
+        self._processes: list[int | str] = list(range(len(workers)))
+        self._context = Context.start(len(workers), seed=seed, nemesis=False)
+        self._context.processes = self._processes
+        self._tasks: dict[asyncio.Task[None], None] = {}
+        # Each completion with its worker's process number afterwards, or the exception of a task.
+        self._completions: asyncio.Queue[tuple[Event, int] | BaseException] = asyncio.Queue()
+        self._in_flight = 0
+
+    async def run(self) -> None:
+        try:
+            await self._poll_until_done()
+        finally:
+            for task in list(self._tasks):
+                task.cancel()
+
+    def _now_us(self) -> int:
+        return self._run.cluster.now_ns() // 1000
+
+    async def _poll_until_done(self) -> None:
         context = self._context
-        self._left_s = lambda: max(0.0, (limit_us - now_us()) / US_PER_S)
         while True:
-            while not self._done.empty():
-                self._tell(*await self._next(), now_us())
-            context.time_us = now_us()
-            answer = self._generator.op(context) if context.time_us < limit_us else None
-            if answer is None:
-                if not self._going_on:
+            while not self._completions.empty():
+                self._complete(*await self._next_completion())
+            context.time_us = self._now_us()
+            choice = self._generator.op(context) if context.time_us < self._limit_us else None
+            if choice is None:
+                if not self._in_flight:
                     return
-                self._tell(*await self._next(), now_us())
+                self._complete(*await self._next_completion())
                 continue
-            event, after = answer
+            event, successor = choice
             if isinstance(event, Pending):
-                if not self._going_on:
+                if not self._in_flight:
                     raise GeneratorError(
                         f"the generator is blocked at {context.time_us / 1e6:.3f} s with no operation in "
                         "flight; does it use threads that do not exist, or for the nemesis, whose faults are "
                         "in the plan?"
                     )
-                self._tell(*await self._next(), now_us())
-            elif await self._until(event, limit_us, now_us) and event.time_us < limit_us:
-                self._begin(event, after)
+                self._complete(*await self._next_completion())
+            elif await self._wait_until_due(event) and event.time_us < self._limit_us:
+                self._start(event, successor)
 
-    async def _next(self) -> tuple[Event, int]:
-        """The next completion; raises what a worker failed with."""
-        done = await self._done.get()
-        if isinstance(done, BaseException):
-            raise done
-        return done
+    async def _next_completion(self) -> tuple[Event, int]:
+        completion = await self._completions.get()
+        if isinstance(completion, BaseException):
+            raise completion
+        return completion
 
-    async def _until(self, wanted: Event, limit_us: int, now_us: Callable[[], int]) -> bool:
-        """Wait until its time; False where something happened before that may change what comes next."""
-        while (wait_us := min(wanted.time_us, limit_us) - now_us()) > 0:
-            if not self._going_on:
+    async def _wait_until_due(self, event: Event) -> bool:
+        """Return False if a completion arrives first that may change the generator's choice."""
+        while (wait_us := min(event.time_us, self._limit_us) - self._now_us()) > 0:
+            if not self._in_flight:
                 await asyncio.sleep(wait_us / US_PER_S)
                 continue
             try:
                 async with asyncio.timeout(wait_us / US_PER_S):
-                    event, process = await self._next()
+                    completion, process = await self._next_completion()
             except TimeoutError:
                 continue
-            self._tell(event, process, now_us())
-            if wanted.tentative or not is_deaf(self._generator):
+            self._complete(completion, process)
+            if event.tentative or not is_deaf(self._generator):  # a deaf generator ignores updates
                 return False
         return True
 
-    def _begin(self, event: Event, after: Generator) -> None:
+    def _start(self, event: Event, successor: Generator) -> None:
         self._context.free &= ~(1 << event.thread)
-        self._generator = after if is_deaf(after) else after.update(self._context, event)
-        self._going_on += 1
-        task = asyncio.ensure_future(self._do(event))
-        self.tasks[task] = None
-        task.add_done_callback(self.tasks.pop)
+        self._generator = successor if is_deaf(successor) else successor.update(self._context, event)
+        self._in_flight += 1
+        task = asyncio.ensure_future(self._perform_and_queue(event))
+        self._tasks[task] = None
+        task.add_done_callback(self._tasks.pop)
 
-    async def _do(self, event: Event) -> None:
+    async def _perform_and_queue(self, event: Event) -> None:
         try:
-            self._done.put_nowait(await self._outcome(event))
-        except Exception as error:  # noqa: BLE001 - raised again by whoever takes it
-            self._done.put_nowait(error)
+            self._completions.put_nowait(await self._perform(event))
+        except Exception as error:  # noqa: BLE001 - `_next_completion` raises it again
+            self._completions.put_nowait(error)
 
-    async def _outcome(self, event: Event) -> tuple[Event, int]:
+    async def _perform(self, event: Event) -> tuple[Event, int]:
         kind, value, process = event.kind, event.value, int(event.process)
         if kind == "sleep":
-            await asyncio.sleep(min(value, self._left_s()))
+            await asyncio.sleep(min(value, max(0.0, (self._limit_us - self._now_us()) / US_PER_S)))
         elif kind == "log":
             sys.stderr.write(f"{value}\n")
         elif kind == "invoke":
-            kind, value, process = await self._perform(event)
+            worker = self._workers[event.thread]
+            op = PlannedOp(self._now_us(), event.thread, event.f, event.key, event.value)
+            self._run.record.performed.append(op)
+            outcome = await worker.perform(op)
+            kind = "ok" if outcome == "ok" else "info" if outcome == "info" else "fail"
+            value, process = worker.value, worker.process
         return Event(event.time_us, event.thread, event.process, event.f, event.key, value, kind), process
 
-    def _tell(self, event: Event, process: int, time_us: int) -> None:
-        self._going_on -= 1
-        self._context.time_us = time_us
+    def _complete(self, event: Event, process: int) -> None:
+        """Free the worker, and pass the completion to the generator."""
+        now_us = self._context.time_us = self._now_us()
+        self._in_flight -= 1
         self._context.free |= 1 << event.thread
         self._processes[event.thread] = process
         if not is_deaf(self._generator):
-            told = Event(time_us, event.thread, event.process, event.f, event.key, event.value, event.kind)
-            self._generator = self._generator.update(self._context, told)
+            update = Event(now_us, event.thread, event.process, event.f, event.key, event.value, event.kind)
+            self._generator = self._generator.update(self._context, update)

@@ -1,4 +1,4 @@
-"""A run whose operations an async test asks for, one after the other or many at a time."""
+"""The load of a run in which the user's async test requests the operations, one at a time or concurrently."""
 
 from __future__ import annotations
 
@@ -8,53 +8,63 @@ from typing import Any, Protocol, runtime_checkable
 
 from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.run.context import RunContext
+from splitbrain.harness.run.load import LoadSource
+from splitbrain.harness.run.worker import Worker
 from splitbrain.harness.verdict.checks import Check
 
+#: Performs an operation (name, key, value). Returns the outcome as `Worker.perform` does, and the value or the error.
 Ask = Callable[[str, Any, Any], Awaitable[tuple[str, Any]]]
-
-
-class Worker(Protocol):
-    """A client, see `harness.run.runner`."""
-
-    async def perform_asked(self, op: PlannedOp) -> tuple[str, Any]:
-        """Perform an operation, and tell how it ended."""
 
 
 @runtime_checkable
 class Conductor(Protocol):
-    """Who asks."""
+    """Runs a user's test against an open cluster."""
 
     async def conduct(self, cluster: Cluster, ask: Ask) -> None:
-        """Run the test. `ask` takes an operation, key and value, and returns the outcome and the value or the error."""
+        """Run the test, which performs its operations through `ask`."""
 
     def check(self) -> Check:
-        """Judge how the test ended."""
+        """Return the verdict on how the test ended."""
 
 
-async def conduct(
-    conductor: Conductor, cluster: Cluster, workers: Sequence[Worker], performed: list[PlannedOp]
-) -> None:
-    """Let it ask; more operations at once than there are clients wait for one."""
-    free: asyncio.LifoQueue[int] = asyncio.LifoQueue()
-    for number in reversed(range(len(workers))):
-        free.put_nowait(number)
-    going_on: dict[asyncio.Task[tuple[str, Any]], None] = {}
+class ConductedLoad(LoadSource):
+    """Gives each operation of the test to a free worker; if all are busy, the operation waits."""
 
-    async def ask(f: str, key: Any, value: Any) -> tuple[str, Any]:
-        number = await free.get()
-        op = PlannedOp(cluster.now_ns() // 1000, number, f, key, value)
-        performed.append(op)
-        task = asyncio.ensure_future(workers[number].perform_asked(op))
-        going_on[task] = None
+    is_test = True
 
-        def end(_: object) -> None:
-            del going_on[task]
-            free.put_nowait(number)
+    def __init__(self, conductor: Conductor) -> None:
+        self._conductor = conductor
 
-        task.add_done_callback(end)
-        return await asyncio.shield(task)  # who gives up does not end the operation
+    async def perform(self, run: RunContext, workers: Sequence[Worker]) -> None:
+        free: asyncio.LifoQueue[int] = asyncio.LifoQueue()
+        for index in reversed(range(len(workers))):
+            free.put_nowait(index)
+        in_flight: dict[asyncio.Task[tuple[str, Any]], None] = {}
 
-    try:
-        await conductor.conduct(cluster, ask)
-    finally:
-        await asyncio.gather(*going_on, return_exceptions=True)
+        async def ask(f: str, key: Any, value: Any) -> tuple[str, Any]:
+            index = await free.get()
+            op = PlannedOp(run.cluster.now_ns() // 1000, index, f, key, value)
+            run.record.performed.append(op)
+            task = asyncio.ensure_future(_perform(workers[index], op))
+            in_flight[task] = None
+
+            def free_worker(_: object) -> None:
+                del in_flight[task]
+                free.put_nowait(index)
+
+            task.add_done_callback(free_worker)
+            return await asyncio.shield(task)  # the operation continues if the test cancels its wait
+
+        try:
+            await self._conductor.conduct(run.cluster, ask)
+        finally:
+            await asyncio.gather(*in_flight, return_exceptions=True)
+
+    def checks(self) -> tuple[Check, ...]:
+        return (self._conductor.check(),)
+
+
+async def _perform(worker: Worker, op: PlannedOp) -> tuple[str, Any]:
+    outcome = await worker.perform(op)
+    return outcome, worker.value if outcome == "ok" else worker.error

@@ -149,10 +149,15 @@ class _Calibration:
         config = replace(self._plan.config, time_limit_s=round(end_s + 1))
         plan = replace(plans.draw(config), faults=tuple(fault.event for fault in self._faults))
         store.save(self.run_dir, store.PLAN, plans.encode_for(plan, self.run_dir))
+        observed = cluster.observations()
         record = RunRecord(
-            self._faults, end_ns=cluster.now_ns(), facts=cluster.facts(), events=cluster.node_events()
+            self._faults,
+            end_ns=cluster.now_ns(),
+            facts=observed.facts,
+            events=observed.events or (),
+            log_times=observed.log_times,
         )
-        save_observations(self.run_dir, cluster, record)
+        save_observations(self.run_dir, record)
         check = Check("calibration", "unknown", (self.failure,))
         return seal(plan, self.run_dir, self._recorder, record, [check], wall_s=end_s)
 

@@ -18,7 +18,6 @@ from splitbrain.checkers.plugins.user_checker import is_own
 from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
 from splitbrain.harness.clusters import make_cluster
-from splitbrain.harness.clusters.base import Cluster, Observable
 from splitbrain.harness.clusters.node_files import finished_afterwards
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError, DisagreementError, SetupError
@@ -31,7 +30,7 @@ from splitbrain.harness.record.performed import Performance
 from splitbrain.harness.record.recorder import Recorder
 from splitbrain.harness.record.results import Results
 from splitbrain.harness.run import runner
-from splitbrain.harness.run.by_test import Conductor
+from splitbrain.harness.run.load import LoadSource
 from splitbrain.harness.run.progress import Announcer, Progress
 from splitbrain.harness.verdict import judge, report
 from splitbrain.harness.verdict.checks import Check, merged
@@ -60,7 +59,7 @@ class Execution:
         return msgspec.json.decode(msgspec.json.encode(self.results), type=dict[str, Any])
 
 
-def execute(plan: Plan, run_dir: Path, progress: Progress, *, live: Any = None) -> Execution:
+def execute(plan: Plan, run_dir: Path, progress: Progress, *, live: object = None) -> Execution:
     """Run the plan in that directory, check the history, store everything.
 
     A generator `live` decides what is done in the place of the plan's operations; what it asked for is stored as the
@@ -71,10 +70,10 @@ def execute(plan: Plan, run_dir: Path, progress: Progress, *, live: Any = None) 
         DisagreementError: the checkers disagree; the run is stored with the verdict unknown.
     """
     with store.under_way(run_dir):
-        return _execute(plan, run_dir, progress, live)
+        return _execute(plan, run_dir, progress, runner.load_source(live))
 
 
-def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execution:
+def _execute(plan: Plan, run_dir: Path, progress: Progress, load: LoadSource) -> Execution:
     started_s = time.monotonic()
     components = resolve(plan.config)
     for call in components.checkers:
@@ -95,26 +94,25 @@ def _execute(plan: Plan, run_dir: Path, progress: Progress, live: Any) -> Execut
             _prefix_checks(plan, components, run_dir) as poll_history,
         ):
             record = runner.run(
-                plan, cluster, components, recorder, progress, live=live, poll_history=poll_history
+                plan, cluster, components, recorder, progress, live=load, poll_history=poll_history
             )
     finally:
         recorder.close()
-    if live is not None:
+    if not load.is_planned:
         plan = msgspec.structs.replace(plan, ops=tuple(record.performed))
         store.save(run_dir, store.PLAN, plans.encode_for(plan, run_dir))
     log = judge.log_of(record)
     if plan.config.with_log and not isinstance(log, str):
         store.save_log(run_dir, log)
-    save_observations(run_dir, cluster, record)
+    save_observations(run_dir, record)
     if record.early_stop is not None:
         config = msgspec.structs.replace(plan.config, time_limit_s=record.early_stop.at_ms / 1000)
         components = replace(components, config=config)
     if poll_history and isinstance(progress, Announcer) and len(recorder.ops) >= LONG_HISTORY_EVENTS:
         progress.announce(f"waiting for the check of all {len(recorder.ops):,} history events")
     checks = judge.check_run(recorder.ops, components, recorder, record, confirm="all")
-    if isinstance(live, Conductor):
-        checks = (live.check(), *checks)
-    if isinstance(cluster, Observable) and merged(checks) != "invalid" and not record.crashes:
+    checks = (*load.checks(), *checks)
+    if merged(checks) != "invalid" and not record.crashes:
         cluster.discard_data()
     return seal(plan, run_dir, recorder, record, checks, wall_s=time.monotonic() - started_s)
 
@@ -132,16 +130,16 @@ def _prefix_checks(plan: Plan, components: Components, run_dir: Path) -> Iterato
         yield checker.poll
 
 
-def save_observations(run_dir: Path, cluster: Cluster, record: RunRecord) -> None:
+def save_observations(run_dir: Path, record: RunRecord) -> None:
     """Store the events of the nodes, the times of their logs, and which planned operations ran."""
     with contextlib.suppress(SetupError):  # a full disk must not cost the verdict
         store.save(run_dir, files.EVENTS, node_events.encode(record.events))
-        if isinstance(cluster, Observable):
+        if record.log_times is not None:
             performance = Performance(
                 record.positions, record.early_stop.at_ms if record.early_stop else None
             )
             store.save(run_dir, files.PERFORMED, msgspec.json.encode(performance))
-            store.save(run_dir, files.LOG_TIMES, msgspec.json.encode(cluster.log_times()))
+            store.save(run_dir, files.LOG_TIMES, msgspec.json.encode(record.log_times))
 
 
 def seal(

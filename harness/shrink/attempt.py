@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from splitbrain.checkers import Op
 from splitbrain.checkers.plugins.user_checker import is_malfunction, is_own
 from splitbrain.harness import clusters
-from splitbrain.harness.clusters.base import Cluster, Insight
+from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.clusters.sim.messages import SimCluster
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan, check_operations
@@ -106,7 +106,7 @@ def _run(plan: Plan, wanted: str, prepare: Callable[[Cluster], None] | None, con
     def attach(cluster: Cluster) -> None:
         if prepare is not None:
             prepare(cluster)
-        if wanted.startswith(INVARIANT) and isinstance(cluster, Insight):
+        if wanted.startswith(INVARIANT):
             cluster.end_when_violated()
         crash.attach(cluster)
 
@@ -153,10 +153,7 @@ def _internal_violations(run: MemoryRun, crash_ns: int | None) -> Iterator[Viola
         )
 
     for violation in record.violations or ():
-        yield located(
-            run.cluster.violated_ns() if isinstance(run.cluster, Insight) else None,
-            INVARIANT + violation.invariant,
-        )
+        yield located(record.violated_ns, INVARIANT + violation.invariant)
     if ops and record.liveness is not None and record.liveness.stuck:
         yield Violation(None, ops[-1].index, end_ns, LIVENESS)
     if crashes := [one for one in run.cluster.exits() if one.excuse is None]:

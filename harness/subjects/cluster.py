@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from splitbrain.harness import clusters
 from splitbrain.harness import plan as plans
-from splitbrain.harness.clusters.base import Cluster, Insight
+from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.requirements import fault_kinds, for_campaign
 from splitbrain.harness.errors import (
@@ -157,7 +157,7 @@ def _run_simulated(plan: Plan, task: Task) -> Result:
     observer = Observer()
 
     def prepare(cluster: Cluster) -> None:
-        if not task.monitors_invariants and isinstance(cluster, Insight):
+        if not task.monitors_invariants:
             cluster.watch_nothing()
         else:
             observer.attach(cluster)

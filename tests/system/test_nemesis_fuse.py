@@ -69,7 +69,7 @@ class Machine:
             await main(self.cluster)
 
         self.cluster.run(opened)
-        assert list(self.cluster.left()) == []
+        assert list(self.cluster.observations().problems) == []
 
     async def start(self, script, rule=HEALTHY_DISK):
         await self.cluster.set_disk("n1", HEALTHY_DISK)
@@ -236,7 +236,7 @@ def test_a_failed_sync_is_reported_to_each_open_file_and_its_writes_are_gone_aft
         await cluster.set_disk("n1", HEALTHY_DISK)
         await cluster.start("n1")
         assert (machine.data / "file").read_text() == "old"
-        ((lost,),) = (loss.discards for loss in cluster.disk_losses())
+        ((lost,),) = (loss.discards for loss in cluster.observations().disk_losses)
         assert (lost.file, lost.start, lost.end, lost.kind) == ("file", 0, 3, "dropped write")
         assert 0 < lost.at_ns < cluster.now_ns()
 
@@ -333,7 +333,9 @@ def test_a_server_that_dies_is_reported(tmp_path):
         server.kill(), server.wait()
 
     cluster.run(main)
-    assert [line.partition(":")[0] for line in cluster.left()] == ["the FUSE disk of n1 failed"]
+    assert [line.partition(":")[0] for line in cluster.observations().problems] == [
+        "the FUSE disk of n1 failed"
+    ]
 
 
 def command(folder, cluster, *options, seconds=3):

@@ -41,7 +41,7 @@ from splitbrain.nemesis.target import Damage, ProcessState
 
 T = TypeVar("T")
 
-KEPT = PurePosixPath("/run/retention.tar")  # what is to be kept of the data
+KEPT = PurePosixPath("/run/kept.tar")  # what is to be kept of the data
 
 
 def installations(plan: Plan) -> tuple[Path, ...]:

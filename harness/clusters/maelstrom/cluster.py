@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from splitbrain.harness import workloads
-from splitbrain.harness.clusters.base import Hearing
+from splitbrain.harness.clusters.base import MessageListener
 from splitbrain.harness.clusters.maelstrom.guard import Guard
 from splitbrain.harness.clusters.maelstrom.journal import Journal
 from splitbrain.harness.clusters.maelstrom.network import MessageNetwork
@@ -360,9 +360,9 @@ class MaelstromCluster(SimulatedCluster[Any]):
             )
             self.loop.fail(CutShort(sentence))
 
-    def overhear(self, hearing: Hearing) -> None:
+    def on_message(self, listener: MessageListener) -> None:
         """Tell all messages between nodes from now on."""
-        self.journal.hearing = hearing
+        self.journal.hearing = listener
 
     # -- what the harness asks --------------------------------------------------------------------------------
 

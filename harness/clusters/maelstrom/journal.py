@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.clusters.base import Hearing
+from splitbrain.harness.clusters.base import MessageListener
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.record.files import MESSAGES
 from splitbrain.harness.sim.kernel.loop import SimLoop
@@ -36,7 +36,7 @@ def _said(body: Body) -> str:
 
 
 def between_nodes(path: Path) -> Iterator[tuple[int, int, str, str, str, bool]]:
-    """What nodes said to each other in a stored run: see `Hearing`; nothing where there is no such file."""
+    """What nodes said to each other in a stored run: see `MessageListener`; nothing where there is no such file."""
     try:
         with path.open("rb") as lines:
             for line in lines:
@@ -69,7 +69,7 @@ class Journal:
         self.requests = 0
         self.opened_us = 0
         self.has_begun = False
-        self.hearing: Hearing | None = None
+        self.hearing: MessageListener | None = None
         self._sent_us: dict[int, int] = {}  # by identity: each message is one value
 
     def sent(self, src: str, dst: str, message: Message) -> None:

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from splitbrain.harness.clusters.base import Observations, OptionalFeatures
 from splitbrain.harness.clusters.real import retention
 from splitbrain.harness.clusters.real.log_patterns import LogPatterns
 from splitbrain.harness.clusters.real.machines import Machines
@@ -21,15 +22,11 @@ from splitbrain.harness.clusters.real.run_loop import RunLoop, cancel
 from splitbrain.harness.clusters.real.target import RealTarget
 from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.errors import SetupError
-from splitbrain.harness.record.facts import DiskLoss, LogMatch, Recovery
+from splitbrain.harness.record.facts import LogMatch, Recovery
 from splitbrain.harness.record.files import portable_name
 from splitbrain.harness.record.node_events import NodeEvent, merge
-from splitbrain.harness.record.node_logs import LogTimes
 from splitbrain.harness.record.replicas import Replicas
-from splitbrain.harness.systems.base import (
-    CommittedRequests,
-)
-from splitbrain.harness.systems.invariants import InvariantViolation
+from splitbrain.harness.systems.base import CommittedRequests
 from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.linux.network import NetworkError
 from splitbrain.nemesis.node_exits import NodeExit, count_excused
@@ -37,7 +34,7 @@ from splitbrain.nemesis.node_exits import NodeExit, count_excused
 T = TypeVar("T")
 
 
-class RealCluster(RealTarget):
+class RealCluster(RealTarget, OptionalFeatures):
     """A `harness.clusters.base.Cluster` on these machines; one instance serves one run."""
 
     def __init__(self, machines: Machines, loop: RunLoop | None = None) -> None:
@@ -148,7 +145,7 @@ class RealCluster(RealTarget):
             await self.supervisor.disks[match.node].note_exposure()
             if not self._patterns.is_excused(match.node, match.offset):
                 return f"{match.node} logged a panic or a failed assertion: {match.message}"
-        replicas = self.replicas()
+        replicas = self._replicas()
         return "the replicas hold different data" if replicas and replicas.difference else ""
 
     def role_changes(self) -> Sequence[NodeEvent]:
@@ -166,24 +163,26 @@ class RealCluster(RealTarget):
 
     # -- results
 
-    def log_times(self) -> LogTimes:
-        return self.events.log_times()
-
-    def left(self) -> Sequence[str]:
-        return self._loop.problems
+    def observations(self) -> Observations:
+        losses = (loss for disk in self.supervisor.disks.values() for loss in disk.records)
+        return Observations(
+            exits=self.exits(),
+            facts=self.facts(),
+            replicas=self._replicas(),
+            log_matches=self.log_matches(),
+            disk_losses=sorted(losses, key=lambda loss: loss.at_ns),
+            events=self._node_events(),
+            log_times=self.events.log_times(),
+            problems=self._loop.problems,
+        )
 
     def exits(self) -> list[NodeExit]:
         return self.supervisor.exits
 
-    def disk_losses(self) -> list[DiskLoss]:
-        losses = (loss for disk in self.supervisor.disks.values() for loss in disk.records)
-        return sorted(losses, key=lambda loss: loss.at_ns)
-
-    def violations(self) -> Sequence[InvariantViolation] | None:
+    def violations(self) -> None:
         """Return None: the state of a real node is not visible."""
-        return None
 
-    def node_events(self) -> list[NodeEvent]:
+    def _node_events(self) -> list[NodeEvent]:
         matches = self._log_matches
         panics = (
             NodeEvent(
@@ -209,7 +208,7 @@ class RealCluster(RealTarget):
     async def compare_replicas(self) -> None:
         await self.monitor.compare_replicas()
 
-    def replicas(self) -> Replicas | None:
+    def _replicas(self) -> Replicas | None:
         return self.monitor.replicas.replicas if self.monitor.replicas is not None else None
 
     def facts(self) -> dict[str, Any]:

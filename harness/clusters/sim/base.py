@@ -15,7 +15,7 @@ from typing import Any, Generic, Protocol, TypeVar, runtime_checkable
 
 from msgspec.structs import replace
 
-from splitbrain.harness.clusters.base import RefusedError
+from splitbrain.harness.clusters.base import Observations, OptionalFeatures, RefusedError
 from splitbrain.harness.clusters.node_events import NodeEvents
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import CutShort
@@ -103,7 +103,7 @@ def _callbacks_max(config: Config) -> int:
     return int(length_s * (CALLBACKS_MAX_PER_S + CALLBACKS_MAX_PER_OP * config.rate_hz))
 
 
-class SimulatedCluster(Generic[M]):
+class SimulatedCluster(OptionalFeatures, Generic[M]):
     """See the module; whoever inherits from it fills `hosts`."""
 
     kind = "sim"
@@ -121,6 +121,10 @@ class SimulatedCluster(Generic[M]):
     @property
     def nodes(self) -> Sequence[str]:
         """Names of all nodes."""
+        return self._nodes
+
+    @property
+    def client_nodes(self) -> Sequence[str]:
         return self._nodes
 
     def interrupt(self) -> None:
@@ -146,6 +150,14 @@ class SimulatedCluster(Generic[M]):
             for host in self.hosts.values()
             for one in host.exits
         ]
+
+    def observations(self) -> Observations:
+        violations = self.violations()  # first: the final checks may set the time of the violation
+        return Observations(self.exits(), self.facts(), violations, self.violated_ns())
+
+    def facts(self) -> dict[str, Any]:
+        """Return the counts to store with the results."""
+        raise NotImplementedError
 
     def _exit_counts(self) -> dict[str, int]:
         excused = count_excused(self.exits())

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.clusters.base import Cluster, Overheard
+from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.clusters.maelstrom.journal import between_nodes
 from splitbrain.harness.clusters.sim.messages import SimCluster
 from splitbrain.harness.record import files, node_events, node_logs
@@ -81,8 +81,8 @@ class ClusterObserver:
             cluster.network.wire, cluster.network.observer = self, self._lost
             for name, host in cluster.hosts.items() if self._observes_nodes else ():
                 host.observer = host.request_observer = functools.partial(self._on_event, name)
-        elif isinstance(cluster, Overheard):
-            cluster.overhear(self.on_message)
+        else:
+            cluster.on_message(self.on_message)
 
     def events(self) -> list[Event]:
         """Return the first `EVENTS_MAX` events. The text of a `Kind.REQUEST` is its client and sequence number."""

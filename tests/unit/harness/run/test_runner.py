@@ -10,10 +10,13 @@ from splitbrain.harness import systems
 from splitbrain.harness.clusters import make_cluster
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.components import resolve
+from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.run import runner
+from splitbrain.harness.run.context import RunContext
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.run.injector import Injector
 from splitbrain.harness.run.progress import QuietProgress
+from splitbrain.harness.run.recovery import FinalPhase
 from splitbrain.harness.shrink.attempt import MemoryRecorder
 from splitbrain.harness.verdict import exercise
 
@@ -56,6 +59,36 @@ def test_a_system_alone_gives_the_same_history_as_resolved_components():
         runner.run(plan, cluster, system=system, recorder=recorder, progress=QuietProgress())
         histories.append(list(recorder.ops))
     assert histories[0] == histories[1] != []
+
+
+class ClusterOfRelease030:
+    """Has the methods that release 0.3.0 required, and one optional method."""
+
+    TARGET = "nodes leader set_network kill start pause resume"
+    CLUSTER = "kind run open close transport now_ns interrupt violations"
+
+    def __init__(self, cluster):
+        vars(self).update({name: getattr(cluster, name) for name in f"{self.TARGET} {self.CLUSTER}".split()})
+
+    def deaths(self):
+        return ["n1 died"]
+
+    def facts(self):
+        return {"mine": 1}
+
+    def left(self):
+        return ["a container is left"]
+
+
+def test_a_cluster_of_an_earlier_release_gives_its_observations():
+    plan = plans.draw(Config(time_limit_s=0.5, faults=(), with_log=True), seed=1)
+    system = systems.by_name("raft")
+    cluster = ClusterOfRelease030(make_cluster(plan, system))
+    recorder = MemoryRecorder(cluster.now_ns)
+    record = runner.run(plan, cluster, system, recorder, QuietProgress())
+    assert recorder.outcomes["read", "ok"]
+    assert (record.facts, record.problems) == ({"mine": 1}, ["a container is left", "n1 died"])
+    assert record.log == "a cluster of kind sim exports no log"
 
 
 def test_no_two_lines_have_one_time():
@@ -109,7 +142,9 @@ def test_the_first_read_of_a_workload_that_only_adds_gets_the_whole_time_to_succ
         config = Config(workload=workload, nodes=3, time_limit_s=0.2, faults=(), recovery_s=0.0)
         plan = replace(plans.draw(config, seed=1), reads_every_node=True)
         cluster = make_cluster(plan, systems.by_name("raft"))
-        return runner._Runner(plan, cluster, resolve(config), MemoryRecorder(cluster.now_ns), QuietProgress())
+        return FinalPhase(
+            RunContext(plan, cluster, resolve(config), MemoryRecorder(cluster.now_ns), RunRecord())
+        )
 
     assert not before_any_operation("set").never_worked("read")
     assert before_any_operation("set-full").never_worked("read")

@@ -1,0 +1,54 @@
+"""The state that the runner, its workers and the recovery share during one run."""
+
+from __future__ import annotations
+
+import asyncio
+
+from splitbrain.harness.clusters.base import Cluster
+from splitbrain.harness.plan import Plan
+from splitbrain.harness.plan.components import Components
+from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.record.recorder import Recorder
+
+US_PER_S = 1_000_000
+
+
+class RunContext:
+    """The inputs and outputs of one run, and its time limit.
+
+    Attributes:
+        recorder: receives the history.
+        record: receives every other result.
+        limit_ns: when the load ends, on the cluster's clock.
+        client_nodes: the nodes that serve clients; final once the cluster is open.
+        positions: on real nodes, the index in `Plan.ops` of each operation. The key is the operation's `id`, since
+            planned operations may be equal.
+    """
+
+    def __init__(
+        self, plan: Plan, cluster: Cluster, components: Components, recorder: Recorder, record: RunRecord
+    ) -> None:
+        self.plan = plan
+        self.cluster = cluster
+        self.components = components
+        self.recorder = recorder
+        self.record = record
+        self.limit_ns = int(plan.config.time_limit_s * 1e9)
+        self.client_nodes = plan.nodes
+        is_simulated = plan.config.cluster_kind.is_simulated
+        self.positions = {} if is_simulated else {id(op): position for position, op in enumerate(plan.ops)}
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether a violation has ended the load."""
+        return self.recorder.is_violated or self.record.early_stop is not None
+
+    def time_is_up(self) -> bool:
+        """Whether the load is over, so that none of its operations may start."""
+        return self.is_stopped or self.cluster.now_ns() >= self.limit_ns
+
+    async def sleep_until(self, at_us: int) -> None:
+        """Wait until that time on the cluster's clock; return at once if it has passed."""
+        wait_us = at_us - self.cluster.now_ns() // 1000
+        if wait_us > 0:
+            await asyncio.sleep(wait_us / US_PER_S)

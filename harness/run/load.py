@@ -1,0 +1,92 @@
+"""The load of a run: the operations that the workers perform until the time limit.
+
+The load is usually the plan's list of operations. It can also be decided during the run, by a generator
+(`by_generator`) or by an async test (`by_test`).
+"""
+
+from __future__ import annotations
+
+import abc
+import asyncio
+from collections.abc import Iterable, Sequence
+
+from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.run.context import RunContext
+from splitbrain.harness.run.worker import Worker
+from splitbrain.harness.verdict.checks import Check
+
+
+class LoadSource(abc.ABC):
+    """Decides which operations the workers perform, and when.
+
+    Attributes:
+        is_planned: the operations are the plan's. Otherwise they are appended to `RunRecord.performed`.
+        is_test: they come from an async test, whose end also ends the faults.
+    """
+
+    is_planned = False
+    is_test = False
+
+    @abc.abstractmethod
+    async def perform(self, run: RunContext, workers: Sequence[Worker]) -> None:
+        """Perform the load, and return when no operation is in flight."""
+
+    def checks(self) -> tuple[Check, ...]:
+        """Return the source's own verdicts on the finished run."""
+        return ()
+
+
+class PlannedLoad(LoadSource):
+    """Starts each operation of the plan at its time, or later if no worker is free for it."""
+
+    is_planned = True
+
+    async def perform(self, run: RunContext, workers: Sequence[Worker]) -> None:
+        if not run.plan.config.rate_hz:
+            await run.sleep_until(run.limit_ns // 1000)
+        elif run.plan.shares_operations:
+            await _perform_from_one_queue(run, workers)
+        else:
+            queues = by_worker(run.plan.ops, workers)
+            await asyncio.gather(*(_perform_in_order(run, worker, ops) for worker, ops in queues))
+
+
+def by_worker(ops: Iterable[PlannedOp], workers: Sequence[Worker]) -> list[tuple[Worker, list[PlannedOp]]]:
+    """Pair each worker with the operations that are planned for it."""
+    queues: list[tuple[Worker, list[PlannedOp]]] = [(worker, []) for worker in workers]
+    for op in ops:
+        queues[op.worker][1].append(op)
+    return queues
+
+
+async def _perform_in_order(run: RunContext, worker: Worker, ops: list[PlannedOp]) -> None:
+    for done, op in enumerate(ops):
+        await run.sleep_until(op.at_us)
+        if run.time_is_up():
+            run.record.skipped += len(ops) - done
+            return
+        await worker.perform(op)
+
+
+async def _perform_from_one_queue(run: RunContext, workers: Sequence[Worker]) -> None:
+    """Start the operations in their order, each on its own worker if that is free, else on the longest idle."""
+    idle = dict.fromkeys(range(len(workers)))
+    busy: dict[asyncio.Task[str], int] = {}
+    try:
+        for started, op in enumerate(run.plan.ops):
+            await run.sleep_until(op.at_us)
+            if not idle:
+                await asyncio.wait(busy, return_when=asyncio.FIRST_COMPLETED)
+            for task in [task for task in busy if task.done()]:
+                task.result()
+                idle[busy.pop(task)] = None
+            if run.time_is_up():
+                run.record.skipped += len(run.plan.ops) - started
+                break
+            index = op.worker if op.worker in idle else next(iter(idle))
+            del idle[index]
+            busy[asyncio.create_task(workers[index].perform(op))] = index
+        await asyncio.gather(*busy)
+    finally:
+        for task in busy:
+            task.cancel()

@@ -1,0 +1,245 @@
+"""The phases after the load, which test whether the system recovers from the faults.
+
+`check_liveness` requires progress from a healed majority while the other nodes stay broken. `FinalPhase` follows once
+all faults are healed: it waits for the nodes, reads the final state, and probes whether writes succeed again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import itertools
+from collections import Counter
+from collections.abc import Callable, Sequence
+
+from splitbrain.harness.plan.liveness import RETRY_PAUSE_S, LivenessRecord
+from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
+from splitbrain.harness.record.facts import Recovery
+from splitbrain.harness.record.performed import final_of_used_keys
+from splitbrain.harness.run import write_probe
+from splitbrain.harness.run.context import RunContext
+from splitbrain.harness.run.load import by_worker
+from splitbrain.harness.run.progress import waiting
+from splitbrain.harness.run.settling import Settling
+from splitbrain.harness.run.worker import Worker
+from splitbrain.harness.systems.base import Client, ClientOptions
+from splitbrain.nemesis.node_exits import unexcused
+
+FINAL_ATTEMPTS = 10  # the first attempts in the simulator have no pause; stored runs depend on that
+FINAL_TIMEOUT_S = 30.0  # for each final read, unless the system has a `ready_timeout_s`
+FINAL_NEVER_S = 3.0  # the same, for a kind of operation that never succeeded during the load
+FINAL_PAUSE_S = 0.1  # between attempts; it doubles up to the maximum
+FINAL_PAUSE_MAX_S = 2.0
+STOPPED_FINAL_S = 10.0  # for all final reads of a run that has already failed
+
+# Limits for repeating the final reads on one node.
+NODE_READS_MAX = 500  # of more keys, every n-th is read
+NODE_READS_S_MAX = 10.0
+NODE_FAILURES_MAX = 3  # in a row; a follower may reject all reads
+
+UNANSWERED_MIN = 3  # so many operations of one kind in a row without a response mean that the kind is stuck
+NO_RESPONSE = ("refused", "timeout")  # the errors of operations that no node accepted
+
+
+async def check_liveness(run: RunContext, workers: Sequence[Worker], record: LivenessRecord) -> None:
+    """Let each client of the healed majority work until it has enough responses; see `harness.plan.liveness`."""
+    liveness = record.plan
+    deadline_ns = (run.limit_ns // 1000 + liveness.bound_ms * 1000) * 1000
+    ops: dict[int, list[PlannedOp]] = {}
+    for op in liveness.ops:
+        ops.setdefault(op.worker, []).append(op)
+    results = await asyncio.gather(
+        *(_count_responses(run, workers[index], own, liveness, deadline_ns) for index, own in ops.items())
+    )
+    record.answered = {index: count for index, (count, _) in zip(ops, results, strict=True)}
+    record.silent = {index: kind for index, (_, kind) in zip(ops, results, strict=True) if kind}
+    if not record.stuck:
+        record.recovered_ns = max(0, run.cluster.now_ns() - run.limit_ns)
+
+
+async def _count_responses(
+    run: RunContext, worker: Worker, ops: list[PlannedOp], liveness: LivenessPlan, deadline_ns: int
+) -> tuple[int, str]:
+    """Return the number of responses, and a kind of operation that was stuck at the deadline, or ""."""
+    responses = 0
+    unanswered: Counter[str] = Counter()  # for each kind of operation, how many in a row had no response
+    for op in ops:
+        while True:
+            is_late = run.cluster.now_ns() >= deadline_ns
+            if is_late or (responses >= liveness.needed and not unanswered):
+                stuck = [f for f, count in unanswered.items() if count >= UNANSWERED_MIN] if is_late else []
+                return responses, stuck[0] if stuck else ""
+            outcome = await worker.perform(op)
+            has_response = outcome in ("ok", "mismatch")
+            if liveness.by_kind:
+                has_response = has_response or (outcome == "fail" and worker.error not in NO_RESPONSE)
+                if has_response:
+                    unanswered.pop(op.f, None)
+                else:
+                    unanswered[op.f] += 1
+            if outcome != "fail" or has_response:
+                break
+            await asyncio.sleep(RETRY_PAUSE_S)
+        responses += has_response
+    return responses, ""
+
+
+class FinalPhase:
+    """The end of a run, after all faults are healed.
+
+    Attributes:
+        lacks_reads: the plan has final reads, and they have not all succeeded.
+    """
+
+    def __init__(self, run: RunContext, announce: Callable[[str], object] | None = None) -> None:
+        self.lacks_reads = bool(run.plan.final)
+        self._run = run
+        self._announce = announce
+        self._settling = Settling(run.plan, run.components)
+        self._timeout_s: float = getattr(run.components.system.service, "ready_timeout_s", FINAL_TIMEOUT_S)
+
+    async def perform(self, workers: Sequence[Worker], *, is_healed: bool) -> None:
+        """Wait for the nodes, make the final reads, probe writes and compare the replicas.
+
+        `is_healed` is False if a fault could not be healed, which excuses a system that accepts no writes.
+        """
+        cluster, record = self._run.cluster, self._run.record
+        await self._pause()
+        with waiting(self._announce, "every node to be ready again, and for a leader", self._timeout_s):
+            record.recovery = await cluster.recover()
+        if not self._settling.time_s or await self._settle():
+            with waiting(self._announce, "each final read to succeed", self._timeout_s):
+                await self._read(workers)
+        if record.recovery is not None:
+            record.recovery.is_healed = is_healed
+            await self._probe_writes(record.recovery)
+        with waiting(self._announce, "the replicas to reach the same position"):
+            await cluster.compare_replicas()
+
+    async def perform_briefly(self, workers: Sequence[Worker]) -> None:
+        """Make only the final reads, for a run that has failed; they distinguish a lost write from a stale read."""
+        if self._settling.time_s:
+            return  # they would take delayed effects for lost ones
+        await self._pause()
+        with waiting(self._announce, "the final reads", STOPPED_FINAL_S), contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(STOPPED_FINAL_S):
+                await self._read(workers)
+
+    def never_worked(self, f: str) -> bool:
+        """Whether no such operation has succeeded. One that only the final phase makes has had no chance yet."""
+        plan = self._run.plan
+        if self._run.recorder.outcomes[f, "ok"]:
+            return False
+        return not plan.reads_every_node or any(op.f == f for op in plan.ops)
+
+    async def _pause(self) -> None:
+        plan = self._run.plan
+        if plan.final:
+            with waiting(self._announce, "the end of the --recovery pause", plan.config.recovery_s):
+                await asyncio.sleep(plan.config.recovery_s)
+
+    async def _settle(self) -> bool:
+        """Wait for delayed effects; return whether they are over."""
+        settling, record, attempts = self._settling, self._run.record, itertools.count()
+        with waiting(self._announce, "the system to settle", settling.bound_s):
+            problem = await settling.wait(
+                self._final_ops(), lambda: self._unrecorded_client("trial", next(attempts))
+            )
+        record.problems += [problem] if problem else []
+        record.assumed_settle_s = 0.0 if settling.is_declared else settling.time_s
+        return not problem
+
+    def _final_ops(self) -> tuple[PlannedOp, ...]:
+        plan = self._run.plan
+        if not plan.reads_every_node:
+            return plan.final
+        return final_of_used_keys(plan, (op for op in self._run.recorder.ops if op.type == "invoke"))
+
+    async def _read(self, workers: Sequence[Worker]) -> None:
+        plan = self._run.plan
+        if not plan.final:
+            return
+        final = self._final_ops()
+        reads = (self._read_all(worker, ops) for worker, ops in by_worker(final, workers))
+        self.lacks_reads = not all(await asyncio.gather(*reads))
+        if plan.reads_every_node and len(self._run.client_nodes) > 1:
+            await self._read_every_node(workers, [op for op in final if op.is_read])
+
+    async def _read_all(self, worker: Worker, ops: list[PlannedOp]) -> bool:
+        """Return whether all operations succeeded. Stop at a failure: the next would wait as long, and fail too."""
+        for op in ops:
+            if not await self._retry(worker, op):
+                return False
+        return True
+
+    async def _retry(self, worker: Worker, op: PlannedOp) -> bool:
+        """Repeat an operation until it succeeds; after the timeout, record the failure and return False."""
+        if self._run.plan.config.cluster_kind.is_simulated:
+            for _ in range(FINAL_ATTEMPTS):
+                if await worker.perform(op) == "ok":
+                    return True
+        now_ns = self._run.cluster.now_ns
+        timeout_s = min(self._timeout_s, FINAL_NEVER_S) if self.never_worked(op.f) else self._timeout_s
+        deadline_ns, pause_s = now_ns() + timeout_s * 1e9, FINAL_PAUSE_S
+        while await worker.perform(op) != "ok":
+            if now_ns() > deadline_ns:
+                self._record_failure(op, timeout_s, worker.error)
+                return False
+            await asyncio.sleep(pause_s)
+            pause_s = min(2 * pause_s, FINAL_PAUSE_MAX_S)
+        return True
+
+    def _record_failure(self, op: PlannedOp, timeout_s: float, error: str | None) -> None:
+        """Blame the system if the operation once worked and no fault destroyed data; else the run has a problem."""
+        record = self._run.record
+        target = f" of key {op.key}" if op.key is not None else f" of {op.value}" if op.value else ""
+        failure = f"final {op.f}{target} did not succeed in {timeout_s:g} s (last error: {error})"
+        recovery = record.recovery
+        if recovery is not None and not recovery.damaged and self._run.recorder.outcomes[op.f, "ok"]:
+            recovery.read_error = recovery.read_error or failure
+        elif record.early_stop is None:
+            record.problems.append(f"the faults were healed, but the system did not recover. The {failure}")
+
+    async def _read_every_node(self, workers: Sequence[Worker], reads: list[PlannedOp]) -> None:
+        """Repeat the final reads on each node: one that lost its data may have served no read since."""
+        sample = reads[:: -(-len(reads) // NODE_READS_MAX)] if reads else []
+
+        async def visit(index: int) -> None:
+            for node in self._run.client_nodes[index :: len(workers)]:
+                await self._read_node(workers[index], node, sample)
+
+        await asyncio.gather(*map(visit, range(len(workers))))
+
+    async def _read_node(self, worker: Worker, node: str, reads: list[PlannedOp]) -> None:
+        await worker.pin(node)
+        now_ns = self._run.cluster.now_ns
+        failures, deadline_ns = 0, now_ns() + NODE_READS_S_MAX * 1e9
+        for op in reads:
+            failures = 0 if await worker.perform(op) == "ok" else failures + 1
+            if failures >= NODE_FAILURES_MAX or now_ns() > deadline_ns:
+                return
+
+    async def _probe_writes(self, recovery: Recovery) -> None:
+        run = self._run
+        is_excused = not recovery.is_healed or recovery.damaged or unexcused(run.cluster.exits())
+        if is_excused or recovery.unready or recovery.read_error is not None:
+            return
+        healed_ns = max((fault.stopped_ns or 0 for fault in run.record.faults), default=0)
+        writes = write_probe.writes_to_repeat(run.recorder.ops, healed_ns)
+        connect = functools.partial(self._unrecorded_client, "probe")
+        with waiting(self._announce, "a write to succeed", recovery.timeout_s):
+            recovery.write_error = await write_probe.probe(writes, connect, recovery.timeout_s)
+
+    def _unrecorded_client(self, purpose: str, attempt: int) -> Client:
+        """Return a client whose operations stay out of the history; each attempt starts at another node."""
+        run, nodes = self._run, self._run.client_nodes
+        options = ClientOptions(
+            op_timeout_ms=run.plan.config.op_timeout_ms,
+            workload=run.components.contract,
+            settings=run.components.settings,
+        )
+        home = nodes[attempt % len(nodes)]
+        return run.components.system.client(
+            run.cluster.transport(), nodes, home, f"{purpose}{attempt}", options
+        )
