@@ -1,1 +1,1 @@
-"""`--cluster sim`: nodes on virtual time, at the level of `messages` or as `whole` programs."""
+"""`--cluster sim`: nodes on virtual time, simulated at message level (`messages`) or as full programs (`whole`)."""

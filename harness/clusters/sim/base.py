@@ -1,10 +1,12 @@
-"""What the simulated clusters of both depths share: what they tell, probes, membership, and what nodes do meanwhile.
+"""The base class of the message-level and the full-stack simulated cluster.
 
-Rules of this module
-    1. Nothing here moves a draw of the run: probes have links and dice of their own, and whoever listens only
-       listens.
-    2. What the nemesis asks of a node it asks as an operator would, by a request to a process that runs: one that
-       is dead, paused or slow does not answer.
+It reports invariant violations and node events, finds the leader, changes the membership, and probes whether faults
+took effect.
+
+Invariants
+    1. Observing a run never changes it: probes have their own links and random streams, and listeners are passive.
+    2. The nemesis (the fault injector) requests a membership change as an operator would, from a running process. A
+       node that is dead, paused or slow does not respond.
 """
 
 from __future__ import annotations
@@ -32,10 +34,10 @@ READY_TIMEOUT_S = 5.0
 READY_POLL_S = 0.01
 US_PER_MS = 1000
 
-#: Nodes that answer each message with more than one would keep a run going until the memory is full. A healthy run has
-#: about 2,500 callbacks a second, and 25 for each operation; with the whole program three times as many.
+#: The budget of callbacks. Nodes that answer each message with several would otherwise run until memory is exhausted.
+#: A healthy run needs about 2,500 callbacks per second plus 25 per operation; a full-stack run three times as many.
 CALLBACKS_MAX_PER_S, CALLBACKS_MAX_PER_OP = 100_000, 1_000
-FLOODED = (
+FLOOD_MESSAGE = (
     "the run was aborted after {:,} events, far more than its operations need; nodes are probably multiplying "
     "messages in a loop"
 )
@@ -46,13 +48,13 @@ class MemberProcess(Protocol):
     """A process of a system whose membership can be changed."""
 
     def members(self) -> Members | None:
-        """The members, if this node leads."""
+        """Return the members if this node is the leader, else None."""
 
     def change_members(self, voters: Sequence[str], learners: Sequence[str]) -> str | None:
-        """Begins a change; why not, if it does not."""
+        """Start a membership change. Return None, or the reason why it was rejected."""
 
     def transfer(self, node: str) -> str | None:
-        """Hands over leadership; why not, if it does not."""
+        """Start a leadership transfer to `node`. Return None, or the reason why it was rejected."""
 
 
 class _Disk(Protocol):
@@ -99,19 +101,20 @@ M = TypeVar("M", bound=_Machine)
 
 
 def _callbacks_max(config: Config) -> int:
+    """Return the number of callbacks after which a run is aborted."""
     length_s = config.time_limit_s + config.recovery_s + config.liveness_bound_s * config.liveness
     return int(length_s * (CALLBACKS_MAX_PER_S + CALLBACKS_MAX_PER_OP * config.rate_hz))
 
 
 class SimulatedCluster(OptionalFeatures, Generic[M]):
-    """See the module; whoever inherits from it fills `hosts`."""
+    """A cluster on a simulated event loop and network. A subclass fills `hosts` with one machine per node."""
 
     kind = "sim"
 
     def __init__(self, plan: Plan, watch: Watch, loop: SimLoop, network: SimNetwork) -> None:
         self.loop = loop
         callbacks_max = _callbacks_max(plan.config)
-        loop.bound(callbacks_max, CutShort(FLOODED.format(callbacks_max)))
+        loop.bound(callbacks_max, CutShort(FLOOD_MESSAGE.format(callbacks_max)))
         self.network = network
         self.hosts: Mapping[str, M] = {}
         self._nodes = tuple(plan.nodes)
@@ -120,7 +123,7 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
 
     @property
     def nodes(self) -> Sequence[str]:
-        """Names of all nodes."""
+        """The names of all nodes."""
         return self._nodes
 
     @property
@@ -132,7 +135,7 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
         self.loop.interrupt()
 
     async def open(self) -> None:
-        """Wait until a node leads, but no longer than `READY_TIMEOUT_S` (a bug may prevent it)."""
+        """Wait for a leader, then start the run's clock. Give up after `READY_TIMEOUT_S`: a bug may prevent one."""
         for _ in range(int(READY_TIMEOUT_S / READY_POLL_S)):
             if await self.leader() is not None:
                 break
@@ -140,15 +143,15 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
         self._opened_us = self._watch.opened_us = self.loop.now_us
 
     def now_ns(self) -> int:
-        """Virtual nanoseconds since the cluster was opened."""
+        """Return the time on the run's clock: virtual nanoseconds since the cluster was opened."""
         return (self.loop.now_us - self._opened_us) * 1000
 
     def exits(self) -> list[NodeExit]:
         """Return the nodes that ended although the nemesis did not kill them."""
         return [
-            replace(one, at_ns=one.at_ns - self._opened_us * 1000)
+            replace(node_exit, at_ns=node_exit.at_ns - self._opened_us * 1000)
             for host in self.hosts.values()
-            for one in host.exits
+            for node_exit in host.exits
         ]
 
     def observations(self) -> Observations:
@@ -166,37 +169,37 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
             "crash_points_reached": excused["crash-point"],
         }
 
-    # -- what the system's own invariants say -------------------------------------------------------------------
+    # -- the system's invariants --------------------------------------------------------------------------------
 
     def violations(self) -> list[InvariantViolation]:
-        """Invariants of the system that its nodes broke."""
+        """Run the invariant monitor's final checks, and return all violations."""
         self._watch.finish()
         return self._watch.violations
 
     def violated_ns(self) -> int | None:
-        """When the first of them was seen, on the run's clock; None where there is none."""
+        """Return the time of the first violation on the run's clock, or None."""
         seen_us = self._watch.violated_us
         return None if seen_us is None else (seen_us - self._opened_us) * 1000
 
     def watch_nothing(self) -> None:
-        """Only clients are to judge this run, which makes it faster; to be called before the cluster is opened."""
+        """Turn the invariant monitor off for speed, so that only the history is checked. Call this before `open`."""
         self._watch.is_idle = True
 
     def end_when_violated(self) -> None:
-        """End the run at the very moment at which an invariant is broken, as if it had been interrupted."""
+        """Interrupt the run as soon as an invariant is violated."""
         self._watch.on_violated = self.loop.interrupt
 
     async def committed(self, leader: str | None) -> CommittedRequests | str:
-        """What is in the committed log, with times of the run."""
+        """Return the log index and commit time of each committed request, or the reason why they are unknown."""
         log = self._watch.committed(self.hosts[leader].process if leader is not None else None)
         if isinstance(log, str):
             return log
         return {request: (index, (at_us - self._opened_us) * 1000) for request, (index, at_us) in log.items()}
 
-    # -- who leads ------------------------------------------------------------------------------------------------
+    # -- leadership -----------------------------------------------------------------------------------------------
 
-    def _terms(self) -> dict[str, int]:
-        """The term of each node that thinks it leads."""
+    def _leader_terms(self) -> dict[str, int]:
+        """Return the term of each node that considers itself the leader."""
         return {
             name: term
             for name, host in self.hosts.items()
@@ -204,17 +207,18 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
         }
 
     async def leader(self) -> str | None:
-        """The node that leads in the highest term, of those that think they lead; the first one of two in one term."""
-        terms = self._terms()
+        """Return the leader with the highest term, or None. In a tie, the first node wins."""
+        terms = self._leader_terms()
         return max(terms, key=terms.__getitem__, default=None)
 
     async def primaries(self) -> Sequence[str]:
-        """All nodes that think they lead."""
-        return list(self._terms())
+        """Return all nodes that consider themselves the leader."""
+        return list(self._leader_terms())
 
     # -- membership -------------------------------------------------------------------------------------------
 
-    async def _leading(self) -> MemberProcess | None:
+    async def _leader_process(self) -> MemberProcess | None:
+        """Return the leader's process, or None if there is no leader that can respond."""
         leader = await self.leader()
         host = self.hosts[leader] if leader is not None else None
         if host is None or host.held or host.process is None:
@@ -224,77 +228,82 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
         return host.process
 
     async def members(self) -> Members | None:
-        """What the leader says."""
-        leading = await self._leading()
-        return leading.members() if leading is not None else None
+        """Return the membership according to the leader, or None if no leader responds."""
+        process = await self._leader_process()
+        return process.members() if process is not None else None
 
     async def change_members(self, voters: Sequence[str], learners: Sequence[str] = ()) -> None:
-        """Ask the leader to begin the change."""
-        leading = await self._leading()
-        self._ask(leading, lambda process: process.change_members(voters, learners))
+        """Ask the leader to start a membership change."""
+        leader = await self._leader_process()
+        self._call_leader(leader, lambda process: process.change_members(voters, learners))
 
     async def transfer(self, node: str) -> None:
-        """Ask the leader to hand over."""
-        leading = await self._leading()
-        self._ask(leading, lambda process: process.transfer(node))
+        """Ask the leader to transfer its leadership to `node`."""
+        leader = await self._leader_process()
+        self._call_leader(leader, lambda process: process.transfer(node))
 
-    def _ask(self, leading: MemberProcess | None, call: Callable[[MemberProcess], str | None]) -> None:
-        """Ask it; it may die of that, at a crash point or of its disk, as of any other event."""
-        said: list[str | None] = []
-        asked: object = leading  # as its host holds it
+    def _call_leader(
+        self, leader_process: MemberProcess | None, call: Callable[[MemberProcess], str | None]
+    ) -> None:
+        """Run a request in the leader's process; raise `RefusedError` if it is rejected or there is no response.
+
+        As with any other event, the process may die meanwhile, at a crash point or from a disk error.
+        """
+        responses: list[str | None] = []
+        target: object = leader_process  # widened, to be comparable with `host.process`
         for host in self.hosts.values():
-            if leading is not None and host.process is asked:
-                host.guard(lambda: said.append(call(leading)))
-        refusal = said[0] if said else "nobody leads"
+            if leader_process is not None and host.process is target:
+                host.guard(lambda: responses.append(call(leader_process)))
+        refusal = responses[0] if responses else "nobody leads"
         if refusal is not None:
             raise RefusedError(refusal)
 
     async def wipe(self, node: str) -> None:
-        """Forget the disk of a node that is down; it comes back as one that joins."""
+        """Erase the disk of a node that is down. It restarts as a new member that joins the cluster."""
         self.hosts[node].wipe()
 
     # -- probes -----------------------------------------------------------------------------------------------
 
     async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
-        """Probes over the link and back, all at this moment."""
+        """Send `count` round-trip probes over a link; they take no virtual time."""
         return self.network.probe(src, dst, count)
 
     async def probe_process(self, node: str) -> ProcessState:
-        """What the host says."""
+        """Return whether the node's process is down, paused or running."""
         host = self.hosts[node]
         if not host.alive:
             return "down"
         return "paused" if host.paused else "running"
 
     async def probe_clock(self, node: str) -> float:
-        """How far the wall clock is ahead."""
+        """Return how far the node's wall clock is ahead of true time, in milliseconds."""
         return (self.hosts[node].wall_us() - self.loop.now_us) / US_PER_MS
 
     async def probe_troubles(self, node: str) -> Mapping[str, int]:
-        """How often the disk has made trouble, and the pace let something wait."""
+        """Count how often each disk fault took effect on a node, and under `slow` how many events were delayed."""
         host = self.hosts[node]
         return dict(host.disk.troubles) | ({"slow": host.waited} if host.waited else {})
 
     async def probe_met(self) -> Mapping[Link, int]:
-        """How many messages have met each link that was not healthy then."""
+        """Count, for each link, the messages that were sent while it had a fault."""
         return self.network.met
 
     # -- events -----------------------------------------------------------------------------------------------
 
     def subscribe(self, listener: Listener) -> None:
-        """Tell the listener what nodes that are started from now on do."""
+        """Report to the listener the events of all processes that start from now on."""
         for name, host in self.hosts.items():
-            host.observer = _Telling(NodeEvents(name, self.now_ns), listener, host.observer)
+            host.observer = _ForwardingObserver(NodeEvents(name, self.now_ns), listener, host.observer)
 
 
-class _Telling:
-    """An observer that also tells a listener, in the words of the nemesis."""
+class _ForwardingObserver:
+    """A host observer that calls the previous observer, then translates each event for a listener of the nemesis."""
 
-    def __init__(self, events: NodeEvents, listener: Listener, before: Observer | None) -> None:
-        self._events, self._listener, self._before = events, listener, before
+    def __init__(self, events: NodeEvents, listener: Listener, previous: Observer | None) -> None:
+        self._events, self._listener, self._previous = events, listener, previous
 
     def __call__(self, event: str, **fields: Any) -> None:
-        if self._before is not None:
-            self._before(event, **fields)
-        for told in self._events.translate(event, fields):
-            self._listener(told)
+        if self._previous is not None:
+            self._previous(event, **fields)
+        for node_event in self._events.translate(event, fields):
+            self._listener(node_event)

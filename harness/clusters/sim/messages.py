@@ -1,9 +1,10 @@
-"""The simulated cluster: nodes of the system on virtual time, fixed by the plan's seed.
+"""The message-level simulated cluster: nodes exchange Python values on virtual time, deterministically for a seed.
 
-Clients reach nodes over links of their own: a short delay each way, drawn from the stream ``client``, and no
-faults, so that a cut-off node still answers its clients (which is how stale reads are seen). A request to a dead
-node is refused; requests that a killed node had not answered are lost; those to a paused one wait in its queue,
-and may still be executed long after the client has given up.
+Clients reach nodes over separate links, which have a short delay each way (from the random stream ``client``) and no
+faults. So a partitioned node still answers its clients, which is how stale reads become visible.
+
+A request to a dead node is refused. Requests that are pending when a node is killed are lost. Requests to a paused node
+wait in its queue, and may be executed long after the client has timed out.
 """
 
 from __future__ import annotations
@@ -27,8 +28,8 @@ T = TypeVar("T")
 
 CLIENT_DELAY_MIN_US = 50
 CLIENT_DELAY_MEAN_US = 150
-BEGUN_MAX = 8  # requests of one transport, before it looks which are answered
-RANDOM_CLIENTS = 3
+TRACKED_REQUESTS_MAX = 8  # a transport that tracks this many requests drops the completed ones
+RANDOM_CLIENTS = 3  # the clients that send random commands, with `Config.random_commands`
 
 
 class SimCluster(SimulatedCluster[SimHost]):
@@ -36,7 +37,7 @@ class SimCluster(SimulatedCluster[SimHost]):
 
     def __init__(self, plan: Plan, system: SimDriver) -> None:
         streams = Streams(plan.seed)
-        # What the abstract loop asks for beyond time and callbacks is refused on purpose.
+        # `SimLoop` implements only time and callbacks; the other abstract methods are left out on purpose.
         loop = sim_loop.SimLoop()  # type: ignore[abstract]
         super().__init__(
             plan, system.watch(lambda: loop.now_us), loop, SimNetwork(loop, streams, plan.network)
@@ -64,11 +65,11 @@ class SimCluster(SimulatedCluster[SimHost]):
             self._random_driver.check_replies(self._watch)
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Run to the end on virtual time."""
+        """Run `main` to completion on virtual time."""
         return sim_loop.run(main(), self.loop)
 
     async def open(self) -> None:
-        """Start all nodes; wait until one leads, but no longer than `READY_TIMEOUT_S` (a bug may prevent it)."""
+        """Start all nodes, wait for a leader, and start the clients that send random commands."""
         for host in self.hosts.values():
             host.start()
         await super().open()
@@ -81,19 +82,19 @@ class SimCluster(SimulatedCluster[SimHost]):
                 self._random_clients.append(asyncio.ensure_future(client))
 
     async def close(self) -> None:
-        """Kill all nodes."""
+        """Kill all nodes, and stop the clients that send random commands."""
         for host in self.hosts.values():
             host.kill()
         for client in self._random_clients:
             if not client.cancel() and not client.cancelled():
-                client.result()  # raises what ended it
+                client.result()  # raises the client's exception, if any
 
     def transport(self) -> SimTransport:
-        """The clients' links."""
+        """Create the transport for one client."""
         return SimTransport(self)
 
     def facts(self) -> dict[str, Any]:
-        """Counts of messages and events."""
+        """Return the run's statistics: counts of messages, exits and callbacks, and the digest of its trace."""
         network = self.network
         return {
             "messages_sent": network.sent,
@@ -104,75 +105,77 @@ class SimCluster(SimulatedCluster[SimHost]):
             "trace_sha256": self.loop.trace_sha256,
         }
 
-    # -- the nemesis' side ------------------------------------------------------------------------------------
+    # -- fault injection --------------------------------------------------------------------------------------
 
     async def set_network(self, rules: Ruleset) -> None:
-        """Replace all rules."""
+        """Replace all network rules."""
         self.network.set_rules(rules)
 
     async def kill(self, node: str) -> None:
-        """SIGKILL and power loss in one: what was not synced may be gone."""
+        """Kill a node as a power loss would: unsynced writes may be lost."""
         self.hosts[node].kill()
 
     async def start(self, node: str) -> None:
-        """Start the node's process on its disk."""
+        """Start a new process of the node on its existing disk."""
         self.hosts[node].start()
 
     async def pause(self, node: str) -> None:
-        """SIGSTOP."""
+        """Suspend a node, like SIGSTOP."""
         self.hosts[node].pause()
 
     async def resume(self, node: str) -> None:
-        """SIGCONT."""
+        """Resume a node, like SIGCONT."""
         self.hosts[node].resume(self._wakeups)
 
     async def set_clock(self, node: str, rule: ClockRule) -> None:
-        """Make the node's clocks exactly this; the monotonic one never jumps."""
+        """Replace the node's clock faults. Its monotonic clock never jumps."""
         self.hosts[node].set_clock(rule)
 
     async def set_disk(self, node: str, rule: DiskRule) -> None:
-        """Make the node's disk exactly this."""
+        """Replace the node's disk faults."""
         self.hosts[node].disk.set_rule(rule)
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
-        """Damage the disk of a node that is down."""
+        """Damage the disk of a node that is down, and describe the damage."""
         return self.hosts[node].disk.damage(damage)
 
     async def set_slowness(self, node: str, factor: float) -> None:
-        """Let the node take so many times as long for each event."""
+        """Make each event of the node take `factor` times as long."""
         self.hosts[node].set_slowness(factor)
 
     async def set_crash_point(self, node: str, point: CrashPoint | None) -> None:
-        """Let the node die when it next gets there, once."""
+        """Make the node crash the next time it reaches `point`; None disarms the crash point."""
         self.hosts[node].crash_point = point
 
     def client_delay_us(self) -> int:
-        """One way between a client and a node."""
+        """Draw the one-way delay between a client and a node."""
         return CLIENT_DELAY_MIN_US + int(self._client_rng.skewed(CLIENT_DELAY_MEAN_US))
 
 
 class SimTransport:
-    """Requests as values over the clients' links."""
+    """A client's transport, which passes requests as values. One timer serves the timeouts of all its requests."""
 
     def __init__(self, cluster: SimCluster) -> None:
         self._cluster = cluster
-        self._begun: list[_Exchange] = []  # the last ones, and all that have no answer
-        self._timer_us = 0  # when it fires, or 0; like a node's, it is set anew when it fires too early
+        self._exchanges: list[_Exchange] = []  # all pending requests, and some completed ones
+        self._timer_us = (
+            0  # when the timer fires, or 0; it is never cancelled, but set again if it fires early
+        )
 
     def request(self, node: str, request: Any, timeout_s: float) -> asyncio.Future[Any]:
-        """A future of the answer; see `harness.systems.transport`."""
+        """Send a request and return a future of its response; `harness.systems.transport` defines the errors."""
         cluster = self._cluster
         loop = cluster.loop
-        until_us = loop.now_us + round(timeout_s * 1_000_000)
-        exchange = _Exchange(cluster, cluster.hosts[node], until_us)
+        deadline_us = loop.now_us + round(timeout_s * 1_000_000)
+        exchange = _Exchange(cluster, cluster.hosts[node], deadline_us)
         loop.post(cluster.client_delay_us(), exchange.arrive, request)
-        if self._begun and self._begun[-1].answer.done():
-            self._begun.pop()
-        elif len(self._begun) >= BEGUN_MAX:
-            self._forget_answered()
-        self._begun.append(exchange)
-        if not self._timer_us or until_us < self._timer_us:
-            self._set_timer(until_us)
+        if self._exchanges and self._exchanges[-1].answer.done():
+            self._exchanges.pop()
+        elif len(self._exchanges) >= TRACKED_REQUESTS_MAX:
+            self._drop_completed()
+        self._exchanges.append(exchange)
+        if not self._timer_us or deadline_us < self._timer_us:
+            self._set_timer(deadline_us)
         return exchange.answer
 
     def _set_timer(self, at_us: int) -> None:
@@ -182,35 +185,35 @@ class SimTransport:
     def _on_timer(self, at_us: int) -> None:
         """Time out the requests that are due."""
         if at_us != self._timer_us:
-            return  # one for an earlier time has taken its place
+            return  # superseded by a timer for an earlier time
         self._timer_us = 0
-        for exchange in self._begun:
-            if exchange.until_us <= at_us:
+        for exchange in self._exchanges:
+            if exchange.deadline_us <= at_us:
                 exchange.expire()
-        self._forget_answered()
-        if self._begun:
-            self._set_timer(min(exchange.until_us for exchange in self._begun))
+        self._drop_completed()
+        if self._exchanges:
+            self._set_timer(min(exchange.deadline_us for exchange in self._exchanges))
 
-    def _forget_answered(self) -> None:
-        self._begun = [exchange for exchange in self._begun if not exchange.answer.done()]
+    def _drop_completed(self) -> None:
+        self._exchanges = [exchange for exchange in self._exchanges if not exchange.answer.done()]
 
     async def close(self) -> None:
-        """Nothing is kept open between requests."""
+        """Do nothing, since no connection stays open between requests."""
 
 
 class _Exchange:
     """A request in flight, and its response."""
 
-    __slots__ = ("answer", "cluster", "host", "until_us")
+    __slots__ = ("answer", "cluster", "deadline_us", "host")
 
-    def __init__(self, cluster: SimCluster, host: SimHost, until_us: int) -> None:
+    def __init__(self, cluster: SimCluster, host: SimHost, deadline_us: int) -> None:
         self.cluster = cluster
         self.host = host
-        self.until_us = until_us
+        self.deadline_us = deadline_us
         self.answer: asyncio.Future[Any] = asyncio.Future(loop=cluster.loop)
 
     def arrive(self, request: Any) -> None:
-        """The request has reached the machine."""
+        """Deliver the request to the node's process, or refuse it if the node is down."""
         host = self.host
         if host.process is None:
             self._fail_later(NotSent(f"{host.name} refused the connection"))
@@ -220,16 +223,16 @@ class _Exchange:
         host.deliver_request(request, self.reply)
 
     def reply(self, response: Any) -> None:
-        """The process answers."""
+        """Send the node's response back to the client."""
         self.cluster.loop.post(self.cluster.client_delay_us(), self._resolve, response)
 
     def lost(self) -> None:
-        """The process has died."""
+        """Fail the request because the node's process has died."""
         if not self.answer.done():
             self._fail_later(Lost(f"{self.host.name} closed the connection"))
 
     def expire(self) -> None:
-        """The client waits no longer."""
+        """Fail the request with a timeout, unless it has completed."""
         if not self.answer.done():
             self._fail(TimeoutError())
 

@@ -1,4 +1,4 @@
-"""Checks and creates `--cluster sim`; a `harness.clusters.registry.Provider`."""
+"""The `harness.clusters.registry.Provider` of `--cluster sim`: validates a plan and creates its simulated cluster."""
 
 # ruff: noqa: PLC0415 - a run loads only the simulator that it uses
 
@@ -38,13 +38,13 @@ def check(plan: Plan) -> None:
 
 
 def examine(config: Config) -> Examination:
-    """Report that the simulator needs nothing of the machine."""
+    """Report that the simulator is available: it works on any machine."""
     del config
     return Examination(None, abilities.SIM, {})
 
 
 def create(plan: Plan, system: Driver, run_dir: Path | None) -> Cluster:
-    """Create the cluster of one run."""
+    """Create the cluster of one run: for Maelstrom nodes, full-stack or message-level."""
     _reject_balancer(plan)
     if system.simulation is None:
         from splitbrain.harness.clusters.maelstrom.cluster import MaelstromCluster

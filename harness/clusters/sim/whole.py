@@ -1,12 +1,12 @@
-"""The simulated cluster at full depth: each node's real program in a simulated world, fixed by the plan's seed.
+"""The full-stack simulated cluster (`--depth whole`): each node runs its real program, deterministically for a seed.
 
-Nothing of the system is replaced: its command line, event loop code, framing, HTTP server and log run as they do in
-production, on simulated streams, files and clocks (`harness.sim.world`). Clients speak HTTP over simulated connections,
-with the transport that real clusters use. It costs more than `harness.clusters.sim`, which carries messages and records
-as values, and finds what lies between a node and its machine.
+The system's command line, event loop code, framing, HTTP server and log run as in production, on simulated streams,
+files and clocks (`harness.sim.world`). Clients speak HTTP over simulated connections, with the same transport as on
+real clusters. This is slower than `harness.clusters.sim.messages`, which passes messages and log records as values, but
+it also finds bugs in the code between a node and its operating system.
 
-Clients' links are of the same network as the others, healthy whatever happens between nodes. A kill is a loss of power:
-what the program had not synced is kept, lost or torn, write by write.
+Clients use the same network as the nodes, but their links never have faults. A kill is a power loss: each unsynced
+write is kept, lost or torn.
 """
 
 from __future__ import annotations
@@ -33,13 +33,23 @@ from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DiskRule, L
 
 T = TypeVar("T")
 
-LIMIT_FACTOR, LIMIT_S = 20.0, 600.0  # how much longer than planned a run may take before it counts as stuck
-LOG_LINES_MAX = 20_000
-UNCAUGHT_SHOWN = 3
+LIMIT_FACTOR, LIMIT_S = (
+    20.0,
+    600.0,
+)  # a run is stuck after its planned duration times the factor, plus these seconds
+LOG_LINES_MAX = 20_000  # per node
+UNCAUGHT_SHOWN = 3  # the number of uncaught task exceptions that are reported
 
 
 class WholeMachine:
-    """A machine of the world, and what runs on it, as the nemesis' side looks at it."""
+    """A `Host` of the simulated world, adapted to the interface that `SimulatedCluster` and the node's program use.
+
+    Attributes:
+        program: the node's program, or None once it has ended.
+        joins: whether the disk was wiped, so that the node starts as a new member.
+        exits: the exits that were not kills by the nemesis.
+        reached: the function that the program calls at each crash point.
+    """
 
     def __init__(self, host: Host) -> None:
         self.name = host.name
@@ -51,31 +61,30 @@ class WholeMachine:
         self._was_damaged = False
         self.exits: list[NodeExit] = []
         self.reached = host.reached
-        host.on_end = self._ended
+        host.on_end = self._on_end
 
     @property
     def process(self) -> WholeProgram | None:
-        """What runs."""
+        """The running program, or None."""
         return self.program if self.host.process is not None else None
 
     @property
     def alive(self) -> bool:
-        """Whether anything runs, paused or not."""
+        """Whether the node has a process, which may be paused."""
         return self.host.process is not None
 
     @property
     def paused(self) -> bool:
-        """Whether it stands still."""
         return self.host.paused
 
     @property
     def held(self) -> bool:
-        """Whether it is paused, slow, or waits for its disk."""
+        """Whether the process is paused, slowed down or waiting for its disk."""
         return self.host.held
 
     @property
     def waited(self) -> int:
-        """How often something waited for a slow program."""
+        """The number of callbacks that were delayed because the process was slowed down."""
         return self.host.waited
 
     @property
@@ -88,25 +97,24 @@ class WholeMachine:
         self._was_damaged = True
 
     def wall_us(self) -> int:
-        """The wall clock."""
         return self.host.clock.wall_us()
 
     def wipe(self) -> None:
-        """Forget the disk, while nothing runs; what is started next joins as a new member."""
+        """Erase the disk while the node is down. The next process joins as a new member."""
         self.files.wipe()
         self.note_damage()
         self.joins = True
 
     def guard(self, call: Callable[..., None]) -> None:
-        """Nobody can ask the program anything but over its connections (`harness.clusters.abilities.WHOLE`)."""
+        """Ignore the call: a full program is reachable only by connections (`harness.clusters.abilities.WHOLE`)."""
 
     def observe(self, event: str, **fields: Any) -> None:
-        """Is told what the program does."""
+        """Pass an event of the program to the observer."""
         if self.observer is not None:
             self.observer(event, **fields)
 
-    def _ended(self, how: str) -> None:
-        """Is told how a life ended; what nobody asked for is a panic."""
+    def _on_end(self, how: str) -> None:
+        """Handle the end of a process. `how` is the host's description; anything but a kill is recorded as an exit."""
         self.program = None
         if how == "killed":
             self.observe("killed")
@@ -126,7 +134,7 @@ class WholeMachine:
 
 
 class WholeCluster(SimulatedCluster[WholeMachine]):
-    """See the module; one instance serves one run."""
+    """A cluster whose nodes run their real programs in a `World`; one instance serves one run."""
 
     def __init__(self, plan: Plan, system: SimDriver, run_dir: Path | None = None) -> None:
         self._plan = plan
@@ -138,22 +146,22 @@ class WholeCluster(SimulatedCluster[WholeMachine]):
         self._transports: dict[HttpTransport, None] = {}
         self._logs = _NodeLogs(self.world)
         self.hosts = {
-            node: WholeMachine(self.world.host(node, functools.partial(self._live, node)))
+            node: WholeMachine(self.world.host(node, functools.partial(self._run_node, node)))
             for node in plan.nodes
         }
         self._addresses = {node: machine.host.address for node, machine in self.hosts.items()}
 
-    async def _live(self, node: str) -> None:
-        """One life of a node."""
+    async def _run_node(self, node: str) -> None:
+        """Create and run the program of one incarnation of a node."""
         machine = self.hosts[node]
         bug = self._plan.config.bug
         machine.program = self._system.whole_program(machine, self._addresses, bug, self._watch)
         await machine.program.run()
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Run to the end on virtual time."""
+        """Run `main` to completion on virtual time, capturing the nodes' logs."""
         limit_s = self._plan.config.time_limit_s * LIMIT_FACTOR + LIMIT_S
-        with self._logs.taken(self._system.name):
+        with self._logs.capturing(self._system.name):
             return self.world.run(main, limit_s=limit_s)
 
     async def close(self) -> None:
@@ -166,12 +174,12 @@ class WholeCluster(SimulatedCluster[WholeMachine]):
             self._logs.store(self._run_dir / "nodes")
 
     def transport(self) -> HttpTransport:
-        """Connections for one client process."""
-        transport = HttpTransport(self._dial, self._system.service, self._forget)
+        """Create the HTTP transport for one client."""
+        transport = HttpTransport(self._dial, self._system.service, self._forget_transport)
         self._transports[transport] = None
         return transport
 
-    def _forget(self, transport: HttpTransport) -> None:
+    def _forget_transport(self, transport: HttpTransport) -> None:
         self._transports.pop(transport, None)
 
     async def _dial(self, node: str) -> Connection:
@@ -193,7 +201,7 @@ class WholeCluster(SimulatedCluster[WholeMachine]):
         return super().exits() + tasks[:UNCAUGHT_SHOWN]
 
     def facts(self) -> dict[str, Any]:
-        """Counts of segments, files and events."""
+        """Return the run's statistics: counts of segments, disk writes, exits and callbacks, and the trace's digest."""
         machines = list(self.hosts.values())
         return {
             "depth": "whole",
@@ -206,66 +214,66 @@ class WholeCluster(SimulatedCluster[WholeMachine]):
             "trace_sha256": self.loop.trace_sha256,
         }
 
-    # -- the nemesis' side ------------------------------------------------------------------------------------
+    # -- fault injection --------------------------------------------------------------------------------------
 
     def subscribe(self, listener: Listener) -> None:
-        """Tell the listener what nodes do: as itself, and not as a part of the program that does it."""
+        """Report node events to the listener, which runs in the subscriber's context instead of the node's process."""
         context = contextvars.copy_context()
         super().subscribe(lambda event: _discard(self.loop.call_soon(listener, event, context=context)))
 
     async def leader(self) -> str | None:
-        """The node that leads in the highest term; the last one of two in one term, as stored runs had it."""
-        terms = self._terms()
+        """Return the leader with the highest term, or None. In a tie the last name wins, which stored runs rely on."""
+        terms = self._leader_terms()
         return max(terms, key=lambda node: (terms[node], node), default=None)
 
     async def set_network(self, rules: Ruleset) -> None:
-        """Replace all rules."""
+        """Replace all network rules."""
         await self.world.set_network(rules)
 
     async def kill(self, node: str) -> None:
-        """SIGKILL and power loss in one."""
+        """Kill a node as a power loss would."""
         await self.world.kill(node)
 
     async def start(self, node: str) -> None:
-        """Start the node's program on its files."""
+        """Start the node's program on its existing files."""
         await self.world.start(node)
 
     async def pause(self, node: str) -> None:
-        """SIGSTOP."""
+        """Suspend a node, like SIGSTOP."""
         await self.world.pause(node)
 
     async def resume(self, node: str) -> None:
-        """SIGCONT."""
+        """Resume a node, like SIGCONT."""
         await self.world.resume(node)
 
     async def set_clock(self, node: str, rule: ClockRule) -> None:
-        """Make the node's clocks exactly this."""
+        """Replace the node's clock faults."""
         await self.world.set_clock(node, rule)
 
     async def set_disk(self, node: str, rule: DiskRule) -> None:
-        """Make the node's disk exactly this."""
+        """Replace the node's disk faults."""
         await self.world.set_disk(node, rule)
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
-        """Damage the files of a node that is down."""
+        """Damage the files of a node that is down, and describe the damage."""
         self.hosts[node].note_damage()
         return await self.world.damage_disk(node, damage)
 
     async def set_slowness(self, node: str, factor: float) -> None:
-        """Let the node take so many times as long for each callback."""
+        """Make each callback of the node take `factor` times as long."""
         await self.world.set_slowness(node, factor)
 
     async def set_crash_point(self, node: str, point: CrashPoint | None) -> None:
-        """Let the node die when it next gets there, once."""
+        """Make the node crash the next time it reaches `point`; None disarms the crash point."""
         await self.world.set_crash_point(node, point)
 
 
 def _discard(_handle: object) -> None:
-    """A listener returns nothing."""
+    """Drop the result of `call_soon`, because a listener must return None."""
 
 
 class _NodeLogs(logging.Handler):
-    """What the programs log, by node, on their own clocks; nothing of it reaches the terminal."""
+    """A log handler that collects each node's lines, stamped with virtual time, and keeps them off the terminal."""
 
     def __init__(self, world: World) -> None:
         super().__init__()
@@ -273,25 +281,25 @@ class _NodeLogs(logging.Handler):
         self._lines: dict[str, list[str]] = {}
 
     def emit(self, record: logging.LogRecord) -> None:
-        """Keep a line, up to `LOG_LINES_MAX` of each node."""
+        """Add a line to the log of the running node, up to `LOG_LINES_MAX`."""
         lines = self._lines.setdefault(self._world.current().host.name, [])
         if len(lines) < LOG_LINES_MAX:
             fields = " ".join(f"{name}={value}" for name, value in getattr(record, "fields", {}).items())
             lines.append(f"{self._world.loop.now_us / 1e6:.6f} {record.getMessage()} {fields}\n")
 
     @contextmanager
-    def taken(self, name: str) -> Iterator[None]:
-        """While this is in force, the logger of that name logs here and nowhere else."""
+    def capturing(self, name: str) -> Iterator[None]:
+        """Within the block, make this the only handler for the records of the logger `name`."""
         logger = logging.getLogger(name)
-        before = (logger.level, logger.propagate, logger.handlers)
+        saved = (logger.level, logger.propagate, logger.handlers)
         logger.level, logger.propagate, logger.handlers = logging.INFO, False, [self]
         try:
             yield
         finally:
-            logger.level, logger.propagate, logger.handlers = before
+            logger.level, logger.propagate, logger.handlers = saved
 
     def store(self, directory: Path) -> None:
-        """Write a file for each node."""
+        """Write one log file per node."""
         try:
             directory.mkdir(exist_ok=True)
             for node, lines in self._lines.items():
