@@ -1,7 +1,8 @@
 """Redirects the assertions of the Antithesis SDK (`antithesis.assertions`) to `harness.sim.properties`.
 
 Programs import these functions by name, some before the run, so the code object of each function is replaced for the
-length of the run. No private part of the SDK is used. It is slow to import, so it is patched when a program imports it.
+length of the run. No private part of the SDK is used. The SDK is slow to import, so it is patched only once a program
+imports it. The handlers below have the signatures of the SDK's functions, including parameters that they ignore.
 """
 
 from __future__ import annotations
@@ -18,7 +19,9 @@ from typing import Any
 from splitbrain.harness.sim import properties
 
 MODULE = "antithesis.assertions"
-HANDLERS_NAME = "_splitbrain_heard"  # the variable of that module through which the patched code calls us
+HANDLERS_NAME = (
+    "_splitbrain_heard"  # a global added to that module, through which the patched code finds `_HANDLERS`
+)
 _RELATIONS: Mapping[str, Callable[[Any, Any], bool]] = {
     "greater_than": operator.gt, "greater_than_or_equal_to": operator.ge,
     "less_than": operator.lt, "less_than_or_equal_to": operator.le,
@@ -28,13 +31,13 @@ _RELATIONS: Mapping[str, Callable[[Any, Any], bool]] = {
 @contextlib.contextmanager
 def redirected() -> Iterator[None]:
     """Redirect the SDK's assertions within this context."""
-    if any(isinstance(one, _Finder) for one in sys.meta_path):  # a run in a run
+    if any(isinstance(hook, _Finder) for hook in sys.meta_path):  # a nested run
         yield
         return
-    with contextlib.ExitStack() as changed:
+    with contextlib.ExitStack() as patches:
         if (loaded := sys.modules.get(MODULE)) is not None:
-            changed.enter_context(_patched(loaded))
-        finder = _Finder(lambda module: changed.enter_context(_patched(module)))
+            patches.enter_context(_patched(loaded))
+        finder = _Finder(lambda module: patches.enter_context(_patched(module)))
         sys.meta_path.insert(0, finder)
         try:
             yield
@@ -43,10 +46,10 @@ def redirected() -> Iterator[None]:
 
 
 class _Finder:
-    """Patches the module when it is imported."""
+    """An import hook that calls `patch` with the SDK's module once it has been imported."""
 
-    def __init__(self, change: Callable[[types.ModuleType], object]) -> None:
-        self._change = change
+    def __init__(self, patch: Callable[[types.ModuleType], object]) -> None:
+        self._patch = patch
         self._is_searching = False
 
     def find_spec(self, name: str, _path: Any = None, _target: Any = None) -> Any:
@@ -59,11 +62,11 @@ class _Finder:
         finally:
             self._is_searching = False
         if spec is not None and spec.loader is not None:
-            run, change = spec.loader.exec_module, self._change
+            exec_module, patch = spec.loader.exec_module, self._patch
 
             def execute(module: types.ModuleType) -> None:
-                run(module)
-                change(module)
+                exec_module(module)
+                patch(module)
 
             spec.loader.exec_module = execute  # type: ignore[method-assign]
         return spec
@@ -71,52 +74,55 @@ class _Finder:
 
 @contextlib.contextmanager
 def _patched(module: types.ModuleType) -> Iterator[None]:
+    """Within the block, make the module's assertion functions call `_HANDLERS`."""
     functions = {
-        name: found
+        name: value
         for name in _HANDLERS
-        if isinstance(found := getattr(module, name, None), types.FunctionType)
+        if isinstance(value := getattr(module, name, None), types.FunctionType)
     }
-    before = {name: function.__code__ for name, function in functions.items()}
+    original_codes = {name: function.__code__ for name, function in functions.items()}
     setattr(module, HANDLERS_NAME, _HANDLERS)
     try:
         for name, function in functions.items():
-            function.__code__ = _codes()[name]
+            function.__code__ = _forwarding_codes()[name]
         yield
     finally:
         for name, function in functions.items():
-            function.__code__ = before[name]
+            function.__code__ = original_codes[name]
         delattr(module, HANDLERS_NAME)
 
 
 @functools.cache
-def _codes() -> Mapping[str, types.CodeType]:
+def _forwarding_codes() -> Mapping[str, types.CodeType]:
     """Compile, for each function, code that calls its handler."""
-    made: dict[str, Any] = {}
+    namespace: dict[str, Any] = {}
     for name in _HANDLERS:
-        exec(f"def {name}(*args, **kwargs): {HANDLERS_NAME}[{name!r}](*args, **kwargs)", made)  # noqa: S102 - names of ours
-    return {name: made[name].__code__ for name in _HANDLERS}
+        exec(f"def {name}(*args, **kwargs): {HANDLERS_NAME}[{name!r}](*args, **kwargs)", namespace)  # noqa: S102 - constant names
+    return {name: namespace[name].__code__ for name in _HANDLERS}
 
 
 def _always(condition: Any, message: str, details: Mapping[str, Any] | None = None) -> None:
-    properties.always(condition, message, **_named(details))
+    properties.always(condition, message, **_as_keywords(details))
 
 
-def _sometimes(condition: Any, message: str, details: Mapping[str, Any] | None = None) -> None:  # noqa: ARG001 - as theirs
+def _sometimes(condition: Any, message: str, details: Mapping[str, Any] | None = None) -> None:  # noqa: ARG001
     properties.sometimes(condition, message)
 
 
-def _reachable(message: str, details: Mapping[str, Any] | None = None) -> None:  # noqa: ARG001 - as theirs
+def _reachable(message: str, details: Mapping[str, Any] | None = None) -> None:  # noqa: ARG001
     properties.sometimes(True, message)
 
 
 def _unreachable(message: str, details: Mapping[str, Any] | None = None) -> None:
-    properties.always(False, message, **_named(details))
+    properties.always(False, message, **_as_keywords(details))
 
 
 def _always_compared(
     relation: Callable[[Any, Any], bool], left: Any, right: Any, message: str, details: Any = None
 ) -> None:
-    properties.always(relation(left, right), message, **{"left": left, "right": right, **_named(details)})
+    properties.always(
+        relation(left, right), message, **{"left": left, "right": right, **_as_keywords(details)}
+    )
 
 
 def _sometimes_compared(
@@ -124,20 +130,21 @@ def _sometimes_compared(
     left: Any,
     right: Any,
     message: str,
-    details: Any = None,  # noqa: ARG001 - as theirs
+    details: Any = None,  # noqa: ARG001
 ) -> None:
     properties.sometimes(relation(left, right), message)
 
 
 def _always_some(named: Mapping[str, Any], message: str, details: Any = None) -> None:
-    properties.always(any(named.values()), message, **{**named, **_named(details)})
+    properties.always(any(named.values()), message, **{**named, **_as_keywords(details)})
 
 
-def _sometimes_all(named: Mapping[str, Any], message: str, details: Any = None) -> None:  # noqa: ARG001 - as theirs
+def _sometimes_all(named: Mapping[str, Any], message: str, details: Any = None) -> None:  # noqa: ARG001
     properties.sometimes(all(named.values()), message)
 
 
-def _named(details: Any) -> dict[str, Any]:
+def _as_keywords(details: Any) -> dict[str, Any]:
+    """Convert the `details` of an assertion to keyword arguments."""
     return {str(name): value for name, value in details.items()} if isinstance(details, Mapping) else {}
 
 

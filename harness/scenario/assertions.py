@@ -17,7 +17,7 @@ BUGGIFY_PROBABILITY = 0.25  # that a run enables a given rare path
 
 
 class Assertions(properties.Outcomes):
-    """The outcome of all assertions; satisfies `properties.Listener`.
+    """The outcomes of all assertions in one run; implements `properties.Listener`.
 
     Attributes:
         location: where the first `always` failed.
@@ -27,11 +27,11 @@ class Assertions(properties.Outcomes):
         super().__init__()
         self.location: Location | None = None
         self._world = world
-        self._rare: dict[str, tuple[random.Random, bool]] = {}
+        self._rare_paths: dict[str, tuple[random.Random, bool]] = {}  # by name: generator, is enabled
 
     def always(
         self,
-        holds: bool,  # noqa: FBT001 - as asserted
+        holds: bool,  # noqa: FBT001 - the asserted condition
         what: str,
         details: Mapping[str, Any],
         location: Location | None = None,
@@ -47,11 +47,15 @@ class Assertions(properties.Outcomes):
         self._world.emit(host, f"{ASSERTION_FAILED}: {message}")
 
     def buggify(self, name: str, probability: float) -> bool:
-        """Decide whether to take a rare path, from a random stream of its name."""
-        if name not in self._rare:
+        """Decide whether to take the rare code path `name`, as in FoundationDB's BUGGIFY.
+
+        Each path has its own random stream. It is enabled or disabled for the whole run; if enabled, it is taken with
+        the given probability.
+        """
+        if name not in self._rare_paths:
             stream = self._world.streams.stream(f"buggify/{name}")
-            self._rare[name] = stream, stream.random() < BUGGIFY_PROBABILITY
-        rng, is_enabled = self._rare[name]
+            self._rare_paths[name] = stream, stream.random() < BUGGIFY_PROBABILITY
+        rng, is_enabled = self._rare_paths[name]
         taken = is_enabled and rng.random() < probability
         if taken:
             self._world.emit(self._world.current().host.name, f"takes the rare path {name!r}")

@@ -1,13 +1,14 @@
-"""Find assertions that cannot see what they are about.
+"""Find blind assertions: those on a global variable that only nodes change, so that the test cannot see the changes.
 
-Each process has its own copy of a module's variables, so this passes although two nodes have added themselves:
+Each simulated process has its own copy of a module's variables, so this passes although two nodes have added
+themselves:
 
     LEADERS = set()
     ...
     assert len(LEADERS) < 2         # the test's copy is empty
 
-If the variable is in the test's own module, it is there to watch the nodes, and the run is unknown. A variable of
-another module may be read for other reasons, and gets a note.
+A variable in the test's own module exists to observe the nodes, so the verdict becomes unknown. A variable of another
+module may be read for other reasons, so it only gets a note.
 """
 
 from __future__ import annotations
@@ -34,15 +35,15 @@ class BlindAssertion(NamedTuple):
 
 
 def find(memory: Memory, test: Callable[..., Any] | None, conditions: Sequence[Any]) -> list[BlindAssertion]:
-    """Look at the `assert` statements of the test, and at the conditions of `Sim.always`."""
+    """Return the blind assertions among the test's `assert` statements and the conditions passed to `Sim.always`."""
     changed = memory.changed_by_nodes_only()
     if not changed:
         return []
     paths: list[tuple[Any, tuple[str, ...]]]
     paths = [(condition, (name,)) for condition in conditions for name in condition.__code__.co_names]
     if isinstance(test, types.FunctionType):
-        paths += [(test, path) for path in _asserted(test.__code__)]
-    found = {}
+        paths += [(test, path) for path in _asserted_globals(test.__code__)]
+    blind_by_message = {}
     for function, (name, *attributes) in paths:
         variables, module = function.__globals__, function.__globals__.get("__name__")
         if attributes and isinstance(owner := variables.get(name), types.ModuleType):
@@ -51,12 +52,12 @@ def find(memory: Memory, test: Callable[..., Any] | None, conditions: Sequence[A
             message = (
                 f"the test asserts on {variables['__name__']}.{name}, which only nodes changed, but {REMEDY}"
             )
-            found[message] = BlindAssertion(message, variables["__name__"] == module)
-    return [*found.values()]
+            blind_by_message[message] = BlindAssertion(message, variables["__name__"] == module)
+    return [*blind_by_message.values()]
 
 
 def _keys_of(variables: dict[str, Any], name: str) -> Iterator[tuple[int, Any]]:
-    """Yield the keys of the swap entries for a variable, its items and its attributes."""
+    """Yield the keys under which `Memory` tracks a variable, its items and its attributes."""
     if name in variables:
         yield id(variables), name
         yield id(variables[name]), None
@@ -65,7 +66,7 @@ def _keys_of(variables: dict[str, Any], name: str) -> Iterator[tuple[int, Any]]:
 
 
 @functools.lru_cache(maxsize=256)
-def _asserted(code: types.CodeType) -> list[tuple[str, ...]]:
+def _asserted_globals(code: types.CodeType) -> list[tuple[str, ...]]:
     """Return the global names, each with its first attribute, in the function's own `assert` statements."""
     try:
         lines = inspect.getblock(linecache.getlines(code.co_filename)[code.co_firstlineno - 1 :])

@@ -18,13 +18,13 @@ from typing import Any
 from splitbrain.harness.scenario.observer import TEXT_MAX, ScenarioObserver
 from splitbrain.harness.sim.world import TEST, World
 
-_NAMES = ("<stdin>", "<stdout>", "<stderr>")
-#: The output of a handler is not recorded a second time.
+_STREAM_NAMES = ("<stdin>", "<stdout>", "<stderr>")  # by file descriptor
+#: True while a log handler runs, so that its output is not recorded a second time as printed text.
 _is_logging = contextvars.ContextVar("splitbrain_is_logging", default=False)
 
 
 class Capture:
-    """Routes the output of one run; `observer` is None if the output is shown."""
+    """The router of one run's output. With an `observer` the output is recorded; without one it is shown."""
 
     def __init__(self, world: World, observer: ScenarioObserver | None) -> None:
         self._world = world
@@ -32,7 +32,7 @@ class Capture:
 
     @contextlib.contextmanager
     def installed(self) -> Iterator[None]:
-        """Capture for the length of the block, which `World.isolated` must be inside."""
+        """Capture output within the block. Enter this before `World.isolated`."""
         streams, handlers = (sys.stdin, sys.stdout, sys.stderr), logging.root.handlers
         call_handlers = logging.Logger.callHandlers
         logging.Logger.callHandlers = self._intercepting(call_handlers)  # type: ignore[method-assign]
@@ -50,10 +50,11 @@ class Capture:
         """Give the running process standard streams of its own. Its input is empty, except for a debugger."""
         is_debuggable = self._observer is None and getattr(sys.stdin, "isatty", bool)()
         if not is_debuggable:
-            sys.stdin = _text(_Input(), "r")
+            sys.stdin = _text_stream(_Input(), "r")
         sys.stdout, sys.stderr = self._output(1), self._output(2)
 
     def _output(self, fd: int) -> io.TextIOWrapper[Any]:
+        """Create standard output or error: it forwards a node's text to the test's stream, and records whole lines."""
         partial_line = ""
 
         def write(text: str) -> None:
@@ -69,10 +70,10 @@ class Capture:
                 for line in filter(str.strip, lines):
                     self._observer.emit(source, f"prints: {line.rstrip()}")
 
-        return _text(_Output(fd, write), "w")
+        return _text_stream(_Output(fd, write), "w")
 
     def _intercepting(self, real: Callable[..., None]) -> Callable[..., None]:
-        """Wrap `Logger.callHandlers`, to also pass on each record that reaches the root logger."""
+        """Wrap `Logger.callHandlers`, to pass records that reach the root logger to the observer and the test."""
 
         def call(logger: logging.Logger, record: logging.LogRecord) -> None:
             host = self._world.current().host
@@ -84,13 +85,13 @@ class Capture:
                 return
             if self._observer is not None:
                 self._observer.emit(host.name, f"logs {record.levelname}: {_message_of(record)}")
-            of_test = self._world.test_environment.log_handlers if host.name != TEST else []
+            test_handlers = self._world.test_environment.log_handlers if host.name != TEST else []
             token = _is_logging.set(True)
             try:
-                for handler in of_test:
+                for handler in test_handlers:
                     if record.levelno >= handler.level:
                         handler.handle(record)
-                if not of_test or logger.hasHandlers():
+                if not test_handlers or logger.hasHandlers():
                     real(logger, record)
             finally:
                 _is_logging.reset(token)
@@ -102,7 +103,7 @@ class _Output(io.BufferedIOBase):
     """The binary layer of standard output or standard error."""
 
     def __init__(self, fd: int, on_text: Callable[[str], None]) -> None:
-        self.name, self.mode = _NAMES[fd], "wb"
+        self.name, self.mode = _STREAM_NAMES[fd], "wb"
         self._fd, self._on_text = fd, on_text
 
     def writable(self) -> bool:
@@ -119,13 +120,13 @@ class _Output(io.BufferedIOBase):
 class _Input(io.BytesIO):
     """The binary layer of an empty standard input."""
 
-    name, mode = _NAMES[0], "rb"
+    name, mode = _STREAM_NAMES[0], "rb"
 
     def fileno(self) -> int:
         return 0
 
 
-def _text(buffer: Any, mode: str) -> io.TextIOWrapper[Any]:
+def _text_stream(buffer: Any, mode: str) -> io.TextIOWrapper[Any]:
     stream = io.TextIOWrapper(buffer, "utf-8", "backslashreplace", write_through=True)
     stream.mode = mode  # type: ignore[misc]
     return stream
@@ -134,8 +135,8 @@ def _text(buffer: Any, mode: str) -> io.TextIOWrapper[Any]:
 def _is_shown(handler: logging.Handler) -> bool:
     """Whether a handler writes to the terminal, or to pytest's report."""
     terminal = (sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__)
-    is_pytests = type(handler).__module__.startswith("_pytest")
-    return is_pytests or (isinstance(handler, logging.StreamHandler) and handler.stream in terminal)
+    is_from_pytest = type(handler).__module__.startswith("_pytest")
+    return is_from_pytest or (isinstance(handler, logging.StreamHandler) and handler.stream in terminal)
 
 
 def _reaches_root(logger: logging.Logger | None) -> bool:

@@ -23,7 +23,7 @@ from splitbrain.harness.verdict.signature import normalize
 
 
 def check_test(error: BaseException | None) -> Check:
-    """Judge what the test raised."""
+    """Return the check `test`, given the exception that ended the test, if any."""
     if error is None:
         return Check("test", "valid")
     if is_pytest_outcome(error):
@@ -41,9 +41,9 @@ def summary_of(error: BaseException) -> str:
 
 
 def anomaly_of(error: BaseException) -> str:
-    """Return the exception and the user's source line, which stay the same when values change or lines move.
+    """Return an exception's part of the failure signature: its class, normalized message and the user's source line.
 
-    The message of an assertion is left out, because pytest rewrites it.
+    It stays the same when values change or lines move. An assertion's message is left out, because pytest rewrites it.
     """
     name, source = type(error).__name__, _source_line(error)
     anomaly = name if isinstance(error, AssertionError) and source else f"{name}{normalize(_detail(error))}"
@@ -51,11 +51,13 @@ def anomaly_of(error: BaseException) -> str:
 
 
 def _source_line(error: BaseException) -> str:
+    """Return the innermost line of user code in the traceback, with secrets masked."""
     frames = [frame for frame in traceback.extract_tb(error.__traceback__) if is_user_file(frame.filename)]
     return mask(frames[-1].line or "") if frames else ""
 
 
 def _detail(error: BaseException) -> str:
+    """Return ": " and the exception's message, or the source line of a bare assertion; else an empty string."""
     message = mask(str(error)) or (_source_line(error) if isinstance(error, AssertionError) else "")
     return f": {message}" if message else ""
 
@@ -67,14 +69,14 @@ def is_pytest_outcome(error: BaseException | None) -> bool:
 
 
 def check_recorded(ops: Sequence[Op]) -> Check:
-    """Apply the check `stats`, with the remedy for a test that records nothing."""
+    """Run the check `stats`. If no operation completed, explain how a test records operations."""
     check = check_operations(ops)
     if any(op.type in ("ok", "fail") for op in ops):
         return check
-    why = (
+    reason = (
         f"none of the {len(ops) // 2} operations was answered, so nothing was checked: call done() on the "
         "object that sim.operation() returns"
         if ops
         else "sim.model is set, but no operation was recorded, so nothing was checked: use sim.operation"
     )
-    return Check(check.name, check.valid, (why,))
+    return Check(check.name, check.valid, (reason,))

@@ -32,14 +32,14 @@ from splitbrain.harness.sim.world.host import Host
 Test = Callable[[], Coroutine[Any, Any, Any]]
 Scenario = Callable[["Sim"], Test]
 
-OPS_MAX = 1_000_000
+OPS_MAX = 1_000_000  # events in the history; an operation has two
 
 
 class Operation:
     """An operation in flight; see `Sim.operation`."""
 
     def __init__(self) -> None:
-        self.outcome: tuple[str, Any, str | None] | None = None
+        self.outcome: tuple[str, Any, str | None] | None = None  # "ok" or "fail", the result, the node
 
     def done(self, value: Any = None, *, ok: bool = True, node: str | None = None) -> None:
         """Record the response: it succeeded with this result, or (`ok=False`) it definitely had no effect."""
@@ -70,8 +70,8 @@ class Sim:
         self.expected_crashes: list[ExpectedCrash] = []
         self.conditions: list[Callable[[], Any]] = []
         self.programs: set[str] = set()
-        self._free: list[int] = []
-        self._processes = 0
+        self._idle_processes: list[int] = []  # a heap of the history's process numbers that can be reused
+        self._process_count = 0
 
     def node(
         self, name: str, program: Callable[[Host], Coroutine[Any, Any, Any]] | str, *, args: Sequence[str] = (),
@@ -179,15 +179,17 @@ class Sim:
         self._emit("release", groups)
 
     def _links(
-        self, what: str, groups: Sequence[str | Collection[str]], *, one_way: bool = False
+        self, method: str, groups: Sequence[str | Collection[str]], *, one_way: bool = False
     ) -> list[tuple[str, str]]:
-        """Both directions of each link between two groups."""
+        """Return the (source, destination) pairs between different groups; with `one_way`, only to later groups."""
         sides = [(group,) if isinstance(group, str) else tuple(group) for group in groups]
         unknown = [name for side in sides for name in side if name not in self.world.hosts]
         if unknown or len(sides) < 2:
             known = ", ".join(self.world.hosts)
-            why = f"there is no host {unknown[0]!r}" if unknown else "it takes two hosts or groups of hosts"
-            raise ConfigError(f"sim.{what}: {why}; the hosts are {known}")
+            reason = (
+                f"there is no host {unknown[0]!r}" if unknown else "it takes two hosts or groups of hosts"
+            )
+            raise ConfigError(f"sim.{method}: {reason}; the hosts are {known}")
         pairs = [
             (a, b)
             for index, side in enumerate(sides)
@@ -197,9 +199,10 @@ class Sim:
         ]
         return pairs if one_way else [*pairs, *((b, a) for a, b in pairs)]
 
-    def _emit(self, what: str, groups: Sequence[str | Collection[str]] = ()) -> None:
+    def _emit(self, action: str, groups: Sequence[str | Collection[str]] = ()) -> None:
+        """Add a network action of the test to the timeline."""
         sides = (group if isinstance(group, str) else " ".join(group) for group in groups)
-        self.world.emit("test", f"{what} {' | '.join(sides)}".rstrip())
+        self.world.emit("test", f"{action} {' | '.join(sides)}".rstrip())
 
     def always(self, condition: Callable[[], Any], what: str) -> None:
         """Assert that a condition holds from now on, after every step of every program; `what` names the assertion.
@@ -216,10 +219,10 @@ class Sim:
             details = {}
             try:
                 holds = bool(condition())
-            except Exception as error:  # noqa: BLE001 - what cannot be looked at does not hold
+            except Exception as error:  # noqa: BLE001 - a condition that raises does not hold
                 holds, details["it"] = False, f"raised {error!r}"
             if not holds:
-                world.checks = tuple(one for one in world.checks if one is not check)
+                world.checks = tuple(other for other in world.checks if other is not check)
                 details = {**inspect.getclosurevars(condition).nonlocals, **details}
                 self.claims.always(False, what, details, location_of_function(condition))
 
@@ -240,10 +243,14 @@ class Sim:
 
     @contextlib.contextmanager
     def operation(self, f: str, key: Any = None, value: Any = None) -> Iterator[Operation]:
-        """Record an operation: ok or fail if `done` is called, else info, also where the body raises an OSError."""
+        """Record an operation in the history, with the block as its body.
+
+        The outcome is `ok` or `fail` if the block calls `Operation.done`, and otherwise `info` (indeterminate). An
+        `OSError` or `IncompleteReadError` from the block is suppressed.
+        """
         for part in (key, value):
             _check_json(f, part)
-        process = heapq.heappop(self._free) if self._free else self._fresh()
+        process = heapq.heappop(self._idle_processes) if self._idle_processes else self._new_process()
         self._record(process, "invoke", f, key=key, value=value)
         operation = Operation()
         error: str | None = None
@@ -260,68 +267,71 @@ class Sim:
             if outcome is None:
                 self._record(process, "info", f, key=key, value=value, error=error or "unknown")
             else:
-                heapq.heappush(self._free, process)
+                heapq.heappush(self._idle_processes, process)
                 result = _recorded_value(value, outcome[1]) if outcome[0] == "ok" else value
                 self._record(process, outcome[0], f, key=key, value=result, node=outcome[2])
 
-    def _fresh(self) -> int:
-        self._processes += 1
-        return self._processes - 1
+    def _new_process(self) -> int:
+        self._process_count += 1
+        return self._process_count - 1
 
     def _record(self, process: int | str, type_: Any, f: str, **fields: Any) -> None:
         if len(self.ops) >= OPS_MAX:
             raise ConfigError(f"the scenario recorded {OPS_MAX} lines; let it end earlier")
         now_ns = self.world.loop.now_us * 1000
-        if self.ops:  # lines of one time would be concurrent, and a client could not see its own write
+        if self.ops:  # events with equal times would count as concurrent, even those of one client
             now_ns = max(now_ns, self.ops[-1].time_ns + 1)
-        kept = copy.deepcopy(fields)  # the program may go on using its lists
-        self.ops.append(Op(index=len(self.ops), time_ns=now_ns, process=process, type=type_, f=f, **kept))
+        snapshot = copy.deepcopy(fields)  # the program may mutate these values later
+        self.ops.append(Op(index=len(self.ops), time_ns=now_ns, process=process, type=type_, f=f, **snapshot))
 
 
 async def eventually(condition: Callable[[], Any], *, within: float, every: float) -> Any:
     """Wait until a condition holds, on any event loop; see `Sim.eventually`."""
     loop = asyncio.get_running_loop()
-    until_s = loop.time() + within
+    deadline_s = loop.time() + within
     while True:
         try:
-            found = condition()
-            found = await found if inspect.isawaitable(found) else found
-            outcome = f"it returned {found!r}"
+            result = condition()
+            result = await result if inspect.isawaitable(result) else result
+            outcome = f"it returned {result!r}"
         except Exception as error:  # noqa: BLE001 - a node that does not answer yet
-            found, outcome = None, f"it raised {error!r}"
-        if found:
-            return found
-        if loop.time() >= until_s:
+            result, outcome = None, f"it raised {error!r}"
+        if result:
+            return result
+        if loop.time() >= deadline_s:
             name = getattr(condition, "__qualname__", repr(condition))
             raise AssertionError(f"{name} did not hold within {within:g} s; in the end {outcome}")
         await sleep(every)
 
 
 def _recorded_value(argument: Any, result: Any) -> Any:
-    """Return the value of a successful operation: its result, or its argument if it has no fitting result."""
-    is_other = is_transaction(argument) and not is_transaction(result)
-    return argument if result is None or is_other else result
+    """Return the value to record for a successful operation.
+
+    That is its result, or its argument if the result is None or if only the argument is a transaction.
+    """
+    is_mismatch = is_transaction(argument) and not is_transaction(result)
+    return argument if result is None or is_mismatch else result
 
 
-def _check_json(f: str, part: Any) -> None:
+def _check_json(f: str, value: Any) -> None:
     """Reject a value that cannot be stored as JSON."""
-    if part is None or isinstance(part, (bool, int, str)):
+    if value is None or isinstance(value, (bool, int, str)):
         return
     try:
-        msgspec.json.encode(part)
-        _check_numbers(part)
+        msgspec.json.encode(value)
+        _check_numbers(value)
     except (TypeError, ValueError, OverflowError) as error:
         raise ConfigError(
-            f"the scenario recorded {f} of {part!r}, which is not valid JSON: {error}"
+            f"the scenario recorded {f} of {value!r}, which is not valid JSON: {error}"
         ) from None
 
 
-def _check_numbers(part: Any) -> None:
-    """Numbers that JSON does not have would be written as null."""
-    if isinstance(part, float) and not math.isfinite(part):
-        raise ValueError(f"{part} is not a JSON number")
-    if isinstance(part, (list, tuple)):
-        for inner in part:
-            _check_numbers(inner)
-    elif isinstance(part, dict):
-        _check_numbers(list(part.values()))
+def _check_numbers(value: Any) -> None:
+    """Raise `ValueError` for NaN or infinity at any depth, which the JSON encoder would write as null."""
+    if isinstance(value, float) and not math.isfinite(value):
+        raise ValueError(f"{value} is not a JSON number")
+    if isinstance(value, (list, tuple)):
+        for item in value:
+            _check_numbers(item)
+    elif isinstance(value, dict):
+        _check_numbers(list(value.values()))

@@ -1,10 +1,12 @@
-"""Finds the cause of each exception that a node did not handle; `nemesis.node_exits` decides whether it is excused.
+"""Classifies the exceptions that nodes did not handle; `nemesis.node_exits` then decides whether a fault excuses them.
 
-An exception is a network error if it, or one that it was raised from or during, is one of these:
+The cause is a programming mistake, a disk error, a network error or any other exception. An exception is a network
+error if it, or one in its chain of causes, is one of these:
 
 1. A timeout.
-2. A connection error of Python or of a library, after a connection of that incarnation has ended or failed.
-3. An `EOFError`, or such an error of the user's own class, raised at the very moment when a connection ended.
+2. A connection error of Python or of a library, after a connection of that incarnation (one process of the node, from
+   start to exit) has ended or failed.
+3. An `EOFError`, or a connection error of the user's own class, raised at the very moment when a connection ended.
 
 So the name of a class is never enough.
 """
@@ -26,16 +28,16 @@ from splitbrain.harness.sim.world import Crash
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.nemesis.node_exits import Cause, NodeExit
 
-MISTAKES = (AssertionError, AttributeError, ImportError, NameError, SyntaxError, TypeError)
+PROGRAMMING_ERRORS = (AssertionError, AttributeError, ImportError, NameError, SyntaxError, TypeError)
 CONNECTION_ERRORS = (ConnectionError, asyncio.IncompleteReadError, socket.gaierror)
 NETWORK_ERRNOS = (errno.EHOSTUNREACH, errno.ENETUNREACH, errno.ENETDOWN, errno.ENOTCONN)
 #: Libraries have classes of their own, such as `ServerDisconnectedError`, that derive from none of the above.
 NETWORK_NAMES = re.compile(r"Connection|Disconnect|Terminated|NoServers|Unavailable")
-CAUSES_MAX = 20
+CAUSES_MAX = 20  # how far a chain of exceptions is followed
 
 
 class ExpectedCrash(NamedTuple):
-    """Exceptions that a node, or with None every node, may raise."""
+    """Exceptions that a node may raise without failing the test. If `node` is None, every node may."""
 
     errors: tuple[type[BaseException], ...]
     node: str | None
@@ -44,7 +46,7 @@ class ExpectedCrash(NamedTuple):
 def exits_of(
     crashes: Sequence[Crash], expected: Sequence[ExpectedCrash]
 ) -> Iterator[tuple[NodeExit, BaseException]]:
-    """Yield an exit and its exception for each crash; of a group of exceptions, the first that is not excused."""
+    """Yield an exit and its exception for each crash. From an exception group, prefer the first unexcused member."""
     for crash in crashes:
         declared = tuple(
             error for entry in expected if entry.node in (None, crash.host) for error in entry.errors
@@ -55,7 +57,7 @@ def exits_of(
 
 
 def check_nodes(unexcused: tuple[NodeExit, BaseException] | None) -> Check:
-    """Judge the first exit that nothing excuses."""
+    """Return the check `nodes`, given the first exit that no fault excuses, if any."""
     if unexcused is None:
         return Check("nodes", "valid")
     node_exit, error = unexcused
@@ -66,6 +68,7 @@ def check_nodes(unexcused: tuple[NodeExit, BaseException] | None) -> Check:
 
 
 def _leaves(error: BaseException) -> Iterator[BaseException]:
+    """Yield the exception, or the members of nested exception groups."""
     if isinstance(error, BaseExceptionGroup):
         for member in error.exceptions:
             yield from _leaves(member)
@@ -74,13 +77,14 @@ def _leaves(error: BaseException) -> Iterator[BaseException]:
 
 
 def _exit_of(error: BaseException, crash: Crash, *, is_declared: bool) -> NodeExit:
+    """Describe a crash as a `NodeExit`, with its cause and the faults that might excuse it."""
     faults = [*crash.faults]
     if is_declared:
         faults.append("declared")
     if not crash.is_fatal and _is_connection_error(error, crash):
         faults.append("hang-up")
-    what = "crashed" if crash.is_fatal else "did not handle an exception"
-    message = f"node {crash.host} {what}: {summary_of(error)}"
+    verb = "crashed" if crash.is_fatal else "did not handle an exception"
+    message = f"node {crash.host} {verb}: {summary_of(error)}"
     cause = _cause_of(error, crash)
     if cause == "disk-error":  # only an injected fault raises it
         faults.append("disk-error")
@@ -96,7 +100,7 @@ def _exit_of(error: BaseException, crash: Crash, *, is_declared: bool) -> NodeEx
 
 
 def _cause_of(error: BaseException, crash: Crash) -> Cause:
-    if isinstance(error, MISTAKES):
+    if isinstance(error, PROGRAMMING_ERRORS):
         return "mistake"
     causes = [*_causes(error)]
     if any(isinstance(cause, DiskError) for cause in causes):
@@ -107,6 +111,7 @@ def _cause_of(error: BaseException, crash: Crash) -> Cause:
 
 
 def _causes(error: BaseException | None) -> Iterator[BaseException]:
+    """Yield the exception and those that it was raised from or during."""
     for _ in range(CAUSES_MAX):
         if error is None:
             return
@@ -115,6 +120,7 @@ def _causes(error: BaseException | None) -> Iterator[BaseException]:
 
 
 def _is_connection_error(error: BaseException, crash: Crash) -> bool:
+    """Whether rule 2 or 3 of the module docstring applies."""
     hung_up_us, broken_us = crash.incarnation.hung_up_us, crash.incarnation.broken_us
     if (hung_up_us is None and broken_us is None) or _is_timeout(error):
         return False

@@ -1,4 +1,8 @@
-"""Where two runs diverge: two runs of one seed, or a failing run and runs that pass."""
+"""Find where runs of a scenario diverge.
+
+`difference` compares two runs of one seed, to detect nondeterminism. `first_divergence` compares the variable changes
+of a failing run with those of passing runs, to show where the failure began.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ from splitbrain.harness.scenario.faults import FaultPlan
 from splitbrain.harness.scenario.observer import ScenarioObserver
 from splitbrain.harness.scenario.variables import Change, WatchList
 
-SEEDS_TRIED, PASSING_SEEDS = 10, 3
+SEEDS_TRIED, PASSING_SEEDS = 10, 3  # how many other seeds are tried, and how many passing ones are compared
 NONDETERMINISTIC = (
     "the program is nondeterministic: look for set iteration, real files or state kept between runs"
 )
@@ -23,7 +27,7 @@ Rerun = Callable[[int, FaultPlan, ScenarioObserver], ScenarioResult]
 
 
 class Divergence(NamedTuple):
-    """The first change of a variable that passing runs do not have, and what they have instead."""
+    """The index of the first variable change that passing runs lack, and a note on what they do instead."""
 
     change: int
     note: str
@@ -51,13 +55,14 @@ def first_divergence(
     rerun: Rerun,
     on_time: Rerun | None = None,
 ) -> Divergence | None:
-    """Compare the changes of a failing run with those of passing runs.
+    """Return the first variable change in which a failing run differs from passing runs, or None.
 
-    The reference is the same seed without its late events (`on_time`) or without its faults. If there is no such run,
-    other seeds serve, up to the point at which they disagree with each other.
+    The reference is the same seed without its delayed events (run by `on_time`) or without its faults. If it has no
+    faults, or also fails without them, other seeds are used, up to the point at which they disagree with each other.
     """
 
-    def passing(run: Rerun, seed: int, faults: FaultPlan) -> list[Sequence[Change]]:
+    def changes_if_passing(run: Rerun, seed: int, faults: FaultPlan) -> list[Sequence[Change]]:
+        """Return a list with the run's variable changes if it passes, else an empty list."""
         observer = ScenarioObserver(watched)
         is_valid = run(seed, faults, observer).valid == "valid"
         return [observer.recorder.changes] if is_valid and observer.recorder is not None else []
@@ -66,15 +71,15 @@ def first_divergence(
         return None
     if on_time is not None:
         return _compare(
-            changes, passing(on_time, failed.seed, failed.events), "the run without delayed events"
+            changes, changes_if_passing(on_time, failed.seed, failed.events), "the run without delayed events"
         )
-    if failed.events and (references := passing(rerun, failed.seed, ())):
+    if failed.events and (references := changes_if_passing(rerun, failed.seed, ())):
         return _compare(changes, references, "the run without faults")
     others = (
         run
         for seed in range(SEEDS_TRIED)
         if seed != failed.seed
-        for run in passing(rerun, seed, failed.events)
+        for run in changes_if_passing(rerun, seed, failed.events)
     )
     references = list(itertools.islice(others, PASSING_SEEDS))
     return _compare(changes, references, "a passing run") if len(references) > 1 else None
@@ -83,6 +88,7 @@ def first_divergence(
 def _compare(
     changes: Sequence[Change], references: Sequence[Sequence[Change]], name: str
 ) -> Divergence | None:
+    """Find the first change that differs from the references while they still agree; `name` describes them."""
     for index, (change, *others) in enumerate(itertools.zip_longest(changes, *references)):
         expected = {(other.text, other.location) if other is not None else None for other in others}
         if len(expected) != 1:
@@ -99,6 +105,7 @@ def _compare(
 
 
 def _ending(run: ScenarioResult) -> str:
+    """Describe the length and the outcome of a run."""
     failure = f"({run.lines[0][:200]})" if run.lines else "without a failure"
     return f"after {len(run.ops)} lines and {run.sim_seconds:g} s, {failure}"
 

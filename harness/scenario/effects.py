@@ -1,4 +1,4 @@
-"""Whether a fault in a scenario met anything: a message, a disk call or a process.
+"""Confirms that a fault in a scenario had an effect: that it affected a message, a disk call or a process.
 
 Probes would add callbacks to the run and change its schedule, so the simulator's counters are read instead.
 """
@@ -13,33 +13,38 @@ MET_NOTHING = Evidence("unproved", ("it met no message, disk call or process",))
 
 
 class CountingProver:
-    """A `harness.run.injector.FaultProver` that never yields to the event loop."""
+    """A `harness.run.injector.FaultProver` that compares counters before and after a fault, without ever yielding."""
 
     def __init__(self, world: World) -> None:
         self._world = world
 
     def begin(self, impact: Impact) -> Begun:
-        """Note the processes that the fault has reached, and the counters before it."""
+        """Record which processes a newly injected fault has affected, and the current counters."""
         hosts, now_us = self._world.hosts, self._world.loop.now_us
         killed = (node for node in impact.killed if node not in impact.damages)
-        reached = [node for node in killed if hosts[node].incarnation.killed_us == now_us]
-        reached += [node for node in (*impact.paused, *impact.clocks) if hosts[node].process is not None]
-        found = [Evidence("proved", (f"it reached the process of {node}",)) for node in reached]
-        return Begun(impact, now_us / 1000, found, troubles={"before": self._counts(impact)})
+        affected = [node for node in killed if hosts[node].incarnation.killed_us == now_us]
+        affected += [node for node in (*impact.paused, *impact.clocks) if hosts[node].process is not None]
+        evidence = [Evidence("proved", (f"it reached the process of {node}",)) for node in affected]
+        return Begun(impact, now_us / 1000, evidence, troubles={"before": self._counts(impact)})
 
     async def before_heal(self, begun: Begun) -> None:
         """Do nothing: a heal resets no counter."""
 
     async def after_heal(self, begun: Begun) -> Evidence:
-        """Return what the fault has met."""
+        """Return the evidence that the fault had an effect, or `MET_NOTHING`."""
         before = begun.troubles["before"]
-        met = {what: count - before[what] for what, count in self._counts(begun.impact).items()}
-        found = [
-            Evidence("proved", (f"{what} that met it: {count}",)) for what, count in met.items() if count
+        increases = {
+            counter: count - before[counter] for counter, count in self._counts(begun.impact).items()
+        }
+        evidence = [
+            Evidence("proved", (f"{counter} that met it: {count}",))
+            for counter, count in increases.items()
+            if count
         ]
-        return merge([*begun.found, *found] or [MET_NOTHING])
+        return merge([*begun.found, *evidence] or [MET_NOTHING])
 
     def _counts(self, impact: Impact) -> dict[str, int]:
+        """Count the messages, disk calls, callbacks and processes that faults have affected at this fault's targets."""
         hosts, met = self._world.hosts, self._world.network.met
         return {
             "messages": sum(met.get(link, 0) for link in impact.rules.links),

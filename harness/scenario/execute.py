@@ -1,4 +1,7 @@
-"""One seed of a scenario, run and judged by `harness.scenario.checks`.
+"""Runs one seed of a scenario, and judges it with `harness.scenario.checks`.
+
+A scenario is a user's function that adds nodes to a simulated world and returns the test. All nodes run in this
+interpreter. If a run reveals global state that they share, it is repeated with that state isolated.
 
 If a program used something that is not simulated, it would have behaved differently on a real machine, so its failure
 is unknown rather than invalid.
@@ -54,11 +57,12 @@ from splitbrain.nemesis.plan.schedule import kind_of
 if TYPE_CHECKING:
     from splitbrain.checkers.models import Model
 
-LINES_MAX = 30
-TEST_LIMIT_FACTOR = 20.0  # how much longer than the faults a test may take before it counts as stuck
-ATTEMPTS_MAX = 20  # each finds more of what programs would share
-LENGTH_SEED = 0
+LINES_MAX = 30  # of a result's reasons, and of its notes
+TEST_LIMIT_FACTOR = 20.0  # a test counts as stuck after this many times the period of its faults
+ATTEMPTS_MAX = 20  # runs of one seed; each isolates more of the global state that hosts would share
+LENGTH_SEED = 0  # the seed with which `length` measures a test
 LENGTH_S_MIN = 0.01
+#: For each model that ignores reads of None, a model that checks them.
 STRICTER_MODELS = {"register": "etcd-register", "cas-register": "etcd-register"}
 
 
@@ -110,7 +114,7 @@ class ScenarioResult:
     def with_checks(self, checks: Sequence[Check]) -> ScenarioResult:
         """Return a copy whose verdict and lines are derived from these checks."""
         valid = merged(checks)
-        # Beside a failure, it does not matter what else the run missed.
+        # Once a run has failed, a lack of operations or of faults is not worth reporting.
         shown = [
             check
             for check in checks
@@ -177,9 +181,9 @@ def run(  # noqa: PLR0913 - a released signature
             sys.stderr.write(
                 "note: hosts shared global state of a module; rerunning the seed with that state isolated\n"
             )
-        for one in (watcher, lateness):
-            if one is not None:
-                one.forget()
+        for stateful in (watcher, lateness):
+            if stateful is not None:
+                stateful.forget()
         expect_rerun()
     raise InternalError(
         f"in each of {ATTEMPTS_MAX} runs of seed {seed}, hosts shared more global state of modules"
@@ -189,7 +193,7 @@ def run(  # noqa: PLR0913 - a released signature
 def _with_faults(
     result: ScenarioResult, kinds: Sequence[str], *, require_effect: bool, require_each: bool
 ) -> ScenarioResult:
-    """Add the check of the named kinds of fault."""
+    """Add the check `faults`: whether the requested kinds of fault were injected and had an effect."""
     injected = {kind_of(injection.event) for injection in result.injections}
     named = kinds_in(map(parse, kinds))
     missing = without_effect(named, result.record.faults, None, is_test_driven=True)
@@ -238,7 +242,7 @@ def _run_isolated(
     if result is None or world.memory.needs_rerun:
         return None
     result = replace(result, notes=(*result.notes, *world.memory.shared))
-    if world.memory.mixed:  # another process would have gone another way
+    if world.memory.mixed:  # with truly separate processes, the run might have differed
         result = result.with_checks(
             [*map(_as_unknown, result.checks), Check("isolation", "unknown", tuple(world.memory.mixed))]
         )
@@ -255,7 +259,8 @@ def length(scenario: Scenario, arg: str | None = None) -> float:
 def _run(
     scenario: Scenario, sim: Sim, faults: ScenarioFaults, timeout_s: float, setup: Setup
 ) -> ScenarioResult:
-    world, claims = sim.world, sim.claims
+    """Build and run the test in the isolated world, then collect its checks, notes and faults."""
+    world, assertions = sim.world, sim.claims
     # Patching takes half the time of a short run. A decorated test, which has `fixtures`, has no factory to run.
     has_factory = not inspect.iscoroutinefunction(scenario) and not hasattr(scenario, "fixtures")
     with world.patched() if has_factory else contextlib.nullcontext():
@@ -268,8 +273,8 @@ def _run(
 
     failure: BaseException | None = None
     try:
-        # An exception in the midst of a program could be caught by it.
-        with interruptible(world.loop.interrupt), claims.listening():
+        # Ctrl-C stops the loop between callbacks, since a program could catch a `KeyboardInterrupt`.
+        with interruptible(world.loop.interrupt), assertions.listening():
             world.run(main, limit_s=timeout_s)
     except (NotSimulated, ConfigError, Interrupted, KeyboardInterrupt):
         raise
@@ -280,10 +285,10 @@ def _run(
     cause = failure if crash is None else crash[1]
     if cause is not None and (message := missing_attribute(cause)) is not None:
         raise ConfigError(f"{raised(cause)}: {message}")
-    checks = [check_nodes(crash), check_test(failure), check_properties(claims.broken)]
+    checks = [check_nodes(crash), check_test(failure), check_properties(assertions.broken)]
     unsupported = [
-        f"{host} caught the error of an unsupported call and continued: {what}"
-        for host, what in world.unsupported
+        f"{host} caught the error of an unsupported call and continued: {call}"
+        for host, call in world.unsupported
     ]
     if unsupported:
         checks = [_as_unknown(check) for check in checks]
@@ -293,9 +298,12 @@ def _run(
     record.problems = [
         *unsupported,
         *record.problems,
-        *(one.message for one in blind if one.is_in_test_module),
+        *(assertion.message for assertion in blind if assertion.is_in_test_module),
     ]
-    hints = [*filter(None, [clock_hint(cause)]), *(one.message for one in blind if not one.is_in_test_module)]
+    hints = [
+        *filter(None, [clock_hint(cause)]),
+        *(assertion.message for assertion in blind if not assertion.is_in_test_module),
+    ]
     checks.append(check_harness(record))
     if sim.model is not None:
         Tripwire.disarm()  # the checker reads the clock and sets a timer
@@ -317,12 +325,12 @@ def _run(
         error=cause,
         crashed_at_us=None if crash is None else crash[0].at_ns // 1000,
         model=sim.model,
-        reached=claims.reached,
-        broken_at=claims.location,
+        reached=assertions.reached,
+        broken_at=assertions.location,
         nodes=tuple(world.nodes),
         injections=tuple(
-            Injection(one.event, one.description, one.started_ns or 0, one.stopped_ns)
-            for one in record.faults
+            Injection(fault.event, fault.description, fault.started_ns or 0, fault.stopped_ns)
+            for fault in record.faults
         ),
         record=record,
     ).with_checks(checks)
@@ -346,7 +354,7 @@ def _as_unknown(check: Check) -> Check:
 def _test_of(scenario: Any, sim: Sim) -> Test:
     """Call the scenario, and validate the test that it returns."""
     if inspect.iscoroutinefunction(scenario):
-        return functools.partial(_whole_test, scenario, sim)
+        return functools.partial(_run_async_scenario, scenario, sim)
     try:
         test: Any = scenario(sim)
     except (SplitbrainError, KeyboardInterrupt):
@@ -365,7 +373,8 @@ def _test_of(scenario: Any, sim: Sim) -> Test:
     return test  # type: ignore[no-any-return]
 
 
-async def _whole_test(scenario: Any, sim: Sim) -> None:
+async def _run_async_scenario(scenario: Any, sim: Sim) -> None:
+    """Run an async scenario, which is itself the test."""
     returned = await scenario(sim)
     if callable(returned):
         raise ConfigError(
@@ -394,11 +403,11 @@ def _unwrap(error: BaseException) -> BaseException:
 
 def raised(error: BaseException) -> str:
     """Describe an exception in user code, with its line."""
-    what = f"{type(error).__name__}: {error}" if str(error) else type(error).__name__
+    summary = f"{type(error).__name__}: {error}" if str(error) else type(error).__name__
     if isinstance(error, SyntaxError):
-        return what  # it names the line
+        return summary  # it names the line
     frames = traceback.extract_tb(error.__traceback__)
-    return f"{what} (line {frames[-1].lineno} of {frames[-1].filename})" if frames else what
+    return f"{summary} (line {frames[-1].lineno} of {frames[-1].filename})" if frames else summary
 
 
 def _notes(world: World) -> tuple[str, ...]:
@@ -411,13 +420,15 @@ def _notes(world: World) -> tuple[str, ...]:
 
 
 def _model_warnings(sim: Sim) -> Iterator[str]:
-    """Warn of what the model lets pass although a user may not expect it."""
+    """Yield warnings about operations that the model leaves unchecked, which a user may not expect."""
     if sim.model is None and sim.ops:
         yield "no model has checked the recorded operations; set sim.model, see docs/models.md"
-    strict = STRICTER_MODELS.get(sim.model or "")
-    empty = sum(op.type == "ok" and op.f == "read" and op.value is None for op in sim.ops) if strict else 0
-    if empty:
+    stricter = STRICTER_MODELS.get(sim.model or "")
+    empty_reads = (
+        sum(op.type == "ok" and op.f == "read" and op.value is None for op in sim.ops) if stricter else 0
+    )
+    if empty_reads:
         yield (
-            f"the model {sim.model} ignores reads that return nothing ({empty} did), so a lost write can pass; "
-            f"{strict} treats them as an absent key"
+            f"the model {sim.model} ignores reads that return nothing ({empty_reads} did), so a lost write can pass; "
+            f"{stricter} treats them as an absent key"
         )

@@ -1,4 +1,4 @@
-"""The faults of a scenario's run: drawn for its nodes, fitted to its length, injected beside its test."""
+"""Draws the faults of a scenario's run, fits them to the test's duration, and injects them while the test runs."""
 
 from __future__ import annotations
 
@@ -23,23 +23,23 @@ from splitbrain.nemesis.plan.faults import FaultError
 from splitbrain.nemesis.plan.kinds import FaultKind, kind
 from splitbrain.nemesis.plan.schedule import FaultEvent, draw
 
-LIMIT_S = 20.0  # the default duration of faults
+LIMIT_S = 20.0  # the default period during which faults are injected
 
 FaultPlan = tuple[FaultEvent, ...]
 Observer = Callable[[str, str], None]
 
 
 def check_kinds(kinds: Sequence[str]) -> None:
-    """Raise `ConfigError` for a kind of fault that does not exist, or that no scenario can have."""
+    """Raise `ConfigError` for a kind of fault that is unknown, or that scenarios do not support."""
     try:
-        for name in kinds_in(parse(one) for one in kinds):
+        for name in kinds_in(parse(spec) for spec in kinds):
             _check_kind(kind(name))
     except FaultError as error:
         raise ConfigError(str(error)) from None
 
 
 def draw_faults(world: World, kinds: Sequence[str], limit_s: float) -> FaultPlan:
-    """Draw faults for so many seconds on the current nodes."""
+    """Draw random faults for the world's current nodes, over a period of `limit_s` seconds."""
     if not kinds or not world.nodes:
         return ()
     try:
@@ -49,34 +49,36 @@ def draw_faults(world: World, kinds: Sequence[str], limit_s: float) -> FaultPlan
 
 
 def fit_faults(world: World, kinds: Sequence[str], length_s: float) -> FaultPlan:
-    """Draw faults for a test of this length.
+    """Draw faults for a test that takes `length_s` seconds.
 
-    They are drawn for a duration between the test's own and a much longer one, so that some last for seconds, and then
-    moved so that the first one starts before the test ends.
+    They are drawn for a period between the test's duration and a much longer one, so that some last for seconds. Then
+    they are shifted so that the first one starts before the test ends.
     """
     rng = world.streams.stream("faults/length")
-    longest = max(4.0, LIMIT_S / length_s)
-    events = draw_faults(world, kinds, length_s * longest ** rng.random())
+    stretch_max = max(4.0, LIMIT_S / length_s)
+    events = draw_faults(world, kinds, length_s * stretch_max ** rng.random())
     if not events:
         return ()
     first_ms = min(event.start_ms for event in events)
-    early_ms = max(0, first_ms - int(1000 * length_s * 0.8 * rng.random()))
+    shift_ms = max(0, first_ms - int(1000 * length_s * 0.8 * rng.random()))
     return tuple(
-        msgspec.structs.replace(event, start_ms=event.start_ms - early_ms, stop_ms=event.stop_ms - early_ms)
+        msgspec.structs.replace(event, start_ms=event.start_ms - shift_ms, stop_ms=event.stop_ms - shift_ms)
         for event in events
     )
 
 
-def _check_kind(asked: FaultKind) -> None:
-    why = None
-    if asked.category == "membership":
-        why = "changes a cluster's membership, which a scenario does not have"
-    elif asked.draw_trigger is not None:
-        why = "is triggered by cluster events, which a scenario does not report"
-    elif asked.base_name in ("stop", "rolling-restart"):
-        why = "sends a signal, which needs real servers"
-    if why is not None:
-        raise ConfigError(f"the fault {asked.name} {why}; use a scheduled fault, such as kill or partition")
+def _check_kind(fault_kind: FaultKind) -> None:
+    reason = None
+    if fault_kind.category == "membership":
+        reason = "changes a cluster's membership, which a scenario does not have"
+    elif fault_kind.draw_trigger is not None:
+        reason = "is triggered by cluster events, which a scenario does not report"
+    elif fault_kind.base_name in ("stop", "rolling-restart"):
+        reason = "sends a signal, which needs real servers"
+    if reason is not None:
+        raise ConfigError(
+            f"the fault {fault_kind.name} {reason}; use a scheduled fault, such as kill or partition"
+        )
 
 
 @dataclass(slots=True)
@@ -90,11 +92,12 @@ class Injection:
 
 
 class ScenarioFaults:
-    """Runs the test, and injects faults beside it.
+    """The runner of a test and of the task that injects faults concurrently with it.
 
     Attributes:
-        events: the planned faults; set once the test has added its nodes and first waits.
-        injector: performs them; this object is its journal.
+        events: the planned faults; set once the test has added its nodes and first awaits.
+        injector: injects and heals them, and reports each step to `record`.
+        unanswered_ns: always None; the injector's journal interface requires it.
     """
 
     def __init__(
@@ -114,25 +117,25 @@ class ScenarioFaults:
             self._observer(NEMESIS, text)
 
     async def run_test(self, test: Test) -> None:
-        """Run the test to its end."""
-        faults = asyncio.ensure_future(self._inject())
-        self._world.loop.hide(faults)
-        made = test()
+        """Run the test to completion, then stop injecting faults."""
+        injection = asyncio.ensure_future(self._inject())
+        self._world.loop.hide(injection)
+        awaitable = test()
         try:
-            if not inspect.isawaitable(made):
+            if not inspect.isawaitable(awaitable):
                 raise ConfigError(
-                    f"the test returned {made!r} instead of an awaitable; make it an async function"
+                    f"the test returned {awaitable!r} instead of an awaitable; make it an async function"
                 )
-            await made
+            await awaitable
         finally:
             if self.injector is not None:
                 await self.injector.abandon()
-            if not faults.cancel():
-                faults.result()  # what was wrong with the faults matters more than what the test made of it
+            if not injection.cancel():
+                injection.result()  # an error of the injection takes precedence over the test's outcome
 
     async def _inject(self) -> None:
         self.events = self._choose()
-        if self.events:  # healing starts every node that does not run, also one that has ended by itself
+        if self.events:  # otherwise skip healing, which would restart nodes that exited on their own
             self.injector = Injector(self._world, self, self.events, prover=CountingProver(self._world))
             await self.injector.perform(self._sleep_until)
             await self.injector.heal_all()

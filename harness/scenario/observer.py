@@ -16,20 +16,20 @@ from splitbrain.harness.scenario.payloads import readable
 from splitbrain.harness.scenario.variables import VariableRecorder, WatchList
 from splitbrain.harness.sim.world import TEST, World
 
-ASSERTION_FAILED = "assertion failed"  # of `splitbrain.always`
-TEXT_MAX = 300
+ASSERTION_FAILED = "assertion failed"  # the prefix of the event for a failed `splitbrain.always`
+TEXT_MAX = 300  # characters of an event
 READ_BYTES = 4096  # a longer message is not parsed
-FULL_TEXTS_MAX = 20_000
-MESSAGE_MAX = 80  # characters
+FULL_TEXTS_MAX = 20_000  # entries of `ScenarioObserver.full_texts`
+MESSAGE_MAX = 80  # characters of a network message that its event shows
 
 
 class ScenarioObserver:
-    """Observes a simulated world.
+    """The recorder of a simulated world's events.
 
     Attributes:
-        events: in order, at most `EVENTS_MAX`.
+        events: the events in order, at most `EVENTS_MAX`.
         full_texts: the whole text of each message whose event shows only its start.
-        recorder: has the values of the watched variables; None if there are none.
+        recorder: the recorder of the watched variables; None if there are none.
     """
 
     def __init__(self, watched: WatchList | None = None) -> None:
@@ -56,6 +56,7 @@ class ScenarioObserver:
             self.events.append(Event(self._world.loop.now_us * 1000, source, shown, kind))
 
     def _now(self) -> tuple[int, str, int]:
+        """Return the virtual time, the running host and the number of events so far."""
         assert self._world is not None, "called only during a run"
         return self._world.loop.now_us, self._world.current().host.name, len(self.events)
 
@@ -63,15 +64,15 @@ class ScenarioObserver:
         """Ignore a message that is sent; it is recorded when it arrives."""
 
     def arrived(self, src: str, dst: str, message: Any) -> None:
-        """Record the bytes of a connection, or a datagram with its ports."""
+        """Record a delivered message: bytes of a connection, or a datagram as a tuple that ends with its payload."""
         data = mask_bytes(message if isinstance(message, bytes) else message[-1])
         is_short = len(data) <= READ_BYTES
         text = readable(data) if is_short else repr(data[:MESSAGE_MAX])
-        more = "" if is_short and len(text) <= MESSAGE_MAX else f"... ({len(data)} bytes)"
+        suffix = "" if is_short and len(text) <= MESSAGE_MAX else f"... ({len(data)} bytes)"
         sender = f'client host "{src}"' if src == TEST else src
-        line = f"receives from {sender}: {text[:MESSAGE_MAX]}{more}"
+        line = f"receives from {sender}: {text[:MESSAGE_MAX]}{suffix}"
         self.emit(dst, line, Kind.REPEATED_MESSAGE if (dst, line) in self._seen_messages else Kind.MESSAGE)
-        if more and is_short and self.events and len(self.full_texts) < FULL_TEXTS_MAX:
+        if suffix and is_short and self.events and len(self.full_texts) < FULL_TEXTS_MAX:
             self.full_texts[self.events[-1]] = text
         if len(self._seen_messages) < EVENTS_MAX:
             self._seen_messages.add((dst, line))

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-WORD = re.compile(rb"[!-~]+")
-_LENGTH = re.compile(rb"([*$])(\d{1,9})\r\n")
+WORD = re.compile(rb"[!-~]+")  # printable ASCII without spaces, which needs no quotes
+_LENGTH = re.compile(rb"([*$])(\d{1,9})\r\n")  # the header of an array (*) or a bulk string ($) in RESP
 
 
 def readable(data: bytes) -> str:
@@ -16,30 +16,30 @@ def readable(data: bytes) -> str:
     """
     commands, offset = [], 0
     while offset < len(data):
-        found = _value(data, offset)
-        if found is None:
+        parsed = _parse_value(data, offset)
+        if parsed is None:
             return repr(data)
-        text, offset = found
+        text, offset = parsed
         commands.append(text)
     return "; ".join(commands) or repr(data)
 
 
-def _value(data: bytes, offset: int) -> tuple[str, int] | None:
+def _parse_value(data: bytes, offset: int) -> tuple[str, int] | None:
     """Parse a RESP bulk string or an array of them; return its text and where it ends."""
-    head = _LENGTH.match(data, offset)
-    if head is None:
+    header = _LENGTH.match(data, offset)
+    if header is None:
         return None
-    offset, count = head.end(), int(head[2])
-    if head[1] == b"$":
+    offset, count = header.end(), int(header[2])
+    if header[1] == b"$":
         text, end = data[offset : offset + count], offset + count + 2
         if data[end - 2 : end] != b"\r\n":
             return None
         return text.decode() if WORD.fullmatch(text) else repr(text)[1:], end
     words = []
     for _ in range(count):
-        one = _value(data, offset) if data[offset : offset + 1] == b"$" else None
-        if one is None:
+        item = _parse_value(data, offset) if data[offset : offset + 1] == b"$" else None
+        if item is None:
             return None
-        words.append(one[0])
-        offset = one[1]
+        words.append(item[0])
+        offset = item[1]
     return " ".join(words), offset

@@ -45,7 +45,10 @@ def check_spec(node: str, spec: str) -> None:
 
 
 async def run_program(world: World, spec: str, args: Sequence[str]) -> None:
-    """Run the program in the current process."""
+    """Run the program that `spec` names in a new main thread of the current process, and wait for it to end.
+
+    If its function returns an awaitable, that is awaited here. The program's exception is raised here.
+    """
     loop, process = asyncio.get_running_loop(), world.current()
     ended = loop.create_future()
 
@@ -57,7 +60,7 @@ async def run_program(world: World, spec: str, args: Sequence[str]) -> None:
                 threads.join_others(process)
         except (Crashed, threads.Ended):
             raise
-        except BaseException as error:  # noqa: BLE001 - the program's task raises it
+        except BaseException as error:  # noqa: BLE001 - raised again below, in the program's task
             loop.call_soon_threadsafe(ended.set_result, (None, error))
         else:
             loop.call_soon_threadsafe(ended.set_result, (result, None))
@@ -73,6 +76,7 @@ async def run_program(world: World, spec: str, args: Sequence[str]) -> None:
 
 
 def _start(world: World, spec: str, args: Sequence[str]) -> Any:
+    """Call the function, or run the module or script, and return its result."""
     if ":" in spec:
         world.prepare_process()
         return pkgutil.resolve_name(spec)()

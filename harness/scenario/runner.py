@@ -1,8 +1,8 @@
-"""A scenario bound to its configuration: runs a seed, or searches the orders of its events.
+"""Runs a configured scenario: one seed, or a search through the schedules (orders of events) of one seed.
 
-The search is delay-bounded (`harness.sim.kernel.delay_bounding`). It runs the order without late events first, then
-every order with one, with two, and so on, so the first failure has the fewest. An event is made late only if that
-changes the order in which some host sees events.
+The search is delay-bounded (`harness.sim.kernel.delay_bounding`). It first runs the schedule without delayed ("late")
+events, then every schedule with one, with two, and so on, so the first failure has the fewest delays. An event is
+delayed only if that changes the order in which some host sees events.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class ScenarioRunner:
 
             events = read_faults(Path(settings.fault_plan))
         expect_scenario(self.function)
-        ran = run(
+        result = run(
             self.function,
             seed,
             kinds=self.config.faults,
@@ -67,17 +67,21 @@ class ScenarioRunner:
             require_effect=bool(self.config.require_effect),
             require_each=bool(self.config.require_effect),
         )
-        return replace(ran, late=settings.late)
+        return replace(result, late=settings.late)
 
     def search(self, seed: int, events: FaultPlan | None, on_order: Callable[[int], None]) -> ScenarioResult:
-        """Return the first order that is not valid, else the one without late events; unknown if time ran out."""
+        """Return the result of the first schedule that is not valid, or else of the schedule without delays.
+
+        The verdict is unknown if CPU time runs out first. `on_order` is called with the number of schedules run so far.
+        """
         late_max, seconds = self.settings.search or 0, self.settings.search_time_s
         deadline_s = time.process_time() + seconds
         delays = DelaySchedule()
-        first = self.run(seed, events, ScenarioObserver(), delays)
-        if first.valid != "valid":
-            return first
-        orders, reached = 1, dict(first.reached)
+        undelayed = self.run(seed, events, ScenarioObserver(), delays)
+        if undelayed.valid != "valid":
+            return undelayed
+        orders, reached = 1, dict(undelayed.reached)
+        # Breadth-first: the delayed events of a schedule that passed, and the events that could be delayed next.
         pending: deque[tuple[tuple[int, ...], Sequence[int]]] = deque(
             [((), delays.choices())] * bool(late_max)
         )
@@ -85,21 +89,21 @@ class ScenarioRunner:
             prefix, choices = pending.popleft()
             for choice in choices:
                 if time.process_time() > deadline_s:
-                    why = (
+                    reason = (
                         f"not covered: {counted(orders, 'order')} with at most {counted(late_max, 'late event')} "
                         f"took {seconds:g} s, and there are more; shorten the test, search less, or raise --search-time"
                     )
-                    return replace(first, orders=orders).with_checks(
-                        (*first.checks, Check("search", "unknown", (why,)))
+                    return replace(undelayed, orders=orders).with_checks(
+                        (*undelayed.checks, Check("search", "unknown", (reason,)))
                     )
                 late = (*prefix, choice)
                 delays = DelaySchedule(late)
-                ran = self.run(seed, events, ScenarioObserver(), delays)
+                result = self.run(seed, events, ScenarioObserver(), delays)
                 orders += 1
                 on_order(orders)
-                if ran.valid != "valid":
-                    return replace(ran, late=late, orders=orders)
-                reached |= {name: held or reached.get(name, False) for name, held in ran.reached.items()}
+                if result.valid != "valid":
+                    return replace(result, late=late, orders=orders)
+                reached |= {name: held or reached.get(name, False) for name, held in result.reached.items()}
                 if len(late) < late_max:
                     pending.append((late, delays.choices()))
-        return replace(first, orders=orders, reached=reached)
+        return replace(undelayed, orders=orders, reached=reached)

@@ -1,4 +1,8 @@
-"""Prepare the processes of a run: the user's modules, the test's fixtures, and the patches that the test makes."""
+"""Prepares the simulated processes of a run: the user's modules, the test's fixtures, and the test's monkeypatches.
+
+All processes share the user's imported modules. Top-level statements that depend on the process, such as one that reads
+an environment variable, are found in a trial run and repeated in each process (`harness.sim.isolation.import_effects`).
+"""
 
 from __future__ import annotations
 
@@ -21,8 +25,8 @@ from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.patches.base import Active
 from splitbrain.harness.sim.world import TEST, World, silenced
 
-TARGETS_MAX = 10_000
-TRIAL = "<trial>"  # the host of `run_trials`
+TARGETS_MAX = 10_000  # patched objects that are remembered
+TRIAL = "<trial>"  # the name of the host on which `run_trials` runs
 
 
 class Fixtures:
@@ -60,10 +64,11 @@ def needs_trials(world: World) -> bool:
 
 
 def run_trials(world: World) -> None:
-    """Use up the world to find the statements of the user's modules that depend on the process."""
+    """Find the top-level statements of the user's modules that depend on the process. The world cannot be reused."""
 
     @contextlib.contextmanager
     def recording() -> Iterator[list[str]]:
+        """Collect the names of the simulated features that the block uses."""
         uses: list[str] = []
         sockets, handlers = len(world.sockets), len(logging.root.handlers)
         Active.on_call = uses.append
@@ -117,7 +122,7 @@ class Setup:
                     self._fixtures.tear_down()
 
     def note_test(self, test: Callable[..., Any]) -> None:
-        """Let the assignments in the source of this test reach all processes."""
+        """Remember the test function, so that the attributes assigned in its source are changed in all processes."""
         while isinstance(inner := getattr(test, "func", None), types.FunctionType | types.MethodType):
             test = inner
         self.test = inspect.unwrap(test)
@@ -125,11 +130,11 @@ class Setup:
             self._memory.names_set_by_test = overrides.assigned_names(code)
 
     def is_complete(self) -> bool:
-        """Whether the run has used no module that needed a preparation and did not get it."""
+        """Whether every module that the run used was prepared; if not, the run must be repeated."""
         return self._effects.covers(self._memory.user_modules())
 
     def check_patches(self, programs: Collection[str]) -> None:
-        """Raise `ConfigError` if a patch of the test has not reached the nodes, which run these named programs."""
+        """Raise `ConfigError` if a patch of the test did not reach the nodes. `programs` are those given as strings."""
         if not self._has_started_nodes:
             return
         assert self._world.switch is not None, "set with the memory"
@@ -160,19 +165,20 @@ class Setup:
 
     @contextlib.contextmanager
     def _override(self, targets: list[Any]) -> Iterator[None]:
-        """Make a change by the test in all processes."""
+        """Apply the patch that the block makes to `targets` in all processes, if the test is the one making it."""
         if self._world.current().host.name != TEST:
             yield
             return
         variables = dict(cpython.environ_data()) if self._has_started_nodes else None
         with self._memory.in_all_processes():
             yield
-        known = self._late_targets if self._has_started_nodes else self._early_targets
-        known += targets if len(known) < TARGETS_MAX else []
+        patched = self._late_targets if self._has_started_nodes else self._early_targets
+        patched += targets if len(patched) < TARGETS_MAX else []
         if variables is not None and variables != cpython.environ_data():
             self._share_environment(variables, cpython.environ_data())
 
     def _share_environment(self, before: dict[bytes, bytes], after: dict[bytes, bytes]) -> None:
+        """Repeat the test's changes of environment variables in all running nodes."""
         for host in self._world.hosts.values():
             if host.name != TEST and host.process is not None and host.process.environment is not None:
                 variables = host.process.environment.environ
@@ -182,6 +188,7 @@ class Setup:
 
 
 def _is_run_as_main(name: str, programs: Collection[str]) -> bool:
+    """Whether one of the programs runs the module `name` as `__main__`."""
     file = file_of(sys.modules.get(name))
     scripts = (Path(program).resolve() for program in programs if program.endswith(".py"))
     if file is None or file.endswith("__init__.py"):

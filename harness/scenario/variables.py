@@ -31,17 +31,17 @@ from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.sim.isolation.modules import is_user_file
 
 CHANGES_MAX = 20_000
-FRAMES_MAX = 4
+FRAMES_MAX = 4  # innermost frames that a `Location` shows
 RECORD_S = 10.0  # of CPU time, after which recording stops
 CALLS_PER_CLOCK_CHECK = 1000
-VALUE_MAX = 120
-ITEMS_MAX = 30
-TEST_TASK = "FaultInjector.run_test"
-NOTHING = object()
+VALUE_MAX = 120  # characters of a formatted value
+ITEMS_MAX = 30  # items of a formatted container
+TEST_TASK = "FaultInjector.run_test"  # the coroutine whose task gets no label
+NOTHING = object()  # the value of a variable or attribute that cannot be read
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+")
-_PLAIN = (int, float, complex, str, bytes, bool, type(None), tuple, frozenset)
+_IMMUTABLE = (int, float, complex, str, bytes, bool, type(None), tuple, frozenset)
 
-Names = tuple[str, ...]  # of a dotted expression
+Names = tuple[str, ...]  # the parts of a dotted expression
 
 
 class WatchList(NamedTuple):
@@ -78,10 +78,10 @@ class _Label:
 
     def __init__(self, name: str, count: Counter[str]) -> None:
         count[name] += 1
-        self._name, self._number, self._count = name, count[name], count
+        self._name, self._number, self._task_counts = name, count[name], count
 
     def __str__(self) -> str:
-        return f"{self._name}#{self._number}" if self._count[self._name] > 1 else self._name
+        return f"{self._name}#{self._number}" if self._task_counts[self._name] > 1 else self._name
 
 
 class VariableRecorder:
@@ -97,76 +97,82 @@ class VariableRecorder:
         self.is_complete = True
         self._watched = watched
         self._now = now
-        self._until_s = 0.0
+        self._deadline_s = 0.0
         self._calls = 0
-        self._of_code: dict[int, tuple[types.CodeType, Mapping[int, list[Names]] | None]] = {}
-        self._held: dict[Any, tuple[int, str]] = {}  # by variable: the object and its text
-        self._seen_texts: dict[Any, set[str]] = {}  # by local variable: texts
-        self._texts: dict[int, str] = {}  # of objects that can change, by their number
+        # By `id` of a code object: the object, which keeps the id unique, and the result of `_watched_lines`.
+        self._lines_by_code: dict[int, tuple[types.CodeType, Mapping[int, list[Names]] | None]] = {}
+        # A slot identifies a variable: (frame id, name) for a local, and (0, owner, name) for any other.
+        self._last_values: dict[Any, tuple[int, str]] = {}  # by slot: the id and text of its last value
+        self._seen_texts: dict[Any, set[str]] = {}  # by slot: the texts of all its values
+        self._object_texts: dict[int, str] = {}  # by `id` of a mutable object: its last text
         self._labels: weakref.WeakKeyDictionary[Any, _Label] = weakref.WeakKeyDictionary()
-        self._count: Counter[str] = Counter()
-        self._outside = _Label("", Counter())
+        self._task_counts: Counter[str] = Counter()
+        self._no_label = _Label("", Counter())
 
     def __enter__(self) -> Self:
-        self._before = sys.gettrace(), threading.gettrace()
-        self._until_s = time.process_time() + RECORD_S
-        threading.settrace(self._call)
-        sys.settrace(self._call)
+        self._saved_tracers = sys.gettrace(), threading.gettrace()
+        self._deadline_s = time.process_time() + RECORD_S
+        threading.settrace(self._trace_call)
+        sys.settrace(self._trace_call)
         return self
 
     def __exit__(self, *_: object) -> None:
-        sys.settrace(self._before[0])
-        threading.settrace(self._before[1])
+        sys.settrace(self._saved_tracers[0])
+        threading.settrace(self._saved_tracers[1])
 
-    # -- what Python calls ------------------------------------------------------------------------------------
+    # -- trace functions --------------------------------------------------------------------------------------
 
-    def _call(self, frame: types.FrameType, _event: str, _arg: Any) -> Any:
-        """Handle the start or resumption of a function."""
+    def _trace_call(self, frame: types.FrameType, _event: str, _arg: Any) -> Any:
+        """Return the line tracer for a function that starts or resumes, or None if it has no watched variable."""
         code = frame.f_code
-        known = self._of_code.get(id(code))
-        if known is None:
-            known = self._of_code[id(code)] = code, self._lines(code)
-        lines = known[1]
+        cached = self._lines_by_code.get(id(code))
+        if cached is None:
+            cached = self._lines_by_code[id(code)] = code, self._watched_lines(code)
+        lines = cached[1]
         if lines is None:
             return None
         self._calls += 1
-        is_over = self._calls % CALLS_PER_CLOCK_CHECK == 0 and time.process_time() > self._until_s
-        if is_over or len(self.changes) >= CHANGES_MAX:
+        is_out_of_time = self._calls % CALLS_PER_CLOCK_CHECK == 0 and time.process_time() > self._deadline_s
+        if is_out_of_time or len(self.changes) >= CHANGES_MAX:
             self.is_complete = False
             sys.settrace(None)
             return None
-        before = frame.f_lineno
-        if before == code.co_firstlineno:
-            for slot in [slot for slot in self._held if slot[0] == id(frame)]:
-                del self._held[slot]  # of a frame that was here before
+        last_line = frame.f_lineno
+        if last_line == code.co_firstlineno:
+            for slot in [slot for slot in self._last_values if slot[0] == id(frame)]:
+                del self._last_values[slot]  # left by an earlier frame with the same id
                 self._seen_texts.pop(slot, None)
 
         def line(frame: types.FrameType, _event: str, _arg: Any) -> Any:
-            nonlocal before
-            for names in lines.get(before, ()):
-                self._inspect(frame, names, before)
-            before = frame.f_lineno
+            """Inspect the variables of the line that has just finished."""
+            nonlocal last_line
+            for names in lines.get(last_line, ()):
+                self._inspect(frame, names, last_line)
+            last_line = frame.f_lineno
             return line
 
         return line
 
-    def _lines(self, code: types.CodeType) -> Mapping[int, list[Names]] | None:
-        """Return the lines of a function that name a watched variable."""
+    def _watched_lines(self, code: types.CodeType) -> Mapping[int, list[Names]] | None:
+        """Return the watched expressions on each line of a function, or None if it has none."""
         if not is_user_file(code.co_filename):
             return None
         watched = {*self._watched.everywhere, *self._watched.here}
         if watched.isdisjoint((*code.co_names, *code.co_varnames, *code.co_freevars, *code.co_cellvars)):
             return None  # avoids parsing the source
-        found = {}
+        by_line = {}
         for number in {number for _, _, number in code.co_lines() if number}:
-            if here := [names for names in _names_in_line(code.co_filename, number) if names[-1] in watched]:
-                found[number] = here
-        return found or None
+            if expressions := [
+                names for names in _names_in_line(code.co_filename, number) if names[-1] in watched
+            ]:
+                by_line[number] = expressions
+        return by_line or None
 
     # -- values -----------------------------------------------------------------------------------------------
 
     def _inspect(self, frame: types.FrameType, names: Names, line: int) -> None:
-        owner, value = _value(frame, names)
+        """Evaluate a dotted expression, and record a `Change` if it is watched and its text has changed."""
+        owner, value = _evaluate(frame, names)
         if (
             value is NOTHING
             or callable(value)
@@ -184,13 +190,13 @@ class VariableRecorder:
         if not self._is_watched(names[-1], code, value):
             return
         text = shown(value)
-        can_change = not isinstance(value, _PLAIN)
-        object_before, text_before = self._held.get(slot, (0, None))
+        can_change = not isinstance(value, _IMMUTABLE)
+        object_before, text_before = self._last_values.get(slot, (0, None))
         is_same = object_before == id(value) or text_before is None
-        previous_text = self._texts.get(id(value)) if can_change and is_same else text_before
-        self._held[slot] = id(value), text
+        previous_text = self._object_texts.get(id(value)) if can_change and is_same else text_before
+        self._last_values[slot] = id(value), text
         if can_change:
-            self._texts[id(value)] = text
+            self._object_texts[id(value)] = text
         if text == previous_text or self._is_repeat(slot, names[-1], text):
             return
         if len(self.changes) >= CHANGES_MAX:
@@ -212,6 +218,7 @@ class VariableRecorder:
         return is_old
 
     def _is_watched(self, name: str, code: types.CodeType, value: Any) -> bool:
+        """Whether a name is watched everywhere or in this function, or refers to a mutable object already recorded."""
         watched = self._watched
         if name in watched.everywhere:
             return True
@@ -219,23 +226,24 @@ class VariableRecorder:
             first, last = _function_around(watched.path, watched.line)
             if first <= code.co_firstlineno <= last:
                 return True
-        return not isinstance(value, _PLAIN) and id(value) in self._texts
+        return not isinstance(value, _IMMUTABLE) and id(value) in self._object_texts
 
     def _label(self) -> _Label:
+        """Return the label of the running task."""
         try:
             task = asyncio.current_task()
         except RuntimeError:  # a thread
             task = None
         if task is None:
-            return self._outside
+            return self._no_label
         if task not in self._labels:
             name = getattr(task.get_coro(), "__qualname__", "task").rpartition("<locals>.")[2]
-            self._labels[task] = _Label(name, self._count) if name != TEST_TASK else self._outside
+            self._labels[task] = _Label(name, self._task_counts) if name != TEST_TASK else self._no_label
         return self._labels[task]
 
 
 @functools.lru_cache(maxsize=1000)
-def _tree(path: str) -> ast.Module:
+def _parse_file(path: str) -> ast.Module:
     try:
         return ast.parse("".join(linecache.getlines(path)))
     except (SyntaxError, ValueError):  # the file was changed meanwhile
@@ -244,20 +252,22 @@ def _tree(path: str) -> ast.Module:
 
 @functools.lru_cache(maxsize=1000)
 def _names_in_line(path: str, line: int) -> Sequence[Names]:
-    """Return the dotted expressions of a source line; `a.b.c` is three names."""
-    found: dict[Names, None] = {}
-    for statement in _statements_around(_tree(path), line):
-        own = [
+    """Return the dotted expressions in the statement at a source line; `a.b.c` gives `a.b.c`, `a.b` and `a`."""
+    expressions: dict[Names, None] = {}
+    for statement in _statements_around(_parse_file(path), line):
+        header = [
             child
             for child in ast.iter_child_nodes(statement)
             if not isinstance(child, (ast.stmt, ast.excepthandler, ast.match_case))
         ]
-        ends = [end for child in own if (end := getattr(child, "end_lineno", None)) is not None]
+        ends = [end for child in header if (end := getattr(child, "end_lineno", None)) is not None]
         if line <= max(ends, default=statement.lineno):
-            found.update(
-                dict.fromkeys(one for child in own for node in ast.walk(child) if (one := _dotted(node)))
+            expressions.update(
+                dict.fromkeys(
+                    names for child in header for node in ast.walk(child) if (names := _dotted(node))
+                )
             )
-    return tuple(found)
+    return tuple(expressions)
 
 
 def _statements_around(node: ast.AST, line: int) -> Iterator[ast.stmt]:
@@ -270,22 +280,23 @@ def _statements_around(node: ast.AST, line: int) -> Iterator[ast.stmt]:
 
 
 def _dotted(node: ast.AST) -> Names:
+    """Return the parts of a name or a chain of attributes; an empty tuple for any other node."""
     if isinstance(node, ast.Name):
         return (node.id,)
     if isinstance(node, ast.arg):
         return (node.arg,)
     if isinstance(node, ast.Attribute):
-        before = _dotted(node.value)
-        return (*before, node.attr) if before else ()
+        prefix = _dotted(node.value)
+        return (*prefix, node.attr) if prefix else ()
     return ()
 
 
 @functools.lru_cache(maxsize=1000)
 def _function_around(path: str, line: int) -> tuple[int, int]:
     """Return the first and last line of the outermost function that contains a line."""
-    for node in ast.walk(_tree(path)):
+    for node in ast.walk(_parse_file(path)):
         if isinstance(node, (ast.FunctionDef, ast.AsyncFunctionDef)):
-            first = min([node.lineno, *(one.lineno for one in node.decorator_list)])
+            first = min([node.lineno, *(decorator.lineno for decorator in node.decorator_list)])
             if first <= line <= (node.end_lineno or line):
                 return first, node.end_lineno or line
     return 0, 0
@@ -295,7 +306,7 @@ def _is_simulator_object(value: Any) -> bool:
     return type(value).__module__.startswith("splitbrain.")
 
 
-def _value(frame: types.FrameType, names: Names) -> tuple[Any, Any]:
+def _evaluate(frame: types.FrameType, names: Names) -> tuple[Any, Any]:
     """Evaluate a dotted expression; return the object before its last dot, and the value."""
     values = frame.f_locals
     value = values[names[0]] if names[0] in values else frame.f_globals.get(names[0], NOTHING)
@@ -309,13 +320,13 @@ def _value(frame: types.FrameType, names: Names) -> tuple[Any, Any]:
 
 def attribute(owner: Any, name: str) -> Any:
     """Return an attribute, or `NOTHING`. Properties are not called, since they could have side effects."""
-    found = inspect.getattr_static(owner, name, NOTHING)
-    if isinstance(found, types.MemberDescriptorType):  # of `__slots__`
+    value = inspect.getattr_static(owner, name, NOTHING)
+    if isinstance(value, types.MemberDescriptorType):  # of `__slots__`
         try:
-            return found.__get__(owner, type(owner))
+            return value.__get__(owner, type(owner))
         except AttributeError:
             return NOTHING
-    return NOTHING if hasattr(type(found), "__get__") else found
+    return NOTHING if hasattr(type(value), "__get__") else value
 
 
 class _BoundedRepr(reprlib.Repr):
@@ -336,7 +347,7 @@ class _BoundedRepr(reprlib.Repr):
 
 def shown(value: Any) -> str:
     """Format a value deterministically."""
-    text = _ADDRESS.sub("", mask(_text.repr(value)))
+    text = _ADDRESS.sub("", mask(_bounded_repr.repr(value)))
     is_short = not isinstance(value, (list, dict, set)) or len(value) <= ITEMS_MAX
     return text if is_short else f"{len(value)} items: {text}"
 
@@ -346,7 +357,7 @@ def cut(text: str) -> str:
     return text if len(text) <= VALUE_MAX else f"{text[:VALUE_MAX]}..."
 
 
-_text = _BoundedRepr()
+_bounded_repr = _BoundedRepr()
 
 
 class Location(NamedTuple):
@@ -391,9 +402,12 @@ def current_location() -> Location:
 def location_of_function(function: types.FunctionType) -> Location:
     """Return where a condition is defined."""
     path, number = function.__code__.co_filename, function.__code__.co_firstlineno
-    names = _names_in_line(path, number)
+    expressions = _names_in_line(path, number)
     watched = WatchList(
-        [one[-1] for one in names if len(one) > 1], [one[0] for one in names if len(one) == 1], path, number
+        [parts[-1] for parts in expressions if len(parts) > 1],
+        [parts[0] for parts in expressions if len(parts) == 1],
+        path,
+        number,
     )
     return Location(
         (f"{_relative(path)}:{number}", f"    {linecache.getline(path, number).strip()}"), watched
@@ -408,11 +422,11 @@ def _relative(path: str) -> str:
 
 
 def _values_in(frame: types.FrameType, line: int) -> Iterator[tuple[str, Any]]:
-    """Yield the variables and attributes that a line names, with their values."""
+    """Yield the name and value of each local variable or attribute on a line; of `a` and `a.b`, only the longer."""
     values = {}
     for names in _names_in_line(frame.f_code.co_filename, line):
         if names[0] in frame.f_locals:
-            _, value = _value(frame, names)
+            _, value = _evaluate(frame, names)
             if value is not NOTHING and not callable(value) and not isinstance(value, types.ModuleType):
                 values[names] = value
     for names, value in values.items():
