@@ -1,1 +1,1 @@
-"""For test suites of users: Hypothesis strategies."""
+"""Support for users' test suites: the `simulate` decorator, its pytest plugin, fake services, Hypothesis strategies."""

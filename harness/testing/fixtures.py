@@ -24,7 +24,7 @@ from splitbrain.harness.sim.isolation.import_effects import not_from_imports
 
 
 class _Pending:
-    """A fixture that has been requested, and will run in the world."""
+    """A placeholder for a fixture that pytest has requested, and that will run later in the simulated world."""
 
     def __init__(self, name: str, function: Callable[..., Any], arguments: dict[str, Any]) -> None:
         self.name, self.function, self.arguments = name, function, arguments
@@ -41,34 +41,36 @@ class PytestFixtures(Fixtures):
     """The fixtures of one test item.
 
     Attributes:
-        functions: those of all its fixtures, so that the simulator finds the packages that they use.
+        functions: the functions of all its fixtures, so that the simulator finds the packages that they use.
         is_setting_up: whether pytest is now running fixtures for a run.
     """
 
     def __init__(self, item: Any) -> None:
         self._item = item
         self._definitions = {
-            name: found[-1] for name, found in item._fixtureinfo.name2fixturedefs.items() if found
+            name: definitions[-1]
+            for name, definitions in item._fixtureinfo.name2fixturedefs.items()
+            if definitions
         }
         self.functions = [definition.func for definition in self._definitions.values()]
         self.is_setting_up = False
         self._pending: list[_Pending] = []
         self._stash: dict[Any, Any] = {}
-        self._fresh_names = {name for name in item.fixturenames if self._scope_of(name) == "function"}
+        self._function_scoped = {name for name in item.fixturenames if self._scope_of(name) == "function"}
 
     def _scope_of(self, name: str) -> str:
         return self._definitions[name].scope if name in self._definitions else "function"
 
     def set_up_wider_scopes(self) -> None:
-        """Stand in for the item's `setup`; the test is called with placeholders for the other fixtures."""
+        """Replace the item's `setup`: set up the fixtures of wider scopes, and pass None for the others."""
         item = self._item
         if self.is_setting_up:
             item._request._fillfixtures()
             return
-        wider = [name for name in item.fixturenames if name not in self._fresh_names]
+        wider = [name for name in item.fixturenames if name not in self._function_scoped]
         item.funcargs.update((name, item._request.getfixturevalue(name)) for name in wider)
         self.shared = not_from_imports(item.funcargs[name] for name in wider)
-        item.funcargs.update(dict.fromkeys(self._fresh_names))
+        item.funcargs.update(dict.fromkeys(self._function_scoped))
 
     def set_up(self) -> None:
         """Have pytest set up the item again, with a new request."""
@@ -94,9 +96,8 @@ class PytestFixtures(Fixtures):
         try:
             item.session._setupstate.teardown_exact(item.parent)
         finally:
-            item.stash._storage.update(
-                self._stash
-            )  # `tmp_path` removes an entry that its next teardown needs
+            # The teardown of `tmp_path` removes a stash entry that its next teardown needs.
+            item.stash._storage.update(self._stash)
 
     def arguments(
         self, args: tuple[Any, ...], kwargs: dict[str, Any]
@@ -105,7 +106,7 @@ class PytestFixtures(Fixtures):
         item = self._item
         if args and item.instance is not None and type(args[0]) is type(item.instance):
             args = (item.instance, *args[1:])
-        fresh = {name: _resolved(item.funcargs[name]) for name in self._fresh_names & kwargs.keys()}
+        fresh = {name: _resolved(item.funcargs[name]) for name in self._function_scoped & kwargs.keys()}
         return args, kwargs | fresh
 
     def postpone(self, definition: Any, request: Any) -> Any:
@@ -136,11 +137,12 @@ class PytestFixtures(Fixtures):
 
 
 async def _set_up(pending: _Pending, stack: contextlib.AsyncExitStack[Any]) -> None:
+    """Run a postponed fixture, store its value, and push its teardown onto the stack."""
     result = pending.function(**{name: _resolved(value) for name, value in pending.arguments.items()})
     is_async = inspect.isasyncgenfunction(pending.function)
 
     async def finish(kind: Any, *_error: Any) -> None:
-        if kind is not GeneratorExit:  # which means that the world has ended
+        if kind is not GeneratorExit:  # `GeneratorExit` means that the world has ended
             _ = await anext(result, None) if is_async else next(result, None)
 
     if is_async or inspect.isgeneratorfunction(pending.function):
@@ -155,4 +157,5 @@ def _is_async(function: Any) -> bool:
 
 
 def _resolved(value: Any) -> Any:
+    """Return the fixture value behind a placeholder; any other value is returned as it is."""
     return _resolved(value.value) if isinstance(value, _Pending) else value

@@ -1,10 +1,13 @@
-"""pytest's side of `splitbrain.simulate`: options, fixtures, the file of seeds that failed, the story in the report.
+"""The pytest plugin for `splitbrain.simulate`.
+
+It adds the command-line options, sets up fixtures for each run, saves failing seeds in a file so that they run first
+next time, and adds the timeline of a failure to pytest's report.
 
 Rules of this module
-    1. pytest loads it wherever splitbrain is installed. It imports nothing but pytest until a simulated test runs, and
+    1. pytest loads it wherever splitbrain is installed. So it imports almost nothing until a simulated test runs, and
        uses no hook that an old pytest lacks.
-    2. The file of seeds belongs to the user: a line that cannot be read is a warning, and a file that cannot be written
-       changes no test's outcome.
+    2. The seeds file belongs to the user: a malformed line is a warning, and an unwritable file changes no test's
+       outcome.
 """
 
 from __future__ import annotations
@@ -27,12 +30,12 @@ SEEDS_FILE = "splitbrain-seeds.txt"
 HEADER = (
     "# Seeds that failed, with their tests. pytest runs them first; keep this file under version control.\n"
 )
-QUIET_S = 2.0  # before there is a line of progress
-FIRST_MAX = 50  # saved seeds of one test, the latest
+PROGRESS_DELAY_S = 2.0  # how long a test runs before its progress is shown
+SAVED_SEEDS_MAX = 50  # how many of a test's saved seeds are run, the latest first
 
 
 def pytest_addoption(parser: Any) -> None:
-    """The options."""
+    """Add the `--splitbrain-*` options."""
     group = parser.getgroup("splitbrain", "tests in splitbrain's simulator")
     group.addoption(
         "--splitbrain-seed", type=int, metavar="N", help="run only this seed, and show its output"
@@ -45,16 +48,16 @@ def pytest_addoption(parser: Any) -> None:
 
 
 def pytest_configure(config: Any) -> None:
-    """Refuse what makes no sense before any test runs."""
-    for name, least in (("seed", 0), ("seeds", 1)):
+    """Reject invalid option values before any test runs."""
+    for name, minimum in (("seed", 0), ("seeds", 1)):
         value = config.getoption(f"--splitbrain-{name}")
-        if value is not None and value < least:
-            raise pytest.UsageError(f"--splitbrain-{name} is {value}; give a number from {least} on")
+        if value is not None and value < minimum:
+            raise pytest.UsageError(f"--splitbrain-{name} is {value}; give a number from {minimum} on")
 
 
 @pytest.hookimpl(tryfirst=True)  # type: ignore[untyped-decorator, unused-ignore]
 def pytest_runtest_setup(item: Any) -> None:
-    """Leave the function-scoped fixtures of a simulated test to its runs."""
+    """Defer the function-scoped fixtures of a simulated test, so that each run sets them up again."""
     declaration: Any = getattr(getattr(item, "function", None), "declaration", None)
     is_simulated = (
         type(declaration).__module__.startswith("splitbrain.") and "system" not in declaration.settings
@@ -75,68 +78,69 @@ def pytest_fixture_setup(fixturedef: Any, request: Any) -> Any:
 
 @pytest.hookimpl(hookwrapper=True)  # type: ignore[untyped-decorator, unused-ignore]
 def pytest_runtest_call(item: Any) -> Iterator[None]:
-    """Tell the test which seeds to run."""
+    """Pass pytest's options and the saved seeds to a simulated test, and report the seed that fails."""
     if not hasattr(getattr(item, "obj", None), "scenario"):
         yield
         return
     from splitbrain.harness.testing.simulate import Session, session  # noqa: PLC0415 - see rule 1
 
-    asked = Session(
+    test_session = Session(
         seed=item.config.getoption("--splitbrain-seed"),
         seeds=item.config.getoption("--splitbrain-seeds"),
-        first=_saved(item),
+        first=_load_seeds(item),
         fixtures=getattr(item, "splitbrain_fixtures", None),
         store=Path(str(item.config.rootdir)) / "store",
         on_progress=_Progress(item).show,
         make_error=lambda message: pytest.fail.Exception(message, pytrace=False),
         watch=tuple(name.rpartition(".")[2] for name in item.config.getoption("--splitbrain-watch")),
     )
-    token = session.set(asked)
+    token = session.set(test_session)
     try:
         yield
     finally:
         session.reset(token)
-    if asked.failed is not None:
-        _report(item, asked, asked.failed)
+    if test_session.failed is not None:
+        _report(item, test_session, test_session.failed)
 
 
 class _Progress:
-    """A line on the terminal for a test that takes long: how many seeds have run."""
+    """A progress line on the terminal that counts the seeds of a slow test."""
 
     def __init__(self, item: Any) -> None:
         self._name = item.name
         reporter = item.config.pluginmanager.getplugin("terminalreporter")  # None in workers of xdist
-        is_seen = reporter is not None and reporter.isatty
-        self._writer = item.config.get_terminal_writer() if is_seen else None
+        is_terminal = reporter is not None and reporter.isatty
+        self._writer = item.config.get_terminal_writer() if is_terminal else None
         self._capture = item.config.pluginmanager.getplugin("capturemanager")
-        self._next_s = time.monotonic() + QUIET_S
+        self._next_s = time.monotonic() + PROGRESS_DELAY_S
 
-    def show(self, done: int, of: int) -> None:
-        """Show it, at most twice a second."""
+    def show(self, done: int, total: int) -> None:
+        """Update the line, at most twice a second."""
         if self._writer is None or time.monotonic() < self._next_s:
             return
         self._next_s = time.monotonic() + 0.5
         with self._capture.global_and_fixture_disabled() if self._capture else contextlib.nullcontext():
-            self._writer.write(f"\r{self._name}: {done} of {of} seeds\x1b[K\r", flush=True)
+            self._writer.write(f"\r{self._name}: {done} of {total} seeds\x1b[K\r", flush=True)
 
 
-def _report(item: Any, asked: Session, failed: int) -> None:
-    item.user_properties.append(("splitbrain_seed", failed))
-    again = f"to rerun this seed: pytest '{item.nodeid}' --splitbrain-seed={failed}"
+def _report(item: Any, test_session: Session, seed: int) -> None:
+    """Add the failing seed and its timeline to pytest's report, and save the seed if it is new."""
+    item.user_properties.append(("splitbrain_seed", seed))
+    rerun_hint = f"to rerun this seed: pytest '{item.nodeid}' --splitbrain-seed={seed}"
     item.add_report_section(
-        "call", "splitbrain", disarmed("\n".join([f"seed {failed}", *(asked.story or ()), again]))
+        "call", "splitbrain", disarmed("\n".join([f"seed {seed}", *(test_session.story or ()), rerun_hint]))
     )
-    if failed not in asked.first and asked.seed is None:
-        _save(item, failed)
+    if seed not in test_session.first and test_session.seed is None:
+        _save_seed(item, seed)
 
 
-def _file(item: Any) -> Path:
+def _seeds_path(item: Any) -> Path:
     return Path(str(item.config.rootdir)) / SEEDS_FILE
 
 
-def _saved(item: Any) -> tuple[int, ...]:
-    """The seeds of this test, the latest first."""
-    path = _file(item)
+def _load_seeds(item: Any) -> tuple[int, ...]:
+    """Return the saved seeds of this test, the latest first."""
+    path = _seeds_path(item)
     try:
         text = path.read_text("utf-8-sig")
     except FileNotFoundError:
@@ -144,7 +148,7 @@ def _saved(item: Any) -> tuple[int, ...]:
     except (OSError, ValueError) as error:
         warnings.warn(f"{path}: cannot be read ({error}); saved seeds are not run", stacklevel=1)
         return ()
-    found = []
+    seeds = []
     for number, line in enumerate(text.splitlines(), 1):
         seed, _, test = line.strip().partition(" ")
         if not seed or seed.startswith("#"):
@@ -155,14 +159,14 @@ def _saved(item: Any) -> tuple[int, ...]:
                 stacklevel=1,
             )
         elif test.strip() == item.nodeid:
-            found.append(int(seed))
-    return tuple(dict.fromkeys(reversed(found)))[:FIRST_MAX]
+            seeds.append(int(seed))
+    return tuple(dict.fromkeys(reversed(seeds)))[:SAVED_SEEDS_MAX]
 
 
-def _save(item: Any, seed: int) -> None:
-    path = _file(item)
+def _save_seed(item: Any, seed: int) -> None:
+    path = _seeds_path(item)
     try:
-        with path.open("a", encoding="utf-8") as file:  # workers of xdist write whole lines at the end
+        with path.open("a", encoding="utf-8") as file:  # appending whole lines is safe for xdist workers
             file.write(("" if file.tell() else HEADER) + f"{seed} {item.nodeid}\n")
     except OSError as error:
         warnings.warn(f"{path}: cannot be written ({error}); seed {seed} is not saved", stacklevel=1)

@@ -1,7 +1,8 @@
-"""`splitbrain.simulate`: an async test that runs once for each seed.
+"""`splitbrain.simulate`: a decorator that runs an async test once for each seed.
 
-The decorated test is a plain function, so pytest needs no event loop and no other plugin for it. It runs a campaign,
-and turns its verdict into an exception: the test's own if there is one, from the shrunk run, with that run's timeline.
+The decorated test is a plain function, so pytest needs no event loop and no other plugin for it. It runs a campaign (a
+loop over seeds with one verdict), and turns a failure into an exception. That is the test's own exception from the
+shrunk run if there is one, and it comes with that run's timeline.
 
 `harness.testing.plugin` passes the seeds to run through `session`, and takes the timeline for its report. Without the
 plugin, as under unittest, the timeline is a note of the exception.
@@ -40,8 +41,8 @@ if TYPE_CHECKING:
     from splitbrain.harness.systems.contract import System
     from splitbrain.harness.testing.fixtures import PytestFixtures
 
-SEEDS = 100
-SEARCH_S = 60.0  # of CPU time
+SEEDS = 100  # the default number of seeds
+SEARCH_S = 60.0  # the CPU time that a schedule search may take
 
 AsyncTest = Callable[..., Coroutine[Any, Any, Any]]
 
@@ -130,6 +131,7 @@ def simulate(
 
 
 def _with_system(system: type[System] | str, settings: dict[str, Any]) -> dict[str, Any]:
+    """Add the system's name or import spec to the settings, and leave out `cas` operations if its class has none."""
     if isinstance(system, str):
         return {**settings, "system": system}
     if not hasattr(system, "cas") and "workload" not in settings:
@@ -138,36 +140,37 @@ def _with_system(system: type[System] | str, settings: dict[str, Any]) -> dict[s
 
 
 def _decorate(test: AsyncTest, *, seeds: int, settings: Mapping[str, Any]) -> Callable[..., None]:
+    """Wrap an async test in a plain function that runs its seeds and raises the failure."""
     if not inspect.iscoroutinefunction(test):
         raise ConfigError(f"splitbrain.simulate: {test!r} is not an async function; write `async def`")
     signature = inspect.signature(test)
     if "sim" not in signature.parameters:
         raise ConfigError(f"splitbrain.simulate: {test.__name__} has no argument `sim`; add it")
-    others = [parameter for name, parameter in signature.parameters.items() if name != "sim"]
+    other_parameters = [parameter for name, parameter in signature.parameters.items() if name != "sim"]
     remember_imports(test.__module__)
 
     @functools.wraps(test)
     def run_test(*args: Any, **kwargs: Any) -> None:
         __tracebackhide__ = True
-        if asyncio._get_running_loop() is not None:  # noqa: SLF001 - asyncio offers no question that does not raise
+        if asyncio._get_running_loop() is not None:  # noqa: SLF001 - the public function raises if there is none
             raise ConfigError(
                 f"{test.__name__} runs its own event loop, but was called inside a running one; call it from a "
                 "plain function"
             )
         scenario = _TestCall(test, args, kwargs, (session.get() or Session()).fixtures)
         try:
-            config = _configure(test, settings, has_arguments=bool(others))
+            config = _configure(test, settings, has_arguments=bool(other_parameters))
             error = (_run_scenario if config.is_scenario else _run_on_cluster)(scenario, config, seeds)
         except Interrupted as interrupted:
             raise KeyboardInterrupt(str(interrupted)) from None
-        except SplitbrainError as rejected:  # the message says it all
-            error = _error(str(rejected)) if session.get() is not None else rejected.with_traceback(None)
+        except SplitbrainError as rejected:  # its message needs no traceback
+            error = _make_error(str(rejected)) if session.get() is not None else rejected.with_traceback(None)
         if error is not None:
-            __tracebackhide__ = error.__traceback__ is not None  # pytest remarks on it where no frame is left
+            __tracebackhide__ = error.__traceback__ is not None  # pytest complains if all frames are hidden
             raise error from None
 
     vars(run_test).update(
-        __signature__=signature.replace(parameters=others),  # what pytest looks at
+        __signature__=signature.replace(parameters=other_parameters),  # without `sim`, which is no fixture
         scenario=test,
         declaration=Declaration(test, seeds, settings),  # for the commands that take FILE.py:TEST
     )
@@ -175,6 +178,7 @@ def _decorate(test: AsyncTest, *, seeds: int, settings: Mapping[str, Any]) -> Ca
 
 
 def _configure(test: AsyncTest, settings: Mapping[str, Any], *, has_arguments: bool) -> Config:
+    """Build the test's configuration; for a test with a `system`, fit it to that system."""
     config, explicit = configure(
         f"{Path(inspect.unwrap(test).__code__.co_filename).absolute()}:{test.__qualname__}", settings
     )
@@ -215,52 +219,61 @@ class _TestCall:
 
 def _run_campaign(config: Config, seeds: int, work: Work) -> Campaign:
     """Run the seeds that failed before, then the others, until one fails."""
-    asked = session.get() or Session()
+    test_session = session.get() or Session()
     order = (
-        [asked.seed]
-        if asked.seed is not None
-        else [*dict.fromkeys([*asked.first, *range(asked.seeds or seeds)])]
+        [test_session.seed]
+        if test_session.seed is not None
+        else [*dict.fromkeys([*test_session.first, *range(test_session.seeds or seeds)])]
     )
     campaign = Campaign(
-        Task(config, 0, keep=False), ("faults",), is_single_run=asked.seed is not None, stops_at_failure=True
+        Task(config, 0, keep=False),
+        ("faults",),
+        is_single_run=test_session.seed is not None,
+        stops_at_failure=True,
     )
     for _ in campaign.run(order, work=work):
-        asked.on_progress(campaign.tally.seeds, len(order))
+        test_session.on_progress(campaign.tally.seeds, len(order))
     return campaign
 
 
 @Tripwire.sweeping()
 def _run_scenario(scenario: Any, config: Config, seeds: int) -> BaseException | None:
-    asked = session.get() or Session()
+    """Run the seeds in the simulator, and shrink and store the first failure. Return the exception to raise, if any."""
+    test_session = session.get() or Session()
     subject = ScenarioSubject(scenario)
-    subject.watch = asked.watch
-    subject.shows_output = subject.is_debugged = asked.seed is not None
+    subject.watch = test_session.watch
+    subject.shows_output = subject.is_debugged = test_session.seed is not None
     campaign = _run_campaign(config, seeds, subject.run)
-    ran = subject.last
-    if ran is None or not campaign.tally.has_failure:
-        for note in ran.notes if ran is not None else ():
+    result = subject.last
+    if result is None or not campaign.tally.has_failure:
+        for note in result.notes if result is not None else ():
             if note.endswith(blind_assertions.REMEDY):
                 warnings.warn(note, stacklevel=1)
         return _error_of_gaps(campaign)
-    if is_pytest_outcome(ran.error):
-        return ran.error
+    if is_pytest_outcome(result.error):
+        return result.error
     config = campaign.task.config
-    failure = subject.explain(config, ran, shrink_s=SHRINK_S)
+    failure = subject.explain(config, result, shrink_s=SHRINK_S)
     lines = [*failure.story, *filter(None, [failure.note]), *failure.ran.notes]
     if failure.ran.crashed_at_us is not None:  # the traceback does not name the node
         lines = [*failure.ran.lines, *lines]
-    if asked.store is not None:
+    if test_session.store is not None:
         try:
-            lines.append(f"stored in {subject.store(replace(config, store=str(asked.store)), failure)}")
+            lines.append(
+                f"stored in {subject.store(replace(config, store=str(test_session.store)), failure)}"
+            )
         except SetupError as error:
             lines.append(f"the run is not stored: {error}")
-    raised = failure.ran.error
-    if raised is None or (failure.ran.crashed_at_us is not None and not isinstance(raised, Exception)):
-        raised = _error("\n".join([*failure.ran.lines, *failure.place]))
-    return _explained(raised, ran.seed, lines)
+    test_error = failure.ran.error
+    if test_error is None or (
+        failure.ran.crashed_at_us is not None and not isinstance(test_error, Exception)
+    ):
+        test_error = _make_error("\n".join([*failure.ran.lines, *failure.place]))
+    return _attach_report(test_error, result.seed, lines)
 
 
 def _run_on_cluster(scenario: Any, config: Config, seeds: int) -> BaseException | None:
+    """Run and store the seeds of a test with a `system`. Return the exception to raise, if any."""
     from splitbrain.harness.record import store  # noqa: PLC0415 - slow to load
     from splitbrain.harness.run.progress import QuietProgress  # noqa: PLC0415
     from splitbrain.harness.subjects.cluster import summarize  # noqa: PLC0415
@@ -284,45 +297,49 @@ def _run_on_cluster(scenario: Any, config: Config, seeds: int) -> BaseException 
     if is_pytest_outcome(subject.error):
         return subject.error
     result = campaign.tally.failures()[0].first
-    return _explained(subject.error or _error(f"{result.valid}: {result.reason}"), result.seed, report)
+    return _attach_report(
+        subject.error or _make_error(f"{result.valid}: {result.reason}"), result.seed, report
+    )
 
 
 def _error_of_gaps(campaign: Campaign) -> BaseException | None:
-    """Return the error of a campaign in which no seed failed; None if it passed."""
+    """Return the error for a campaign that has no failing seed but is inconclusive; None if it passed."""
     tally = campaign.tally
     if tally.valid == "valid":
         return None
-    return _error("\n".join([*(group.first.reason for group in tally.failures()), *tally.gaps()]))
+    return _make_error("\n".join([*(group.first.reason for group in tally.failures()), *tally.gaps()]))
 
 
-def _error(message: str) -> BaseException:
+def _make_error(message: str) -> BaseException:
     """Return the exception for a test that raised none itself."""
     return (session.get() or Session()).make_error(message)
 
 
-def _explained(error: BaseException, seed: int, lines: list[str]) -> BaseException:
+def _attach_report(error: BaseException, seed: int, lines: list[str]) -> BaseException:
     """Cut an exception's traceback down to the user's frames, and attach the lines to the report or as a note."""
-    asked, first = session.get(), _own_frames(error)
-    if first is not None:
-        error = error.with_traceback(first)
-    elif isinstance(error, SplitbrainError):  # as of a deadlock, whose message names the lines that wait
-        error = asked.make_error(str(error)) if asked is not None else error.with_traceback(None)
-    if asked is not None:
-        asked.failed, asked.story = seed, lines
+    test_session, user_traceback = session.get(), _user_traceback(error)
+    if user_traceback is not None:
+        error = error.with_traceback(user_traceback)
+    elif isinstance(error, SplitbrainError):  # such as a deadlock, whose message names the waiting lines
+        error = (
+            test_session.make_error(str(error)) if test_session is not None else error.with_traceback(None)
+        )
+    if test_session is not None:
+        test_session.failed, test_session.story = seed, lines
     else:
         error.add_note("\n".join([f"seed {seed}", *lines]))
     return error
 
 
-def _own_frames(error: BaseException) -> TracebackType | None:
-    """The traceback from the first line of the user on, and not further than into a function of ours."""
-    step = error.__traceback__
-    while step is not None and not is_user_file(step.tb_frame.f_code.co_filename):
-        step = step.tb_next
-    last = step
+def _user_traceback(error: BaseException) -> TracebackType | None:
+    """Return the traceback from the first frame of user code, cut off where it enters splitbrain again."""
+    first = error.__traceback__
+    while first is not None and not is_user_file(first.tb_frame.f_code.co_filename):
+        first = first.tb_next
+    last = first
     while last is not None and last.tb_next is not None:
         if str(last.tb_next.tb_frame.f_globals.get("__name__")).startswith("splitbrain."):
-            last.tb_next = None  # as `sim.eventually`, whose message says it all
+            last.tb_next = None  # such as `sim.eventually`, whose message is enough
             break
         last = last.tb_next
-    return step
+    return first

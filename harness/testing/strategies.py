@@ -1,10 +1,10 @@
-"""Hypothesis strategies for whoever tests with splitbrain, and for its own tests. Needs `pip install hypothesis`.
+"""Hypothesis strategies for faults, plans and histories. Needs `pip install hypothesis`.
 
     faults(nodes)            one fault, of any kind that a cluster of these nodes allows
     fault_plans(nodes)       fault events in order of time
     plans()                  whole plans, small enough to run in some milliseconds
     valid_histories()        register histories that are linearizable by construction, with unknown outcomes in them
-    broken_histories()       the same with one answer that no order of operations can explain
+    broken_histories()       the same with one response that no order of operations can explain
 
 >>> from splitbrain.checkers import check_linearizable
 >>> from hypothesis import Phase, find, settings
@@ -21,12 +21,12 @@ A user's own test, in a few lines (`harness.shrink.attempt` runs a plan in memor
 Hypothesis runs it, shrinks a failing plan, and stores it in its database, from where it is tried first the next time.
 
 Theory of operation
-    Everything is drawn piece by piece and not from a seed of ours, because Hypothesis can only shrink what it has
-    drawn. What it takes for simplest comes first: no fault, no operation, the first variant, time 0.
+    Values are drawn piece by piece instead of from one seed, because Hypothesis can only shrink the choices that it has
+    made. The simplest choices give no fault, no operation, the first variant of a fault, and time 0.
 
-    A valid history is drawn as a run of an atomic register: at each step one process is chosen, and it calls, or takes
-    effect, or returns. So every operation takes effect once between its call and its return, which is what
-    linearizable means. An operation whose outcome is unknown may have taken effect or not.
+    A valid history is drawn as an execution of an atomic register. Each step picks one process, whose operation is
+    invoked, takes effect or returns. So every operation takes effect once between its invocation and its response,
+    which is the definition of linearizability. An operation with an unknown outcome may or may not have taken effect.
 """
 
 from __future__ import annotations
@@ -50,35 +50,36 @@ from splitbrain.nemesis.plan.kinds import FAULTS, kind
 from splitbrain.nemesis.plan.schedule import FaultEvent, with_shared_victims
 from splitbrain.nemesis.plan.trigger import Trigger
 
-STEPS_MAX = 60
-FAULTS_MAX = 6
-OPS_MAX = 40
-VARIANTS_MAX = 30
+STEPS_MAX = 60  # of the execution that produces a history
+FAULTS_MAX = 6  # in a plan
+OPS_MAX = 40  # in a plan
+VARIANTS_MAX = 30  # of each kind of fault
 SEEDS_MAX = 2**16
-PROCESSES_MAX = 4
+PROCESSES_MAX = 4  # concurrent processes in a history
 KEYS = ("a", "b")
-VALUES = 3
+VALUES = 3  # the values that are written are 0 to `VALUES - 1`
 NEVER_WRITTEN = 99
-READER = 10_000  # a process that no other operation has
-STEP_NS = 1_000
+READER = 10_000  # a process number that no other operation has
+STEP_NS = 1_000  # between two events of a history
 
 
 def faults(nodes: Sequence[str], *, kinds: Sequence[str] | None = None) -> st.SearchStrategy[Fault]:
     """Return a strategy for one fault on some of `nodes`. It shrinks toward the first variant of each kind."""
     return st.builds(
         _variant,
-        st.sampled_from(_possible(nodes, kinds)),
+        st.sampled_from(_possible_kinds(nodes, kinds)),
         st.just(tuple(nodes)),
         st.integers(0, VARIANTS_MAX),
     )
 
 
-def _possible(nodes: Sequence[str], kinds: Sequence[str] | None) -> list[str]:
+def _possible_kinds(nodes: Sequence[str], kinds: Sequence[str] | None) -> list[str]:
+    """Return the names of the kinds of fault for which there are enough nodes."""
     return [name for name in (kinds if kinds is not None else FAULTS) if kind(name).nodes_min <= len(nodes)]
 
 
 def _variant(name: str, nodes: tuple[str, ...], number: int) -> Fault:
-    """The same fault for the same number, in every process."""
+    """Return variant `number` of a kind of fault; the result is deterministic."""
     return next(itertools.islice(kind(name).draw(nodes, Streams(0).stream(name)), number, None))
 
 
@@ -92,12 +93,12 @@ def fault_plans(
     max_size: int = FAULTS_MAX,
 ) -> tuple[FaultEvent, ...]:
     """Generate fault events in order of time. They shrink to fewer, earlier, shorter and simpler faults."""
-    possible = _possible(nodes, kinds)
+    possible = _possible_kinds(nodes, kinds)
     if not possible or duration_ms < 2:
         return ()
-    # As with operations below, a fault is left out by a single choice, and the others still begin when they did.
+    # As in `_operations`, a single choice removes a fault, and the other faults keep their start times.
     longest_ms = max(1, duration_ms // 3)
-    drawn = st.tuples(
+    choices = st.tuples(
         st.sampled_from((False, True, True, True)),
         st.integers(0, longest_ms),
         st.integers(1, longest_ms),
@@ -106,11 +107,11 @@ def fault_plans(
     events = []
     now_ms = 0
     for number in range(draw(st.integers(0, max_size))):
-        kept, gap_ms, length_ms, fault = draw(drawn)
+        is_kept, gap_ms, length_ms, fault = draw(choices)
         now_ms += gap_ms
         if now_ms + length_ms > duration_ms:
             break
-        if not kept:
+        if not is_kept:
             continue
         trigger = _trigger(fault, possible, number)
         events.append(
@@ -122,7 +123,7 @@ def fault_plans(
 
 
 def _trigger(fault: Fault, possible: Sequence[str], number: int) -> Trigger | None:
-    """What sets the fault off, where it is of a reactive kind: it names the node that did."""
+    """Return a trigger if the fault is reactive, that is, aimed at the node that triggers it; else None."""
     if "trigger" not in (getattr(fault, "aim", None), getattr(fault, "topology", None)):
         return None
     reactive = [name for name in possible if kind(name).draw_trigger is not None]
@@ -148,7 +149,7 @@ def plans(draw: st.DrawFn, /, **settings: Any) -> Plan:
     base = plans_.draw(config, settings.get("seed", draw(st.integers(0, SEEDS_MAX))))
     kinds = [*base.config.faults]
     events = draw(fault_plans(base.nodes, kinds=kinds, duration_ms=round(config.time_limit_s * 1000)))
-    # The most choices come last: with fewer of them, none after them changes its meaning.
+    # Operations need the most choices, so they come last: removing some then shifts no other choice.
     ops = draw(_operations(base))
     keys = {op.key for op in ops}
     final = tuple(op for op in base.final if op.key is None or op.key in keys)
@@ -157,12 +158,12 @@ def plans(draw: st.DrawFn, /, **settings: Any) -> Plan:
 
 @st.composite
 def _operations(draw: st.DrawFn, base: Plan) -> tuple[PlannedOp, ...]:
-    """Some of the plan's operations, in its order, at times and of workers of their own."""
+    """Draw a subsequence of the plan's operations, with new times and workers."""
     limit_ms = round(base.config.time_limit_s * 1000)
-    # Hypothesis' shrinker gives up after some hundred tries in vain, so it must get far with few: the first choice
-    # cuts the end off, and as much is drawn for an operation that is left out as for one that is kept, so that one is
-    # left out by a single choice and all later choices still mean what they meant.
-    drawn = st.tuples(
+    # Hypothesis's shrinker gives up after a few hundred failed attempts, so each attempt must achieve much. The first
+    # choice truncates the list. A skipped operation uses as many choices as a kept one, so a single choice removes it
+    # and all later choices keep their meaning.
+    choices = st.tuples(
         st.booleans(),
         st.integers(0, max(1, 4 * limit_ms // OPS_MAX)),
         st.integers(0, base.config.concurrency - 1),
@@ -170,8 +171,8 @@ def _operations(draw: st.DrawFn, base: Plan) -> tuple[PlannedOp, ...]:
     chosen = []
     at_ms = 0
     for op in base.ops[: draw(st.integers(0, OPS_MAX))]:
-        kept, gap_ms, worker = draw(drawn)
-        if not kept:
+        is_kept, gap_ms, worker = draw(choices)
+        if not is_kept:
             continue
         at_ms += gap_ms
         if at_ms >= limit_ms:
@@ -186,21 +187,21 @@ def valid_histories(draw: st.DrawFn) -> list[Op]:
     run = _AtomicRun()
     for _ in range(draw(st.integers(1, STEPS_MAX))):
         run.step(draw(st.integers(0, PROCESSES_MAX - 1)), draw)
-    return run.lines
+    return run.events
 
 
 @st.composite
 def broken_histories(draw: st.DrawFn) -> list[Op]:
     """Generate a history that is valid except for one successful read of a value that was never written."""
-    lines = draw(valid_histories())
-    reads = [op.index for op in lines if _is_read(op)]
+    events = draw(valid_histories())
+    reads = [op.index for op in events if _is_read(op)]
     if not reads:
-        at = len(lines)
-        lines.append(Op(at, (at + 1) * STEP_NS, READER, "invoke", "read", key=KEYS[0]))
-        lines.append(Op(at + 1, (at + 2) * STEP_NS, READER, "ok", "read", key=KEYS[0]))
-        reads = [at + 1]
+        end = len(events)
+        events.append(Op(end, (end + 1) * STEP_NS, READER, "invoke", "read", key=KEYS[0]))
+        events.append(Op(end + 1, (end + 2) * STEP_NS, READER, "ok", "read", key=KEYS[0]))
+        reads = [end + 1]
     index = draw(st.sampled_from(reads))
-    return [msgspec.structs.replace(op, value=NEVER_WRITTEN) if op.index == index else op for op in lines]
+    return [msgspec.structs.replace(op, value=NEVER_WRITTEN) if op.index == index else op for op in events]
 
 
 def _is_read(op: Op) -> bool:
@@ -208,20 +209,20 @@ def _is_read(op: Op) -> bool:
 
 
 class _AtomicRun:
-    """Registers that do one thing at a time, and processes that call them."""
+    """An execution of atomic registers by concurrent processes, which records its history in `events`."""
 
     def __init__(self) -> None:
-        self.lines: list[Op] = []
+        self.events: list[Op] = []
         self._values: dict[str, int | None] = dict.fromkeys(KEYS)
-        self._open: dict[int, Op] = {}
+        self._pending: dict[int, Op] = {}  # the invocation of each process that has an operation in flight
         self._results: dict[int, tuple[Any, Any]] = {}  # type and value, once it has taken effect
-        self._names = list(range(PROCESSES_MAX))
+        self._process_by_slot = list(range(PROCESSES_MAX))  # the current process number of each slot
 
     def step(self, slot: int, draw: st.DrawFn) -> None:
-        """One process calls, takes effect, or returns; now and then nobody learns how it ended."""
-        process = self._names[slot]
-        if process not in self._open:
-            self._call(process, draw)
+        """Advance one process: invoke, take effect or return. One step in ten abandons a pending operation instead."""
+        process = self._process_by_slot[slot]
+        if process not in self._pending:
+            self._invoke(process, draw)
         elif draw(st.integers(0, 9)) == 0:
             self._give_up(slot)
         elif process not in self._results:
@@ -229,41 +230,42 @@ class _AtomicRun:
         else:
             self._return(process)
 
-    def _call(self, process: int, draw: st.DrawFn) -> None:
+    def _invoke(self, process: int, draw: st.DrawFn) -> None:
         f = draw(st.sampled_from(("read", "write", "cas")))
         value = draw(st.integers(0, VALUES - 1))
         argument = {"read": None, "write": value, "cas": [draw(st.integers(0, VALUES - 1)), value]}[f]
-        self._open[process] = self._line(process, "invoke", f, draw(st.sampled_from(KEYS)), argument)
+        self._pending[process] = self._record(process, "invoke", f, draw(st.sampled_from(KEYS)), argument)
 
     def _take_effect(self, process: int) -> None:
-        op = self._open[process]
-        held = self._values[op.key]
+        op = self._pending[process]
+        current = self._values[op.key]
         if op.f == "read":
-            self._results[process] = ("ok", held)
+            self._results[process] = ("ok", current)
         elif op.f == "write":
             self._values[op.key] = op.value
             self._results[process] = ("ok", op.value)
-        elif held == op.value[0]:
+        elif current == op.value[0]:
             self._values[op.key] = op.value[1]
             self._results[process] = ("ok", op.value)
         else:
             self._results[process] = ("fail", op.value)
 
     def _return(self, process: int) -> None:
-        op, (type_, value) = self._open.pop(process), self._results.pop(process)
-        self._line(process, type_, op.f, op.key, value, error="mismatch" if type_ == "fail" else None)
+        op, (type_, value) = self._pending.pop(process), self._results.pop(process)
+        self._record(process, type_, op.f, op.key, value, error="mismatch" if type_ == "fail" else None)
 
     def _give_up(self, slot: int) -> None:
-        process = self._names[slot]
-        op = self._open.pop(process)
+        """Record an unknown outcome. The slot gets a new process number, since the old one stays pending forever."""
+        process = self._process_by_slot[slot]
+        op = self._pending.pop(process)
         self._results.pop(process, None)
-        self._line(process, "info", op.f, op.key, op.value, error="timeout")
-        self._names[slot] = process + PROCESSES_MAX
+        self._record(process, "info", op.f, op.key, op.value, error="timeout")
+        self._process_by_slot[slot] = process + PROCESSES_MAX
 
-    def _line(
+    def _record(
         self, process: int, type_: Any, f: str, key: str, value: Any, *, error: str | None = None
     ) -> Op:
-        index = len(self.lines)
+        index = len(self.events)
         op = Op(index, (index + 1) * STEP_NS, process, type_, f, key=key, value=value, error=error)
-        self.lines.append(op)
+        self.events.append(op)
         return op

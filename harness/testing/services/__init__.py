@@ -1,10 +1,11 @@
-"""Services that programs in the simulator talk to with their usual clients: Redis, NATS and whatever speaks HTTP.
+"""Fake Redis, NATS and HTTP servers, which programs in the simulator reach with their usual client libraries.
 
     sim.node("cache", splitbrain.services.redis())
     sim.node("queue", splitbrain.services.nats())
     sim.node("payments", splitbrain.services.http({"POST /charges": {"id": 1}}))
 
-Each is a program for `Sim.node`. Faults strike it as they strike others. What it holds is gone after a kill.
+Each function returns a program for `Sim.node`. Faults affect a service like any other node. A kill erases its data,
+except with `redis(durable=True)`.
 """
 
 from splitbrain.harness.testing.services.http import Request, http

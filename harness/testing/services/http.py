@@ -1,4 +1,4 @@
-"""An HTTP service for programs in the simulator: answers that a test writes down, or functions that make them."""
+"""A fake HTTP/1.1 server for programs in the simulator. A route has a fixed response, or a function that makes one."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.sim.world.host import Host
 
 PORT = 80
-ESCAPED_SLASH = "\ud800"  # a lone surrogate, which no decoded path contains
+ESCAPED_SLASH = (
+    "\ud800"  # stands for %2F while routes are matched: a lone surrogate, which no decoded path has
+)
 BODY_MAX = 64 * 1024 * 1024
 HEADERS_MAX = 200
 BODILESS = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
@@ -46,7 +48,7 @@ class Request:
         return json.loads(self.body)
 
 
-Answer = Any
+Answer = Any  # the response of a route; `http` lists its forms
 
 
 def http(routes: Mapping[str, Answer], *, port: int = PORT) -> Callable[[Host], Coroutine[Any, Any, None]]:
@@ -61,47 +63,50 @@ def http(routes: Mapping[str, Answer], *, port: int = PORT) -> Callable[[Host], 
     Raises:
         ConfigError: a route does not consist of a method and a path.
     """
-    known = [(_pattern(route), answer) for route, answer in routes.items()]
+    compiled_routes = [(_pattern(route), answer) for route, answer in routes.items()]
 
     async def serve(_host: Host) -> None:
         async def on_client(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             try:
                 with contextlib.suppress(OSError, asyncio.IncompleteReadError):
-                    while await _exchange(reader, writer, known):
+                    while await _serve_request(reader, writer, compiled_routes):
                         pass
-            finally:  # also where a function of the test raises
+            finally:  # also if a route's function raises
                 writer.close()
 
-        async with await asyncio.start_server(on_client, port=port) as listening:
-            await listening.serve_forever()
+        async with await asyncio.start_server(on_client, port=port) as server:
+            await server.serve_forever()
 
     return serve
 
 
 def _pattern(route: str) -> re.Pattern[str]:
+    """Compile a route such as ``GET /users/{name}`` to a pattern with one named group per path parameter."""
     method, _, path = route.partition(" ")
     if not (method.isupper() and path.startswith("/")):
         raise ConfigError(f"the route {route!r} has no method and path; write it as 'GET /users/{{name}}'")
     parts = re.split(r"\{(\w+)\}", path)
-    named = (f"(?P<{part}>[^/]+)" if place % 2 else re.escape(part) for place, part in enumerate(parts))
-    return re.compile(f"{method} {''.join(named)}")
+    pieces = (f"(?P<{part}>[^/]+)" if index % 2 else re.escape(part) for index, part in enumerate(parts))
+    return re.compile(f"{method} {''.join(pieces)}")
 
 
-async def _exchange(
-    reader: asyncio.StreamReader, writer: asyncio.StreamWriter, known: list[tuple[re.Pattern[str], Answer]]
+async def _serve_request(
+    reader: asyncio.StreamReader,
+    writer: asyncio.StreamWriter,
+    compiled_routes: list[tuple[re.Pattern[str], Answer]],
 ) -> bool:
-    """One request and its answer; whether more may follow."""
+    """Read one request and write its response. Return whether the connection stays open."""
     try:
         line = (await reader.readline()).decode("latin-1").split()
         if not line:
             return False
         method, target, version = line
-        headers = await _headers(reader)
+        headers = await _read_headers(reader)
         if version != "HTTP/1.0" and headers.get("expect", "").lower() == "100-continue":
             writer.write(b"HTTP/1.1 100 Continue\r\n\r\n")
-        body = await _body(reader, headers)
+        body = await _read_body(reader, headers)
     except ValueError:
-        _write(writer, HTTPStatus.BAD_REQUEST, "malformed HTTP request", keep=False)
+        _write_response(writer, HTTPStatus.BAD_REQUEST, "malformed HTTP request", keep_alive=False)
         return False
     url = urlsplit(target)
     # An escaped slash is part of its segment.
@@ -109,72 +114,79 @@ async def _exchange(
     candidates = [f"{name} {path}" for name in ((method, "GET") if method == "HEAD" else (method,))]
     status: int = HTTPStatus.NOT_FOUND
     answer: Answer = f"there is no route {method} {unquote(url.path)}"
-    for asked, (pattern, found) in itertools.product(candidates, known):
-        if match := pattern.fullmatch(asked):
+    for candidate, (pattern, handler) in itertools.product(candidates, compiled_routes):
+        if match := pattern.fullmatch(candidate):
             query = dict(parse_qsl(url.query, keep_blank_values=True))
             parts = {name: part.replace(ESCAPED_SLASH, "/") for name, part in match.groupdict().items()}
             request = Request(method, unquote(url.path), query, headers, body, parts)
-            status, answer = await _answer(found, request)
+            status, answer = await _resolve_response(handler, request)
             break
-    keep = version != "HTTP/1.0" and "close" not in headers.get("connection", "").lower()
-    _write(writer, status, answer, keep=keep, has_body=method != "HEAD")
+    keep_alive = version != "HTTP/1.0" and "close" not in headers.get("connection", "").lower()
+    _write_response(writer, status, answer, keep_alive=keep_alive, has_body=method != "HEAD")
     await writer.drain()
-    return keep
+    return keep_alive
 
 
-async def _headers(reader: asyncio.StreamReader) -> dict[str, str]:
-    found: dict[str, str] = {}
+async def _read_headers(reader: asyncio.StreamReader) -> dict[str, str]:
+    """Read headers up to an empty line, joining repeated ones. Raise `ValueError` if they are malformed or too many."""
+    headers: dict[str, str] = {}
     count = 0
     while line := (await reader.readline()).decode("latin-1").strip():
         name, colon, value = line.partition(":")
         if not colon or (count := count + 1) > HEADERS_MAX:
             raise ValueError(line)
         name = name.strip().lower()
-        found[name] = f"{found[name]}, {value.strip()}" if name in found else value.strip()
-    return found
+        headers[name] = f"{headers[name]}, {value.strip()}" if name in headers else value.strip()
+    return headers
 
 
-async def _body(reader: asyncio.StreamReader, headers: Mapping[str, str]) -> bytes:
+async def _read_body(reader: asyncio.StreamReader, headers: Mapping[str, str]) -> bytes:
     if headers.get("transfer-encoding", "").lower() != "chunked":
-        return await reader.readexactly(_size(headers.get("content-length", "0"), 10))
+        return await reader.readexactly(_parse_size(headers.get("content-length", "0"), 10))
     parts = []
-    while size := _size((await reader.readline()).split(b";")[0].decode("latin-1"), 16):
+    while size := _parse_size((await reader.readline()).split(b";")[0].decode("latin-1"), 16):
         parts.append((await reader.readexactly(size + 2))[:-2])
         if sum(map(len, parts)) > BODY_MAX:
             raise ValueError(size)
-    await _headers(reader)  # trailers
+    await _read_headers(reader)  # trailers
     return b"".join(parts)
 
 
-def _size(text: str, base: int) -> int:
+def _parse_size(text: str, base: int) -> int:
     size = int(text, base)
     if not 0 <= size <= BODY_MAX:
         raise ValueError(text)
     return size
 
 
-async def _answer(found: Answer, request: Request) -> tuple[int, Any]:
-    if callable(found):
-        found = found(request)
-        found = await found if inspect.isawaitable(found) else found
-    if isinstance(found, tuple) and len(found) == 2 and isinstance(found[0], int):
-        return found
-    return HTTPStatus.OK, found
+async def _resolve_response(response: Answer, request: Request) -> tuple[int, Any]:
+    """Return the status and body of a route's response, calling it first if it is a function."""
+    if callable(response):
+        response = response(request)
+        response = await response if inspect.isawaitable(response) else response
+    if isinstance(response, tuple) and len(response) == 2 and isinstance(response[0], int):
+        return response
+    return HTTPStatus.OK, response
 
 
-def _write(
-    writer: asyncio.StreamWriter, status: int, answer: Any, *, keep: bool, has_body: bool = True
+def _write_response(
+    writer: asyncio.StreamWriter, status: int, answer: Any, *, keep_alive: bool, has_body: bool = True
 ) -> None:
-    if status in BODILESS:  # the next answer would be taken for a body
+    """Write a response, with a content type that fits `answer`. `has_body` is False for a HEAD request."""
+    if status in BODILESS:  # the client expects no body, and would take one for the next response
         writer.write(f"HTTP/1.1 {int(status)} {HTTPStatus(status).phrase}\r\n\r\n".encode())
         return
     if isinstance(answer, bytes):
-        kind, body = "application/octet-stream", answer
+        content_type, body = "application/octet-stream", answer
     elif isinstance(answer, str):
-        kind, body = "text/plain; charset=utf-8", answer.encode()
+        content_type, body = "text/plain; charset=utf-8", answer.encode()
     else:
-        kind, body = "application/json", json.dumps(answer).encode()
+        content_type, body = "application/json", json.dumps(answer).encode()
     phrase = HTTPStatus(status).phrase if status in HTTPStatus._value2member_map_ else "Other"
-    head = [f"HTTP/1.1 {int(status)} {phrase}", f"Content-Type: {kind}", f"Content-Length: {len(body)}"]
-    head += [] if keep else ["Connection: close"]
+    head = [
+        f"HTTP/1.1 {int(status)} {phrase}",
+        f"Content-Type: {content_type}",
+        f"Content-Length: {len(body)}",
+    ]
+    head += [] if keep_alive else ["Connection: close"]
     writer.write("\r\n".join([*head, "", ""]).encode() + (body if has_body else b""))

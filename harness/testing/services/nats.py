@@ -1,6 +1,6 @@
-"""A NATS server for programs in the simulator: subjects with wildcards, queue groups, requests and headers.
+"""A fake NATS server for programs in the simulator: subjects with wildcards, queue groups, requests and headers.
 
-There is no JetStream: who asks for it is told that nobody responds, as by a server that has it switched off.
+JetStream requests get the status "no responders", as from a real server with JetStream turned off.
 """
 
 from __future__ import annotations
@@ -16,14 +16,14 @@ from splitbrain.harness.sim.world.host import Host
 
 PORT = 4222
 PAYLOAD_MAX = 1024 * 1024
-NOBODY = b"NATS/1.0 503\r\n\r\n"
+NO_RESPONDERS = b"NATS/1.0 503\r\n\r\n"
 
 
 def nats(*, port: int = PORT) -> Callable[[Host], Coroutine[Any, Any, None]]:
     """Return a program for `Sim.node` that runs a NATS server without JetStream."""
 
     async def serve(host: Host) -> None:
-        clients: dict[_Client, None] = {}  # in the order in which they came
+        clients: dict[_Client, None] = {}  # an ordered set, so that delivery is deterministic
 
         async def on_client(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             client = _Client(reader, writer, clients)
@@ -40,35 +40,37 @@ def nats(*, port: int = PORT) -> Callable[[Host], Coroutine[Any, Any, None]]:
                 del clients[client]
                 writer.close()
 
-        async with await asyncio.start_server(on_client, port=port) as listening:
-            await listening.serve_forever()
+        async with await asyncio.start_server(on_client, port=port) as server:
+            await server.serve_forever()
 
     return serve
 
 
 class _Subscription:
+    """A client's subscription: `sid` is the client's ID for it, and `group` its queue group, if any."""
+
     def __init__(self, client: _Client, sid: bytes, subject: bytes, group: bytes | None) -> None:
         self.client = client
         self.sid = sid
         self.group = group
-        self.left: int | None = None  # messages until it ends
+        self.remaining: int | None = None  # messages until it is unsubscribed automatically
         self._words = subject.split(b".")
 
-    def takes(self, subject: bytes) -> bool:
-        """Whether it is for this subject: `*` stands for a word, and `>` for all that follow."""
+    def matches(self, subject: bytes) -> bool:
+        """Whether a subject matches: `*` stands for one word, and a final `>` for one or more."""
         words = subject.split(b".")
         if self._words[-1] == b">":
             wanted = self._words[:-1]
-            return len(words) > len(wanted) and _fit(wanted, words)
-        return len(words) == len(self._words) and _fit(self._words, words)
+            return len(words) > len(wanted) and _words_match(wanted, words)
+        return len(words) == len(self._words) and _words_match(self._words, words)
 
 
-def _fit(wanted: list[bytes], words: list[bytes]) -> bool:
+def _words_match(wanted: list[bytes], words: list[bytes]) -> bool:
     return all(want in (b"*", word) for want, word in zip(wanted, words, strict=False))
 
 
 class _Client:
-    """One connection; messages go to the subscriptions of all."""
+    """The server's side of one client connection. `clients` holds all connections, for routing messages."""
 
     def __init__(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, clients: dict[_Client, None]
@@ -80,16 +82,16 @@ class _Client:
         self._options: dict[str, Any] = {}
 
     async def serve(self) -> None:
-        """Until the client goes, or says what is no NATS."""
+        """Handle commands until the client disconnects or violates the protocol."""
         while line := await self._reader.readline():
             name, *words = line.split(maxsplit=1)
             try:
-                await self._run(name.upper(), words[0] if words else b"")
+                await self._handle_command(name.upper(), words[0] if words else b"")
             except (ValueError, IndexError):
                 self._writer.write(b"-ERR 'Unknown Protocol Operation'\r\n")
                 return
 
-    async def _run(self, name: bytes, rest: bytes) -> None:
+    async def _handle_command(self, name: bytes, rest: bytes) -> None:
         words = rest.split()
         if name == b"PING":
             self._writer.write(b"PONG\r\n")
@@ -104,51 +106,56 @@ class _Client:
         elif name == b"UNSUB":
             self._unsubscribe(*words)
         elif name in (b"PUB", b"HPUB"):
-            await self._publish(words, headers=int(words[-2]) if name == b"HPUB" else 0)
+            await self._publish(words, header_size=int(words[-2]) if name == b"HPUB" else 0)
         else:
             raise ValueError(name)
         if self._options.get("verbose"):
             self._writer.write(b"+OK\r\n")
 
     def _unsubscribe(self, sid: bytes, after: bytes = b"0") -> None:
-        found = self.subscriptions.get(sid)
-        if found is not None and int(after):
-            found.left = int(after)
+        """End a subscription now, or after `after` more messages."""
+        subscription = self.subscriptions.get(sid)
+        if subscription is not None and int(after):
+            subscription.remaining = int(after)
         else:
             self.subscriptions.pop(sid, None)
 
-    async def _publish(self, words: list[bytes], headers: int) -> None:
+    async def _publish(self, words: list[bytes], header_size: int) -> None:
+        """Read the payload of a PUB or HPUB; deliver it to all plain subscribers and one member per queue group."""
         size = int(words[-1])
-        if not 0 <= headers <= size <= PAYLOAD_MAX:
+        if not 0 <= header_size <= size <= PAYLOAD_MAX:
             raise ValueError(size)
         data = (await self._reader.readexactly(size + 2))[:-2]
-        subject, reply = words[0], words[1] if len(words) > (3 if headers else 2) else None
-        takers = [
-            one for client in self._clients for one in client.subscriptions.values() if one.takes(subject)
+        subject, reply = words[0], words[1] if len(words) > (3 if header_size else 2) else None
+        matching = [
+            subscription
+            for client in self._clients
+            for subscription in client.subscriptions.values()
+            if subscription.matches(subject)
         ]
         if not self._options.get("echo", True):
-            takers = [one for one in takers if one.client is not self]
+            matching = [subscription for subscription in matching if subscription.client is not self]
         groups: dict[bytes, list[_Subscription]] = {}
-        for one in takers:
-            if one.group is not None:
-                groups.setdefault(one.group, []).append(one)
-        chosen = [one for one in takers if one.group is None] + [
+        for subscription in matching:
+            if subscription.group is not None:
+                groups.setdefault(subscription.group, []).append(subscription)
+        chosen = [subscription for subscription in matching if subscription.group is None] + [
             random.choice(group) for group in groups.values()
         ]
-        for one in chosen:
-            one.client.deliver(one, subject, reply, data, headers)
+        for subscription in chosen:
+            subscription.client.deliver(subscription, subject, reply, data, header_size)
         if not chosen and reply is not None and self._options.get("no_responders"):
-            for one in list(self.subscriptions.values()):
-                if one.takes(reply):
-                    self.deliver(one, reply, None, NOBODY, len(NOBODY))
+            for subscription in list(self.subscriptions.values()):
+                if subscription.matches(reply):
+                    self.deliver(subscription, reply, None, NO_RESPONDERS, len(NO_RESPONDERS))
 
     def deliver(
-        self, to: _Subscription, subject: bytes, reply: bytes | None, data: bytes, headers: int
+        self, to: _Subscription, subject: bytes, reply: bytes | None, data: bytes, header_size: int
     ) -> None:
-        """Send a message, of which so many bytes are headers."""
-        to.left = to.left - 1 if to.left is not None else None
-        if to.left == 0:
+        """Send a message to this client. The first `header_size` bytes of `data` are its headers."""
+        to.remaining = to.remaining - 1 if to.remaining is not None else None
+        if to.remaining == 0:
             del self.subscriptions[to.sid]
-        head = [b"HMSG" if headers else b"MSG", subject, to.sid, *([reply] if reply else [])]
-        head += [b"%d" % headers] if headers else []
+        head = [b"HMSG" if header_size else b"MSG", subject, to.sid, *([reply] if reply else [])]
+        head += [b"%d" % header_size] if header_size else []
         self._writer.write(b" ".join([*head, b"%d\r\n" % len(data)]) + data + b"\r\n")

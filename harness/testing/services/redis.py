@@ -1,8 +1,7 @@
-"""A Redis for programs in the simulator: the commands are `fakeredis`', the connections are the simulator's.
+"""A fake Redis server for programs in the simulator: `fakeredis` executes the commands, behind simulated connections.
 
-Theory of operation
-    Each client has a connection of fakeredis to one server. What the client sends is handed on as it is, one command
-    after the other; what comes back is written as RESP2, or as RESP3 once the client has asked for that (`HELLO 3`).
+Each client gets its own fakeredis connection to one shared server. Its commands are forwarded in order. Responses are
+encoded in Redis's wire protocol: RESP2, or RESP3 once the client has sent `HELLO 3`.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.sim.world.host import Host
 
 PORT = 6379
-PARTS_MAX = 1024 * 1024
+PARTS_MAX = 1024 * 1024  # arguments of one command
 BYTES_MAX = 512 * 1024 * 1024  # of one argument, as in Redis
 INFO = b"""# Server\r
 redis_version:7.2.0\r
@@ -30,8 +29,11 @@ used_memory_human:1.00M\r
 # Replication\r
 role:master\r
 """
-PUSHED = frozenset(
-    f"{how}{what}".encode() for how in ("", "p", "s") for what in ("message", "subscribe", "unsubscribe")
+#: The kinds of pub/sub message, which RESP3 sends as push messages.
+PUSH_KINDS = frozenset(
+    f"{prefix}{kind}".encode()
+    for prefix in ("", "p", "s")
+    for kind in ("message", "subscribe", "unsubscribe")
 )
 
 
@@ -66,31 +68,31 @@ def redis(*, port: int = PORT, durable: bool = False) -> Callable[[Host], Corout
             finally:
                 writer.close()
 
-        async with await asyncio.start_server(on_client, port=port) as listening:
-            await listening.serve_forever()
+        async with await asyncio.start_server(on_client, port=port) as listener:
+            await listener.serve_forever()
 
     return serve
 
 
 class _Client:
-    """One connection of a client."""
+    """The server's side of one client connection."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
         self._writer = writer
         self._protocol = 2
-        self._subscribes = False
+        self._has_subscribed = False
 
     async def serve(self, connection: Any) -> None:
-        """Hand commands on until the client goes."""
+        """Forward the client's commands to a fakeredis connection until the client disconnects."""
         await connection.connect()
-        answers = asyncio.ensure_future(self._answer(connection))
+        responder = asyncio.ensure_future(self._forward_responses(connection))
         try:
-            while command := await self._command():
+            while command := await self._read_command():
                 name = command[0].upper()
-                if name == b"INFO":  # fakeredis does not know it
+                if name == b"INFO":  # fakeredis does not implement it
                     command = [b"ECHO", INFO]
-                self._subscribes = self._subscribes or name.endswith(b"SUBSCRIBE")
+                self._has_subscribed = self._has_subscribed or name.endswith(b"SUBSCRIBE")
                 if name == b"HELLO" and len(command) > 1:
                     self._protocol = 3 if command[1] == b"3" else 2
                 await connection.send_packed_command(
@@ -99,71 +101,76 @@ class _Client:
         except (ValueError, asyncio.IncompleteReadError):
             self._writer.write(b"-ERR Protocol error\r\n")
         finally:
-            answers.cancel()
+            responder.cancel()
             await connection.disconnect()
 
-    async def _command(self) -> list[bytes]:
-        """The next one; empty at the end."""
+    async def _read_command(self) -> list[bytes]:
+        """Read one command, inline or as an array. Return an empty list at the end of the stream."""
         while (line := await self._reader.readline()) and not line.strip():
             pass
         if not line.startswith(b"*"):
             return line.split()
         parts = []
-        for _ in range(_at_most(line[1:], PARTS_MAX)):
-            size = _at_most((await self._reader.readline())[1:], BYTES_MAX)
+        for _ in range(_parse_length(line[1:], PARTS_MAX)):
+            size = _parse_length((await self._reader.readline())[1:], BYTES_MAX)
             parts.append((await self._reader.readexactly(size + 2))[:-2])
         return parts
 
-    async def _answer(self, connection: Any) -> None:
+    async def _forward_responses(self, connection: Any) -> None:
+        """Forward the responses of fakeredis to the client."""
         while True:
             try:
-                answer = await connection.read_response(disable_decoding=True, disconnect_on_error=False)
-            except Exception as error:  # noqa: BLE001 - how fakeredis hands on what a command is refused with
+                response = await connection.read_response(disable_decoding=True, disconnect_on_error=False)
+            except Exception as error:  # noqa: BLE001 - fakeredis raises the error response of a command
                 if not connection.is_connected:
                     return
-                answer = error
-            self._writer.write(self._encoded(answer))
+                response = error
+            self._writer.write(self._encode_response(response))
 
-    def _encoded(self, value: Any) -> bytes:
+    def _encode_response(self, value: Any) -> bytes:
+        """Encode a whole response, which may be a push message or a simple string."""
         is_list = isinstance(value, list | tuple) and value and isinstance(value[0], bytes)
-        if is_list and value[0] in PUSHED and self._subscribes and self._protocol == 3:
-            return b">" + _array(map(self._part, value), len(value))[1:]
+        if is_list and value[0] in PUSH_KINDS and self._has_subscribed and self._protocol == 3:
+            return b">" + _array(map(self._encode_value, value), len(value))[1:]
         if isinstance(value, bytes) and value in (b"OK", b"PONG", b"QUEUED"):
             return b"+" + value + b"\r\n"
-        return self._part(value)
+        return self._encode_value(value)
 
-    def _part(self, value: Any) -> bytes:  # noqa: PLR0911 - one for each type
-        new = self._protocol == 3
+    def _encode_value(self, value: Any) -> bytes:  # noqa: PLR0911 - one for each type
+        """Encode a value, or an element of one, in the client's protocol version."""
+        is_resp3 = self._protocol == 3
         match value:
             case None:
-                return b"_\r\n" if new else b"$-1\r\n"
+                return b"_\r\n" if is_resp3 else b"$-1\r\n"
             case Exception():
-                return f"-{_code(value)}{' '.join(str(value).split())}\r\n".encode()
-            case bool() if new:
+                return f"-{_error_prefix(value)}{' '.join(str(value).split())}\r\n".encode()
+            case bool() if is_resp3:
                 return b"#t\r\n" if value else b"#f\r\n"
             case int():
                 return b":%d\r\n" % value
             case float():
-                return f",{value!r}\r\n".encode() if new else _bulk(repr(value).encode())
+                return f",{value!r}\r\n".encode() if is_resp3 else _bulk(repr(value).encode())
             case dict():
                 items = [part for pair in value.items() for part in pair]
-                head = b"%%%d\r\n" % len(value) if new else b"*%d\r\n" % len(items)
-                return head + b"".join(map(self._part, items))
+                head = b"%%%d\r\n" % len(value) if is_resp3 else b"*%d\r\n" % len(items)
+                return head + b"".join(map(self._encode_value, items))
             case set() | frozenset():
-                return (b"~" if new else b"*") + _array(map(self._part, sorted(value)), len(value))[1:]
+                return (b"~" if is_resp3 else b"*") + _array(
+                    map(self._encode_value, sorted(value)), len(value)
+                )[1:]
             case list() | tuple():
-                return _array(map(self._part, value), len(value))
+                return _array(map(self._encode_value, value), len(value))
         return _bulk(value if isinstance(value, bytes) else str(value).encode())
 
 
-def _code(error: Exception) -> str:
-    """The first word of an error, which redis-py has taken away where it has a class for it."""
+def _error_prefix(error: Exception) -> str:
+    """Return the error code to put before the message: redis-py strips it from errors that have their own class."""
     if str(error).partition(" ")[0].isupper():
         return ""
     from redis.connection import DefaultParser  # noqa: PLC0415 - an extra of the package
 
-    found = (code for code, kind in DefaultParser.EXCEPTION_CLASSES.items() if kind is type(error))
-    return f"{next(found, 'ERR')} "
+    codes = (code for code, kind in DefaultParser.EXCEPTION_CLASSES.items() if kind is type(error))
+    return f"{next(codes, 'ERR')} "
 
 
 def _bulk(data: bytes) -> bytes:
@@ -174,8 +181,8 @@ def _array(parts: Iterable[bytes], count: int) -> bytes:
     return b"*%d\r\n" % count + b"".join(parts)
 
 
-def _at_most(text: bytes, most: int) -> int:
+def _parse_length(text: bytes, maximum: int) -> int:
     number = int(text)
-    if not 0 <= number <= most:
+    if not 0 <= number <= maximum:
         raise ValueError(number)
     return number
