@@ -14,19 +14,19 @@ import contextlib
 from collections.abc import Iterator, Mapping
 from typing import Any, Protocol
 
-BROKEN_MAX = 30
+BROKEN_MAX = 30  # how many distinct failed assertions a run records
 #: The file to which an Antithesis SDK writes the assertions of a real server.
 SDK_OUTPUT_VARIABLE = "ANTITHESIS_SDK_LOCAL_OUTPUT"
 
 
 class Listener(Protocol):
-    """The simulated run."""
+    """The receiver of the assertions that programs make during a simulated run."""
 
-    def always(self, holds: bool, what: str, details: Mapping[str, Any]) -> None:  # noqa: FBT001 - as asserted
-        """Something must hold whenever the program gets here."""
+    def always(self, holds: bool, what: str, details: Mapping[str, Any]) -> None:  # noqa: FBT001 - the condition
+        """Record the assertion `what`, which must hold every time."""
 
-    def sometimes(self, holds: bool, what: str) -> None:  # noqa: FBT001 - as asserted
-        """Something should hold in some seed."""
+    def sometimes(self, holds: bool, what: str) -> None:  # noqa: FBT001 - the condition
+        """Record the assertion `what`, which must hold at least once over all seeds."""
 
     def buggify(self, name: str, probability: float) -> bool:
         """Whether to take a rare path now."""
@@ -55,7 +55,7 @@ class Outcomes:
             self.broken[what] = f"{host}: {message}"
         return message
 
-    def sometimes(self, holds: bool, what: str) -> None:  # noqa: FBT001 - as asserted
+    def sometimes(self, holds: bool, what: str) -> None:  # noqa: FBT001 - the condition
         """Record whether a condition ever held."""
         self.reached[what] = self.reached.get(what, False) or holds
 
@@ -65,7 +65,7 @@ _listeners: list[Listener] = []
 
 @contextlib.contextmanager
 def listening(listener: Listener) -> Iterator[None]:
-    """Tell this one what programs assert."""
+    """Send the assertions that are made within the block to this listener."""
     _listeners.append(listener)
     try:
         yield

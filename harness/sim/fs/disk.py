@@ -1,13 +1,14 @@
 """The disk of a simulated host: a page cache over storage that crashes, tears writes, lies, rots and fills up.
 
 Theory of operation
-    A process reads the view, which shows every write at once. The durable state is built beside it. Each operation
-    enters a journal with the time at which it completes. A completed write is pending until its file is synced; a
-    creation, rename or removal is pending until its directory is. At a crash:
+    The disk keeps two copies of its files. The view is what a process reads, and shows every write at once. The durable
+    state is what survives a crash. Each operation enters a journal with the time at which it completes. A completed
+    write is pending until its file is synced; a creation, rename or removal is pending until its directory is synced.
+    At a crash:
 
         - an operation that has not completed never happened;
         - `nemesis.crash_model` decides which pending writes and name changes are kept;
-        - the view becomes the durable state.
+        - the view is reset to the durable state.
 
     Syncing a new file does not make its name durable. Here the synced bytes always survive, but the name may not:
 
@@ -54,15 +55,19 @@ from splitbrain.nemesis.crash_model import (
 from splitbrain.nemesis.discards import Discard, summarize
 from splitbrain.nemesis.target import HEALTHY_DISK, CrashPoint, Damage, DiskRule
 
-SYNC_MIN_US, SYNC_MEAN_US = 100, 400
-DISCARDS_SHOWN = 3  # of one file
+SYNC_MIN_US, SYNC_MEAN_US = 100, 400  # a sync takes the minimum plus a random delay with this mean
+DISCARDS_SHOWN = 3  # how many lost writes of one file a crash reports
 
 
 class _Sync(NamedTuple):
+    """A sync, which makes the pending writes of a file durable."""
+
     inode: int
 
 
 class _FailedSync(NamedTuple):
+    """A failed sync, which drops the pending writes of a file."""
+
     inode: int
 
 
@@ -71,7 +76,7 @@ class _Name(NamedTuple):
 
     name: str
     inode: int | None
-    instead_of: str | None = None  # the name it had before, of a rename
+    instead_of: str | None = None  # for a rename, the old name
 
 
 class _Moved(NamedTuple):
@@ -82,28 +87,31 @@ class _Moved(NamedTuple):
 
 
 class _SyncNames(NamedTuple):
+    """The sync of a directory, which makes its pending name changes durable."""
+
     directory: str | None  # None for all
 
 
+#: An operation in the journal.
 _Step = Write | Truncate | _Sync | _FailedSync | _Name | _Moved | _SyncNames
 
 
 class SimFiles:
-    """The files of one disk; a `raft.wal.Disk`. Writes and syncs raise `DiskError` under a fault.
+    """The files of one disk; implements `raft.wal.Disk`. Writes and syncs raise `DiskError` under a fault.
 
     Names are flat. `harness.sim.fs.tree` builds directories on them, as names that end with a slash.
 
     Attributes:
-        blocks: is called after a call that takes time, unless `in_call` is set.
+        blocks: the host's callback that blocks the caller until `end_us`; not called while `in_call` is set.
         in_call: whether the caller is an executor, which does its own waiting.
         took_time: whether any call has taken time since this was last cleared.
-        reached: is called at each crash point.
-        troubles: how often each field of the rule has taken effect.
+        reached: the host's callback for each crash point, which may kill the process.
+        troubles: how often each fault took effect, by the name of its field in `DiskRule`.
         failed_syncs: by inode, how often a failed sync has dropped its pending writes.
     """
 
     def __init__(self, clock: HasTime, rng: HasRandom, *, is_strict: bool = True) -> None:
-        self._is_strict = is_strict  # which model of `nemesis.crash_model`
+        self._is_strict = is_strict  # the crash model: strict, or else ordered; see `nemesis.crash_model`
         self._clock = clock
         self._rng = rng
         self.blocks: Callable[[], None] = lambda: None
@@ -115,18 +123,20 @@ class SimFiles:
         self.troubles = Counter[str]()
         self.failed_syncs = Counter[int]()
         self._end_us = self._last_change_ns = 0
-        self._stalled_us: int | None = None  # the work that has piled up during a stall
+        self._stalled_us: int | None = None  # the duration of the work that waits for a stall to end
         self._waiters: list[Callable[[], None]] = []
         self._rule = HEALTHY_DISK
         self._inodes = itertools.count(1)
-        self._names: dict[str, int] = {}  # the view
-        self._view: dict[int, bytearray] = {}
+        self._names: dict[str, int] = {}  # the view: the inode of each name
+        self._view: dict[int, bytearray] = {}  # the view: the contents of each inode
         self._durable_names: dict[str, int] = {}
         self._durable: dict[int, bytearray] = {}
-        self._journal: deque[tuple[int, _Step]] = deque()
-        self._stalled: list[tuple[int, _Step]] = []
-        self._pending: dict[int, list[Write | Truncate]] = {}
-        self._dropped: dict[int, DroppedWrites[None]] = {}
+        self._journal: deque[tuple[int, _Step]] = deque()  # with completion times
+        self._stalled: list[
+            tuple[int, _Step]
+        ] = []  # with completion times, counted from the end of the stall
+        self._pending: dict[int, list[Write | Truncate]] = {}  # by inode: completed, but not synced
+        self._dropped: dict[int, DroppedWrites[None]] = {}  # by inode: dropped by a failed sync
         self._pending_names: list[_Name | _Moved] = []
         self._open_counts: dict[int, int] = {}  # how often each file is open
 
@@ -142,6 +152,7 @@ class SimFiles:
         self._waiters.append(callback)
 
     def _spend(self, us: int) -> None:
+        """Keep the disk busy for another `us` microseconds."""
         if self._rule.stalled:
             self.troubles["stalled"] += 1
         if self._stalled_us is not None:
@@ -163,6 +174,7 @@ class SimFiles:
         return self._last_change_ns
 
     def _record(self, step: _Step) -> None:
+        """Add an operation to the journal. It completes when the disk has finished all earlier work."""
         if self._stalled_us is not None:
             self._stalled.append((self._stalled_us, step))
         else:
@@ -184,17 +196,18 @@ class SimFiles:
 
     def write(self, name: str, at: int, data: bytes) -> None:
         """Write at an offset, creating the file if necessary; a full disk may take a part before it raises."""
-        self._settle()
-        room = self._room(len(data))
+        self._complete_due()
+        room = self._writable_bytes(len(data))
         inode = self._names.get(name)
         self._put(self.create(name) if inode is None else inode, at, data, room)
 
     def write_inode(self, inode: int, at: int, data: bytes) -> None:
         """Like `write`, for an open file, which may have been renamed or removed."""
-        self._settle()
-        self._put(inode, at, data, self._room(len(data)))
+        self._complete_due()
+        self._put(inode, at, data, self._writable_bytes(len(data)))
 
     def _put(self, inode: int, at: int, data: bytes, room: int) -> None:
+        """Write the first `room` bytes of the data, and raise ENOSPC if that is not all of it."""
         stored = bytes(data[:room])
         view = self._view[inode]
         _put(view, at, stored)
@@ -218,7 +231,7 @@ class SimFiles:
         """Like `sync`, for an open file."""
         try:
             self._flush(inode)
-            if not self._lies():
+            if not self._sync_lies():
                 self._record(_Sync(inode))
         finally:
             self._block_caller()
@@ -228,7 +241,7 @@ class SimFiles:
         """Make the creations, renames and removals in a directory durable; by default, in all."""
         try:
             self._flush()
-            if not self._lies():
+            if not self._sync_lies():
                 self._record(_SyncNames(directory if self._is_strict else None))
         finally:
             self._block_caller()
@@ -239,7 +252,7 @@ class SimFiles:
         self.reached("snapshot")
         if old != new:
             del self._names[old]
-            self._forget(self._names.get(new))
+            self._free_if_unused(self._names.get(new))
             self._names[new] = inode
             self._record(_Name(new, inode, instead_of=old))
 
@@ -256,7 +269,7 @@ class SimFiles:
         """Remove a file."""
         inode = self._inode(name)
         del self._names[name]
-        self._forget(inode)
+        self._free_if_unused(inode)
         self._record(_Name(name, None))
 
     def close(self) -> None:
@@ -312,9 +325,9 @@ class SimFiles:
         if left:
             self._open_counts[inode] = left
         else:
-            self._forget(inode)
+            self._free_if_unused(inode)
 
-    def _forget(self, inode: int | None) -> None:
+    def _free_if_unused(self, inode: int | None) -> None:
         """Free an inode that has no name and is not open."""
         if inode is not None and inode not in self._open_counts and inode not in self._names.values():
             self._view.pop(inode, None)
@@ -345,7 +358,8 @@ class SimFiles:
         self._names, self._view, self._durable_names, self._durable = {}, {}, {}, {}
 
     def _flush(self, inode: int | None = None) -> None:
-        self._settle()
+        """Charge the time of a sync, and raise EIO if a fault makes it fail."""
+        self._complete_due()
         rule = self._rule
         self.syncs += 1
         if rule.sync_delay_ms:
@@ -358,14 +372,15 @@ class SimFiles:
                 self._record(_FailedSync(inode))
             raise eio("sync")
 
-    def _lies(self) -> bool:
+    def _sync_lies(self) -> bool:
+        """Draw whether this sync reports success without making anything durable."""
         lies = self._rule.lying_sync > 0 and self._rng.random() < self._rule.lying_sync
         if lies:
             self.troubles["lying_sync"] += 1
         return lies
 
-    def _room(self, size: int) -> int:
-        """Return how many of these bytes fit."""
+    def _writable_bytes(self, size: int) -> int:
+        """Return how many of `size` bytes can be written: fewer than all if a write error is injected."""
         error = self._rule.write_error
         if error and size and self._rng.random() < error:
             self.troubles["write_error"] += 1
@@ -373,7 +388,7 @@ class SimFiles:
         return size
 
     def _maybe_misdirect(self, write: Write) -> Write:
-        """Apply a misdirected write."""
+        """Return the write, moved to a random sector at or before its own if a fault misdirects it."""
         probability = self._rule.misdirect
         if not probability or self._rng.random() >= probability:
             return write
@@ -382,7 +397,7 @@ class SimFiles:
 
     def damage(self, damage: Damage) -> str:
         """Damage durable bytes while no process runs, and describe how; raise `NothingToDamage` if there are none."""
-        self._settle()
+        self._complete_due()
         files = {
             name: self._durable[inode]
             for name, inode in sorted(self._durable_names.items())
@@ -396,34 +411,38 @@ class SimFiles:
             name, data = max(files.items(), key=lambda item: item[0])
             cut = min(damage.amount, len(data))
             del data[len(data) - cut :]
-            done = f"{cut} bytes cut from the end of {name}"
+            description = f"{cut} bytes cut from the end of {name}"
         else:
-            done = ", ".join(self._flip(files, place) for place in damage.places[: damage.amount])
+            description = ", ".join(
+                self._flip(files, fraction) for fraction in damage.places[: damage.amount]
+            )
         # No file is open, so the next read comes from the disk.
         self._view |= {
             inode: bytearray(self._durable[inode]) for inode in self._names.values() if inode in self._durable
         }
-        return done
+        return description
 
     @staticmethod
-    def _flip(files: Mapping[str, bytearray], place: float) -> str:
-        at = int(place * 8 * sum(map(len, files.values())))
+    def _flip(files: Mapping[str, bytearray], fraction: float) -> str:
+        """Flip the bit that lies at this fraction of all the files' bits, and describe it."""
+        bit = int(fraction * 8 * sum(map(len, files.values())))
         for name, data in files.items():
-            if at < 8 * len(data):
-                data[at // 8] ^= 1 << at % 8
-                return f"bit {at % 8} of byte {at // 8} of {name} flipped"
-            at -= 8 * len(data)
+            if bit < 8 * len(data):
+                data[bit // 8] ^= 1 << bit % 8
+                return f"bit {bit % 8} of byte {bit // 8} of {name} flipped"
+            bit -= 8 * len(data)
         raise AssertionError("a place below 1 lies in a file")
 
     # -- what survives ----------------------------------------------------------------------------------------
 
-    def _settle(self, at_us: int | None = None) -> None:
+    def _complete_due(self, at_us: int | None = None) -> None:
         """Apply the operations of the journal that have completed by now, or by `at_us`."""
         journal, now_us = self._journal, self._clock.now_us if at_us is None else at_us
         while journal and journal[0][0] <= now_us:
             self._complete(journal.popleft()[1])
 
     def _complete(self, step: _Step) -> None:
+        """Apply a completed operation to the pending changes or to the durable state."""
         match step:
             case Write() | Truncate():
                 pending = self._pending.setdefault(step.inode, [])
@@ -456,6 +475,7 @@ class SimFiles:
         return [tuple(name.removesuffix("/") for name in pair if name is not None) for pair in pairs]
 
     def _store(self, change: Write | Truncate) -> None:
+        """Make a change durable."""
         data = self._durable.setdefault(change.inode, bytearray())
         if isinstance(change, Truncate):
             del data[change.size :]
@@ -463,6 +483,7 @@ class SimFiles:
             _put(data, change.at, change.data)
 
     def _store_names(self, positions: Container[int]) -> None:
+        """Make the pending name changes at these indexes durable, then free the inodes that have no name left."""
         steps, self._pending_names = self._pending_names, []
         for position, step in enumerate(steps):
             if position not in positions:
@@ -478,14 +499,14 @@ class SimFiles:
             else:
                 self._durable_names[step.name] = step.inode
         pending = (step.inode for step in self._pending_names if isinstance(step, _Name))
-        kept = {*pending, *self._durable_names.values(), *self._names.values()}
-        for inode in [inode for inode in self._durable if inode not in kept]:
+        named = {*pending, *self._durable_names.values(), *self._names.values()}
+        for inode in [inode for inode in self._durable if inode not in named]:
             del self._durable[inode]
 
     def crash(self, at_us: int | None = None) -> list[str]:
         """Cut the power, now or at `at_us`; describe each file that differs from what programs have seen."""
         names, view = self._names, self._view
-        self._settle(at_us)
+        self._complete_due(at_us)
         self._journal.clear()
         self._stalled.clear()
         discards = self._crash_contents()
@@ -502,17 +523,22 @@ class SimFiles:
         self._end_us, self._stalled_us = 0, None
         self._waiters.clear()
         self._open_counts.clear()
-        return list(self._changed(names, view, discards))
+        return list(self._describe_losses(names, view, discards))
 
     def _crash_contents(self) -> dict[int, list[Discard]]:
         """Store the pending changes that survive, and return the others by inode."""
-        files = [PendingFile(len(self._durable.get(inode, b"")), own) for inode, own in self._pending.items()]
+        files = [
+            PendingFile(len(self._durable.get(inode, b"")), changes)
+            for inode, changes in self._pending.items()
+        ]
         if self._is_strict and self._rule.lose_unsynced:
             survivors = crash_model.power_loss(files, self._rule, self._rng, atomic_bytes=1)
         else:
             survivors = [surviving_changes(file.changes, self._rule, self._rng) for file in files]
         names = {inode: name for name, inode in self._names.items()}
-        discards = {inode: own.discarded(names.get(inode, "")) for inode, own in self._dropped.items()}
+        discards = {
+            inode: dropped.discarded(names.get(inode, "")) for inode, dropped in self._dropped.items()
+        }
         for (inode, changes), kept in zip(self._pending.items(), survivors, strict=True):
             for change in kept:
                 self._store(change)
@@ -522,7 +548,7 @@ class SimFiles:
         self.failed_syncs.clear()
         return discards
 
-    def _changed(
+    def _describe_losses(
         self,
         names: Mapping[str, int],
         view: Mapping[int, bytearray],
@@ -543,10 +569,12 @@ class SimFiles:
 
 
 def _moved(names: Mapping[str, int], old: str, new: str) -> dict[str, int]:
+    """Return the names with the prefix `old` replaced by `new`."""
     return {new + name[len(old) :] if name.startswith(old) else name: inode for name, inode in names.items()}
 
 
 def _put(data: bytearray, at: int, piece: bytes) -> None:
+    """Write `piece` at an offset, filling any gap with zeros."""
     if at > len(data):
         data.extend(bytes(at - len(data)))
     data[at : at + len(piece)] = piece

@@ -19,7 +19,10 @@ class Locks:
         self._held: dict[tuple[str, int], dict[Any, tuple[BaseProcess, bool]]] = {}
 
     def take(self, kind: str, inode: int, owner: Any, process: BaseProcess, *, exclusive: bool) -> bool:
-        """Try to take a lock; an owner that already has one converts it."""
+        """Try to take a lock, and return whether that succeeded. An owner that already has one converts it.
+
+        `kind` is "flock" or "lockf"; `owner` is the open file for the former, and the process for the latter.
+        """
         held = self._held.setdefault((kind, inode), {})
         others = [
             is_exclusive
@@ -39,7 +42,7 @@ class Locks:
             self._held.pop((kind, inode), None)
 
     def closed(self, inode: int, process: BaseProcess, opened: Any) -> None:
-        """Release the locks that closing a descriptor ends; `opened` is given if it was the open file's last."""
+        """Release the locks that end with a closed descriptor. `opened` is its open file; None if that stays open."""
         if self._held:
             self.release("lockf", inode, process)
             self.release("flock", inode, opened)

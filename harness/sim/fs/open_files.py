@@ -24,14 +24,13 @@ from splitbrain.harness.sim.kernel.protocols import BaseProcess
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 
 FILES_MAX = 10_000  # open at once in one process
+# Flags of `os.open` and `os.pwritev`; some builds of Python lack the names.
 DIRECTORY = getattr(os, "O_DIRECTORY", 0)
 UNNAMED = getattr(os, "O_TMPFILE", 0) & ~DIRECTORY
 SYNCED = getattr(os, "O_SYNC", 0) | getattr(os, "O_DSYNC", 0)
-SYNCED_WRITE = getattr(os, "RWF_SYNC", 4) | getattr(
-    os, "RWF_DSYNC", 2
-)  # some builds of Python lack the names
+SYNCED_WRITE = getattr(os, "RWF_SYNC", 4) | getattr(os, "RWF_DSYNC", 2)
 APPENDED_WRITE = getattr(os, "RWF_APPEND", 16)
-_open_real, _open_fd, _readlink = open, os.open, os.readlink
+_open_real, _open_fd, _readlink = open, os.open, os.readlink  # the originals, which are patched during a run
 # Every disk reports 256 GiB, half of it free.
 DISK_USAGE = os.statvfs_result(
     (4096, 4096, 1 << 26, 1 << 25, 1 << 25, 1 << 24, 1 << 23, 1 << 23, 0, NAME_BYTES_MAX)
@@ -41,7 +40,8 @@ DISK_USAGE = os.statvfs_result(
 class OpenFile:
     """An open file description, to which several descriptors may refer.
 
-    A real file that is only read is not copied to the disk. Its bytes are kept in `given` until a process writes to it.
+    The simulated disk overlays the real one (`harness.sim.fs.tree`). A real file that is only read is not copied to it:
+    its bytes are passed as `given`, and used until a process writes to the file.
     """
 
     def __init__(
@@ -54,10 +54,10 @@ class OpenFile:
         self.position = 0
         self.descriptors = 1
         self.inode: int | None = None  # None while the real file is read
-        self._given = given
+        self._real_contents = given
         self._disk = files.tree.files
         self._directory = files.tree.find(path) if is_directory else None
-        self._failures_seen = 0
+        self._failures_seen = 0  # the inode's failed syncs that this file need not report again
         if inode is not None:
             self.copied(inode)
         elif not is_directory:
@@ -75,7 +75,7 @@ class OpenFile:
         return self.files.tree.copy_up(self.path) if self.inode is None else self.inode
 
     def _content(self) -> bytes | bytearray:
-        return self._given if self.inode is None else self._disk.content(self.inode)
+        return self._real_contents if self.inode is None else self._disk.content(self.inode)
 
     @property
     def reads(self) -> bool:
@@ -105,16 +105,16 @@ class OpenFile:
         """Write at an offset, by default at the file position; with `O_APPEND` at the end."""
         if not self.writes:
             raise os_error(errno.EBADF)
-        sent = bytes(data)
+        payload = bytes(data)
         if not self.files.process.alive:
-            return len(sent)
+            return len(payload)
         begin = self.size if self.flags & os.O_APPEND else (self.position if at is None else at)
-        before = self.size
+        old_size = self.size
         try:
-            self._disk.write_inode(self.copy_up(), begin, sent)
-            written = len(sent)
+            self._disk.write_inode(self.copy_up(), begin, payload)
+            written = len(payload)
         except OSError:  # a full disk takes a part, and raises at the next write
-            written = max(0, min(len(sent), self.size - max(begin, before)))
+            written = max(0, min(len(payload), self.size - max(begin, old_size)))
             if not written:
                 raise
         self.files.tree.touch(self.copy_up())
@@ -184,7 +184,7 @@ class RawFile(io.RawIOBase):
     def _opened(self) -> OpenFile:
         if self.closed:
             raise ValueError("I/O operation on closed file.")
-        return self._files.at(self._fd)  # `os.dup2` may have put another one there
+        return self._files.at(self._fd)  # looked up each time, since `os.dup2` may replace it
 
     def readable(self) -> bool:
         return self._opened.reads
@@ -235,7 +235,7 @@ class Files:
         self.tree = tree
         self.cwd = tree.home
         self.sqlite: str | None = None  # the name of its SQLite VFS
-        self._mask = 0o022
+        self._umask = 0o022
         self._opened: dict[int, OpenFile] = {}
         self._buffers: dict[int, weakref.ref[Any]] = {}  # what `open` returned, by descriptor
 
@@ -243,10 +243,10 @@ class Files:
 
     def at(self, fd: int) -> OpenFile:
         """Return the open file of a descriptor."""
-        found = self._opened.get(fd)
-        if found is None:
+        opened = self._opened.get(fd)
+        if opened is None:
             raise os_error(errno.EBADF)
-        return found
+        return opened
 
     def knows(self, fd: Any) -> bool:
         """Whether the descriptor is in this table."""
@@ -284,6 +284,7 @@ class Files:
         return fd
 
     def _name(self, path: Any, dir_fd: int | None = None, *, follows: bool = True) -> str:
+        """Resolve a path to its name in the `Tree`; raise `Crashed` if the process is dead."""
         if not self.process.alive:
             raise Crashed("it is dead")
         text = os.fsdecode(path)
@@ -300,8 +301,8 @@ class Files:
     def open(self, path: Any, flags: int, mode: int = 0o777, *, dir_fd: int | None = None) -> int:
         name = self._name(path, dir_fd)
         if dir_fd is None and self.is_real(path):
-            return _open_fd(path, self._only_read(name, flags), mode)
-        if flags & UNNAMED:  # `tempfile` then takes one with a name
+            return _open_fd(path, self._check_read_only(name, flags), mode)
+        if flags & UNNAMED:  # `tempfile` then falls back to a named file
             raise os_error(errno.EOPNOTSUPP, self.tree.real(name))
         writes = flags & (os.O_WRONLY | os.O_RDWR | os.O_TRUNC)
         if self.tree.is_directory(name):
@@ -311,7 +312,7 @@ class Files:
         if not self.tree.exists(name):
             if not flags & os.O_CREAT:
                 raise self.tree.absent(name)
-            return self._add(OpenFile(self, self.tree.create(name, mode & ~self._mask), name, flags))
+            return self._add(OpenFile(self, self.tree.create(name, mode & ~self._umask), name, flags))
         if flags & DIRECTORY or (flags & os.O_EXCL and flags & os.O_CREAT):
             error = errno.ENOTDIR if flags & DIRECTORY else errno.EEXIST
             raise os_error(error, os.fspath(path))
@@ -328,7 +329,8 @@ class Files:
         name = self._name(path)
         return self.tree.is_real(name) and self.tree.find(name) is None
 
-    def _only_read(self, name: str, flags: int) -> int:
+    def _check_read_only(self, name: str, flags: int) -> int:
+        """Return the flags for opening a real file, or raise `PermissionError` for a write to an installed one."""
         path = self.tree.real(name)
         if flags & (os.O_WRONLY | os.O_RDWR) and not path.startswith(REAL):
             raise PermissionError(errno.EACCES, "Sources and installed packages are read-only", path)
@@ -385,7 +387,7 @@ class Files:
     ) -> int:
         return self.at(dst).write(self.at(src).read(count, offset_src), offset_dst)
 
-    def dup2(self, fd: int, fd2: int, inheritable: bool = True) -> int:  # noqa: FBT001, FBT002 - as there
+    def dup2(self, fd: int, fd2: int, inheritable: bool = True) -> int:  # noqa: FBT001, FBT002 - as in `os`
         del inheritable
         if not self.knows(fd2):
             raise NotSimulated(
@@ -467,8 +469,8 @@ class Files:
 
     def listdir(self, path: Any = ".") -> list[Any]:
         name = self.at(path).path if isinstance(path, int) else self._name(path)
-        found = self.tree.children(name)
-        return [os.fsencode(child) for child in found] if isinstance(path, bytes) else found
+        children = self.tree.children(name)
+        return [os.fsencode(child) for child in children] if isinstance(path, bytes) else children
 
     def scandir(self, path: Any = ".") -> ScandirIterator:
         if isinstance(path, int):
@@ -476,11 +478,11 @@ class Files:
         return ScandirIterator(self, os.fspath(path), self._name(path), self.listdir(path))
 
     def mkdir(self, path: Any, mode: int = 0o777, *, dir_fd: int | None = None) -> None:
-        self.tree.make_directory(self._name(path, dir_fd, follows=False), mode & ~self._mask)
+        self.tree.make_directory(self._name(path, dir_fd, follows=False), mode & ~self._umask)
 
     def umask(self, mask: int) -> int:
-        before, self._mask = self._mask, mask & 0o777
-        return before
+        previous, self._umask = self._umask, mask & 0o777
+        return previous
 
     def rmdir(self, path: Any, *, dir_fd: int | None = None) -> None:
         self.tree.remove_directory(self._name(path, dir_fd, follows=False))
@@ -544,8 +546,8 @@ class Files:
         name = self._name(path, dir_fd, follows=False)
         if not stat.S_ISLNK(self.tree.link_stat(name).st_mode):
             raise os_error(errno.EINVAL, path)
-        found = self.tree.target(name) or _readlink(self.tree.real(name))
-        return os.fsencode(found) if isinstance(path, bytes) else found
+        target = self.tree.target(name) or _readlink(self.tree.real(name))
+        return os.fsencode(target) if isinstance(path, bytes) else target
 
     def listxattr(self, _path: Any = None, **_options: Any) -> list[str]:
         return []
@@ -668,10 +670,10 @@ def open_file(  # noqa: PLR0913, PLR0917 - as the built-in function
     errors: str | None = None, newline: str | None = None, closefd: bool = True, opener: Any = None,  # noqa: FBT001, FBT002
 ) -> Any:  # fmt: skip
     """Simulate the built-in `open`."""
-    text = (encoding, errors, newline)
-    kind, flags = _parse_mode(mode, text)
+    text_options = (encoding, errors, newline)
+    kind, flags = _parse_mode(mode, text_options)
     if not kind or not (closefd or isinstance(file, int)):
-        return _open_real(os.devnull, mode, buffering, *text, closefd)  # raises the proper error
+        return _open_real(os.devnull, mode, buffering, *text_options, closefd)  # raises the proper error
     if isinstance(file, int):
         fd = file
     elif opener is not None:
@@ -679,26 +681,31 @@ def open_file(  # noqa: PLR0913, PLR0917 - as the built-in function
     else:
         fd = files.open(file, flags, 0o666)
     if not files.knows(fd):
-        return _open_real(fd, mode, buffering, *text, closefd)
+        return _open_real(fd, mode, buffering, *text_options, closefd)
     if opener is None and not isinstance(file, int) and files.at(fd).is_directory:
         files.close(fd)
         raise os_error(errno.EISDIR, os.fspath(file))
     raw = RawFile(files, fd, file, mode, closes=closefd)
     if kind == "a":
         raw.seek(0, os.SEEK_END)
-    return files.buffered(fd, _buffered(raw, mode, buffering, *text))
+    return files.buffered(fd, _buffered(raw, mode, buffering, *text_options))
 
 
-def _parse_mode(mode: str, text: tuple[Any, ...]) -> tuple[str, int]:
+def _parse_mode(mode: str, text_options: tuple[Any, ...]) -> tuple[str, int]:
     """Return the letter and the flags of a mode; the letter is empty if the mode is invalid."""
     kinds = [letter for letter in mode if letter in FLAGS]
-    if len(kinds) != 1 or set(mode) - {*"rwaxbt+"} or ("b" in mode and ("t" in mode or text != (None,) * 3)):
+    if (
+        len(kinds) != 1
+        or set(mode) - {*"rwaxbt+"}
+        or ("b" in mode and ("t" in mode or text_options != (None,) * 3))
+    ):
         return "", 0
     flags = FLAGS[kinds[0]]
     return kinds[0], flags & ~os.O_WRONLY | os.O_RDWR if "+" in mode else flags
 
 
 def _buffered(raw: Any, mode: str, buffering: int, encoding: Any, errors: Any, newline: Any) -> Any:
+    """Wrap a raw file in the buffering and text layers that `open` would use."""
     if buffering == 0:
         if "b" not in mode:
             raise ValueError("can't have unbuffered text I/O")

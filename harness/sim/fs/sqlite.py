@@ -36,20 +36,24 @@ from splitbrain.harness.sim.fs.open_files import Files, OpenFile
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 
+# Constants of sqlite3.h. Result codes:
 OK, BUSY, IOERR, CANTOPEN, NOTFOUND = 0, 5, 10, 14, 12
 SHORT_READ, DELETE_NOENT, FULL = IOERR | 2 << 8, IOERR | 23 << 8, 13
+# Flags of xOpen. The first sync of a new journal or WAL file also makes its name durable, as in SQLite's own VFS.
 READWRITE, CREATE, DELETE_ON_CLOSE, EXCLUSIVE = 2, 4, 8, 16
-JOURNALS = 0x800 | 0x4000 | 0x80000  # whose first sync makes their names durable, as SQLite's own VFS does
-SHARED_LOCK, RESERVED_LOCK, PENDING_LOCK, EXCLUSIVE_LOCK = 1, 2, 3, 4
-UNLOCK, SHARED = 1, 4  # flags of the locks of shared memory
+JOURNALS = 0x800 | 0x4000 | 0x80000
+SHARED_LOCK, RESERVED_LOCK, PENDING_LOCK, EXCLUSIVE_LOCK = 1, 2, 3, 4  # levels of xLock
+UNLOCK, SHARED = 1, 4  # flags of xShmLock
 POWERSAFE_OVERWRITE, SECTOR_BYTES, PATH_BYTES = 0x1000, 4096, 1024
-UNIX_EPOCH_MS = 210_866_760_000_000  # in the days of SQLite
+UNIX_EPOCH_MS = 210_866_760_000_000  # 1970 as a Julian day number, in milliseconds
 
-_numbers = itertools.count(1)
-_at_exit = atexit.register  # of Python: that of a program ends with its host
+_numbers = itertools.count(1)  # for open files, temporary names and VFS names
+_at_exit = atexit.register  # the original: during a run, it registers with the simulated process
 
 
 class _File(Structure):
+    """C's `sqlite3_file`, extended by the file's key in `_Registry.files`."""
+
     _fields_ = (("methods", c_void_p), ("number", c_int64))
 
 
@@ -57,10 +61,10 @@ class _Shared:
     """The state that all connections to one database share."""
 
     def __init__(self) -> None:
-        self.holders: dict[Database, int] = {}  # and their locks
-        self.regions: list[Any] = []
-        self.users: dict[Database, None] = {}
-        self.slots: dict[int, dict[Database, bool]] = {}  # exclusive or not
+        self.holders: dict[Database, int] = {}  # the lock level of each connection
+        self.regions: list[Any] = []  # the buffers of shared memory
+        self.users: dict[Database, None] = {}  # the connections that have mapped them
+        self.slots: dict[int, dict[Database, bool]] = {}  # by lock of shared memory: holder, is exclusive
 
     def alive(self, holders: Any) -> list[Database]:
         """Return the holders whose process is alive."""
@@ -74,19 +78,21 @@ class Database:
         self.opened = opened
         self.shared = shared
         self.flags = flags
-        self.regions: list[Any] = []  # that C looks at until it is closed, though others may have new ones
+        self.regions: list[Any] = []  # keeps the memory that C has mapped alive, even if `shared` replaces it
         self.syncs_names = is_new and bool(flags & JOURNALS)
 
 
 class _Registry:
     """The VFS of each process, and the files that are open through them."""
 
-    files: dict[int, Database] = {}  # noqa: RUF012 - there is one library
-    owners: dict[int, Any] = {}  # noqa: RUF012 - weak, by the address of the VFS
-    kept: list[Any] = []  # noqa: RUF012 - C may look at a VFS as long as there is a connection
+    files: dict[int, Database] = {}  # noqa: RUF012 - global, like the library
+    owners: dict[int, Any] = {}  # noqa: RUF012 - by the address of a VFS, a weak reference to its `Files`
+    kept: list[Any] = []  # noqa: RUF012 - never freed: C may use a VFS as long as there is a connection
 
 
 def _catching(function: Callable[..., int]) -> Callable[..., int]:
+    """Wrap a callback so that it returns an SQLite error code instead of raising."""
+
     def call(*args: Any) -> int:
         try:
             return function(*args)
@@ -103,13 +109,14 @@ def _database_of(file: Any) -> Database:
 
 
 def _owner(vfs: int) -> Files:
-    found = _Registry.owners[vfs]()
-    if found is None or not found.process.alive:
+    """Return the open files of the process to which a VFS belongs; raise `OSError` if that is dead."""
+    files = _Registry.owners[vfs]()
+    if files is None or not files.process.alive:
         raise OSError("its process is gone")
-    return found  # type: ignore[no-any-return]
+    return files  # type: ignore[no-any-return]
 
 
-# -- files -----------------------------------------------------------------------------------------------------
+# -- the methods of a file (`sqlite3_io_methods`); `into` is an output pointer ---------------------------------
 
 
 def _close(file: Any) -> int:
@@ -154,6 +161,7 @@ def _size(file: Any, into: Any) -> int:
 
 
 def _lock(file: Any, wanted: int) -> int:
+    """Raise the file's lock to the level `wanted`, by the rules of https://sqlite.org/lockingv3.html."""
     database = _database_of(file)
     holders = database.shared.holders
     others = [holders[other] for other in database.shared.alive(holders) if other is not database]
@@ -165,7 +173,7 @@ def _lock(file: Any, wanted: int) -> int:
     elif any(other >= RESERVED_LOCK for other in others):
         return BUSY
     elif wanted == EXCLUSIVE_LOCK and others:
-        holders[database] = PENDING_LOCK  # no new reader comes
+        holders[database] = PENDING_LOCK  # keeps new readers out
         return BUSY
     holders[database] = wanted
     return OK
@@ -189,10 +197,11 @@ def _is_reserved(file: Any, into: Any) -> int:
     return OK
 
 
-# -- shared memory, of write-ahead logs ------------------------------------------------------------------------
+# -- shared memory for write-ahead logs ------------------------------------------------------------------------
 
 
 def _map(file: Any, region: int, size: int, extend: int, into: Any) -> int:
+    """Implement xShmMap. The memory starts empty again once none of its users is alive."""
     database = _database_of(file)
     shared = database.shared
     if not shared.alive(shared.users):
@@ -241,25 +250,25 @@ def _unmap(file: Any, _delete: int) -> int:
 
 
 def _open(vfs: int, name: bytes | None, file: Any, flags: int, flags_out: Any) -> int:
-    made = ctypes.cast(file, POINTER(_File)).contents
-    made.methods = None  # until it is open, there is nothing to close
+    c_file = ctypes.cast(file, POINTER(_File)).contents
+    c_file.methods = None  # until it is open, there is nothing to close
     files = _owner(vfs)
     path = os.fsdecode(name) if name else f"/tmp/etilqs_{next(_numbers)}"  # noqa: S108 - on a simulated disk
     is_new = not files.tree.exists(files.tree.name(path, files.cwd))
-    how = os.O_RDWR if flags & READWRITE else os.O_RDONLY
-    how |= (os.O_CREAT if flags & CREATE else 0) | (os.O_EXCL if flags & EXCLUSIVE else 0)
+    os_flags = os.O_RDWR if flags & READWRITE else os.O_RDONLY
+    os_flags |= (os.O_CREAT if flags & CREATE else 0) | (os.O_EXCL if flags & EXCLUSIVE else 0)
     try:
-        number = files.open(path, how, 0o644)
+        fd = files.open(path, os_flags, 0o644)
     except OSError:
         return CANTOPEN
-    if not files.knows(number):
-        os.close(number)
+    if not files.knows(fd):
+        os.close(fd)
         return CANTOPEN
-    opened = files.take(number)
+    opened = files.take(fd)
     shared = files.tree.shared.setdefault(opened.path, _Shared())
-    made.number = next(_numbers)
-    _Registry.files[made.number] = Database(opened, shared, flags, is_new=is_new)
-    made.methods = ctypes.addressof(_methods())
+    c_file.number = next(_numbers)
+    _Registry.files[c_file.number] = Database(opened, shared, flags, is_new=is_new)
+    c_file.methods = ctypes.addressof(_methods())
     if flags_out:
         flags_out[0] = flags
     return OK
@@ -277,6 +286,7 @@ def _delete(vfs: int, name: bytes, syncs: int) -> int:
 
 
 def _access(vfs: int, name: bytes, flags: int, into: Any) -> int:
+    """Implement xAccess. `flags` is 0 for "exists and is not empty", 1 for "writable" and 2 for "readable"."""
     files = _owner(vfs)
     path = os.fsdecode(name)
     into[0] = files.access(path, os.W_OK if flags == 1 else 0) and (
@@ -294,7 +304,7 @@ def _full_path(vfs: int, name: bytes, size: int, into: int) -> int:
 
 
 def _randomness(_vfs: int, size: int, into: int) -> int:
-    ctypes.memmove(into, random.randbytes(size), size)  # of the host
+    ctypes.memmove(into, random.randbytes(size), size)  # patched: from the host's stream
     return size
 
 
@@ -318,29 +328,30 @@ def _last_error(_vfs: int, _size: int, _into: int) -> int:
     return OK
 
 
-def _library(name: str, result: Any, *arguments: Any) -> Any:
+def _required_function(name: str, result: Any, *arguments: Any) -> Any:
     """Return a function of the library that `sqlite3` uses, or raise `NotSimulated`."""
-    found = _function(name, result, *arguments)
-    if found is None:
+    function = _find_function(name, result, *arguments)
+    if function is None:
         raise NotSimulated(
             "SQLite is statically linked into this Python, and would write to the real disk; use a Python "
             "whose sqlite3 uses the shared library, such as Debian's"
         )
-    return found
+    return function
 
 
-def _function(name: str, result: Any, *arguments: Any) -> Any:
+def _find_function(name: str, result: Any, *arguments: Any) -> Any:
     """Return a function of the library that `sqlite3` uses, or None."""
     import _sqlite3  # noqa: PLC0415 - few programs need it
 
     try:
-        found = getattr(ctypes.PyDLL(getattr(_sqlite3, "__file__", None)), name)
+        function = getattr(ctypes.PyDLL(getattr(_sqlite3, "__file__", None)), name)
     except (OSError, AttributeError):
         return None
-    found.restype, found.argtypes = result, arguments
-    return found
+    function.restype, function.argtypes = result, arguments
+    return function
 
 
+# The callbacks in the order of their C structs, each as (function, result type, argument types...).
 _I, _P, _L = c_int, c_void_p, c_int64
 _FILE_METHODS = (
     (_close, _I, _P), (_read, _I, _P, _P, _I, _L), (_write, _I, _P, _P, _I, _L), (_truncate, _I, _P, _L),
@@ -357,59 +368,63 @@ _VFS_METHODS = (
 )  # fmt: skip
 
 
-class _Table(Structure):
+class _IoMethods(Structure):
+    """C's `sqlite3_io_methods`."""
+
     _fields_ = (("version", c_int), *((f"f{index}", c_void_p) for index in range(len(_FILE_METHODS))))
 
 
 class _Vfs(Structure):
+    """C's `sqlite3_vfs`, version 2."""
+
     _fields_ = (
         ("version", c_int), ("file_bytes", c_int), ("path_bytes", c_int), ("next", c_void_p), ("name", c_char_p),
         ("data", c_void_p), *((f"f{index}", c_void_p) for index in range(len(_VFS_METHODS))),
     )  # fmt: skip
 
 
-class _Default(Structure):
+class _DefaultVfs(Structure):
     """The library's default VFS, which has more functions."""
 
     _fields_ = (("common", _Vfs), *((f"f{index}", c_void_p) for index in range(3)))
 
 
-_made: dict[str, Any] = {}
+_singletons: dict[str, Any] = {}  # C objects that are created once: "methods", "vfs" and "guard"
 
 
-def _functions(table: Any) -> list[Any]:
+def _c_callbacks(table: Any) -> list[Any]:
     """Wrap Python functions as C callbacks, which are kept alive for good."""
-    found: list[Any] = []
+    pointers: list[Any] = []
     for entry in table:
         if entry is not None:
             function = CFUNCTYPE(*entry[1:])(entry[0] if entry[1] is None else _catching(entry[0]))
             _Registry.kept.append(function)
-            found.append(ctypes.cast(function, c_void_p))
+            pointers.append(ctypes.cast(function, c_void_p))
         else:
-            found.append(None)
-    return found
+            pointers.append(None)
+    return pointers
 
 
-def _methods() -> _Table:
-    if "methods" not in _made:
-        _made["methods"] = _Table(2, *_functions(_FILE_METHODS))
-    return _made["methods"]  # type: ignore[no-any-return]
+def _methods() -> _IoMethods:
+    if "methods" not in _singletons:
+        _singletons["methods"] = _IoMethods(2, *_c_callbacks(_FILE_METHODS))
+    return _singletons["methods"]  # type: ignore[no-any-return]
 
 
 def vfs_of(files: Files) -> str:
     """Return the name of the process's VFS, registering it on first use."""
     if files.sqlite is None:
-        if "vfs" not in _made:
-            _made["vfs"] = _functions(_VFS_METHODS)
+        if "vfs" not in _singletons:
+            _singletons["vfs"] = _c_callbacks(_VFS_METHODS)
             _at_exit(_disable_callbacks)
         name = f"splitbrain{next(_numbers)}"
-        vfs = _Vfs(2, ctypes.sizeof(_File), PATH_BYTES, None, name.encode(), None, *_made["vfs"])
+        vfs = _Vfs(2, ctypes.sizeof(_File), PATH_BYTES, None, name.encode(), None, *_singletons["vfs"])
         _Registry.kept.append(vfs)
         _Registry.owners[ctypes.addressof(vfs)] = weakref.ref(files)
-        register = _library("sqlite3_vfs_register", c_int, c_void_p, c_int)
-        randomness = _library("sqlite3_randomness", None, c_int, c_void_p)
-        default = _library("sqlite3_vfs_find", c_void_p, c_char_p)(None)
-        # The library draws its random numbers from a seed that it takes from the default VFS.
+        register = _required_function("sqlite3_vfs_register", c_int, c_void_p, c_int)
+        randomness = _required_function("sqlite3_randomness", None, c_int, c_void_p)
+        default = _required_function("sqlite3_vfs_find", c_void_p, c_char_p)(None)
+        # The library seeds its generator from the default VFS, so make this one the default while it reseeds.
         register(ctypes.addressof(vfs), 1)
         randomness(0, None)
         randomness(1, ctypes.create_string_buffer(1))
@@ -420,12 +435,12 @@ def vfs_of(files: Files) -> str:
 
 def guard_default_vfs(has_simulated_disk: Callable[[], bool]) -> None:
     """Wrap the default VFS for good, so that it opens nothing for simulated programs."""
-    find = _function("sqlite3_vfs_find", c_void_p, c_char_p)
-    register = _function("sqlite3_vfs_register", c_int, c_void_p, c_int)
+    find = _find_function("sqlite3_vfs_find", c_void_p, c_char_p)
+    register = _find_function("sqlite3_vfs_register", c_int, c_void_p, c_int)
     real = find(None) if find is not None and register is not None else None
-    if "guard" in _made or real is None or _Vfs.from_address(real).version < 3:
+    if "guard" in _singletons or real is None or _Vfs.from_address(real).version < 3:
         return
-    vfs = _Default.from_buffer_copy(_Default.from_address(real))
+    vfs = _DefaultVfs.from_buffer_copy(_DefaultVfs.from_address(real))
     signature = CFUNCTYPE(_I, _P, _P, _P, _I, _P)
     open_real = signature(vfs.common.f0)
 
@@ -433,7 +448,7 @@ def guard_default_vfs(has_simulated_disk: Callable[[], bool]) -> None:
         if not has_simulated_disk():
             return int(open_real(real, name, file, flags, flags_out))
         ctypes.cast(file, POINTER(_File)).contents.methods = None
-        NotSimulated(  # it cannot pass through C; the world remembers it
+        NotSimulated(  # not raised, since it cannot pass through C; creating it reports it to the world
             "sqlite3.Connection, called as a class, would write to the real disk; use sqlite3.connect, which takes a "
             "class of your own as `factory`"
         )
@@ -441,24 +456,24 @@ def guard_default_vfs(has_simulated_disk: Callable[[], bool]) -> None:
 
     opens = signature(open_guarded)
     vfs.common.f0, vfs.common.name = ctypes.cast(opens, c_void_p).value, b"splitbrain-guard"
-    _made["guard"] = vfs, opens, open_real
+    _singletons["guard"] = vfs, opens, open_real
     register(ctypes.addressof(vfs), 1)
 
 
 def _disable_callbacks() -> None:
     """Replace all callbacks by a C function, before Python frees them."""
     # It takes no arguments and returns 1, which is SQLITE_ERROR.
-    failing = ctypes.cast(_function("sqlite3_threadsafe", c_int), c_void_p)
-    tables = [obj for obj in (*_Registry.kept, _made.get("methods")) if isinstance(obj, Structure)]
+    failing = ctypes.cast(_find_function("sqlite3_threadsafe", c_int), c_void_p)
+    tables = [obj for obj in (*_Registry.kept, _singletons.get("methods")) if isinstance(obj, Structure)]
     for table in tables:
         functions = _VFS_METHODS if isinstance(table, _Vfs) else _FILE_METHODS
         for name in (f"f{index}" for index in range(len(functions))):
             if getattr(table, name) is not None:
                 setattr(table, name, failing)
-    if "guard" in _made:
-        vfs, _, open_real = _made["guard"]
+    if "guard" in _singletons:
+        vfs, _, open_real = _singletons["guard"]
         vfs.common.f0 = ctypes.cast(open_real, c_void_p)
-    for obj in (_Registry.kept, _Registry.files, _made):  # C looks at what these hold
+    for obj in (_Registry.kept, _Registry.files, _singletons):  # C still uses their contents
         cpython.leak(obj)
 
 

@@ -28,14 +28,14 @@ from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 _stat, _lstat, _listdir, _getcwd = os.stat, os.lstat, os.listdir, os.getcwd
 _open_real, _readlink = open, os.readlink
 
-REAL = ("/dev/", "/proc/", "/sys/")
-SHARED_MEMORY = "/dev/shm/"  # noqa: S108 - files like others
+REAL = ("/dev/", "/proc/", "/sys/")  # paths that always mean the real file
+SHARED_MEMORY = "/dev/shm/"  # noqa: S108 - an exception to `REAL`: it holds ordinary files
 INSTALLED = ("/site-packages/", "/dist-packages/", posixpath.dirname(os.__file__) + "/")
-COPY_BYTES_MAX = 256 * 1024 * 1024
-COPIES_MAX = 10_000  # files of one directory that is renamed
+COPY_BYTES_MAX = 256 * 1024 * 1024  # the largest real file that a program may read
+COPIES_MAX = 10_000  # the most files that the rename of a directory may copy
 NAME_BYTES_MAX = 255
-RESOLVED_MAX = 10_000  # paths whose links are remembered
-LINKS_MAX = 40  # on the way to a file, as on Linux
+RESOLVED_MAX = 10_000  # the size of the cache of resolved paths
+LINKS_MAX = 40  # symbolic links in one lookup, as on Linux
 FILE_MODE, DIRECTORY_MODE = 0o644, 0o755
 
 
@@ -54,12 +54,15 @@ class Tree:
         self.shared: dict[str, Any] = {}
         self.locks = Locks()
         self.now_ns = now_ns
-        self._readers: dict[str, weakref.WeakSet[Any]] = {}  # open files that are not copied
-        self._resolved: dict[str, str] = {}
+        self._readers: dict[
+            str, weakref.WeakSet[Any]
+        ] = {}  # by name: open files that still read the real file
+        self._resolved: dict[str, str] = {}  # the cache of `_follow`
         self._copied: set[str] = set()  # the real files that the disk has or had a copy of
+        # By inode: permissions, modification times, and the targets of symbolic links.
         self._modes: dict[int, int] = {}
         self._changed_ns: dict[int, int] = {}
-        self._targets: dict[int, str] = {}  # of symbolic links
+        self._targets: dict[int, str] = {}
 
     # -- names ------------------------------------------------------------------------------------------------
 
@@ -73,31 +76,35 @@ class Tree:
 
     def _follow(self, path: str, links_max: int = LINKS_MAX) -> str:
         """Resolve symbolic links, so that each file has one name."""
-        found = None if self._targets else self._resolved.get(path)  # a kill can undo a link
-        if found is None:
+        resolved = None if self._targets else self._resolved.get(path)  # a kill can undo a simulated link
+        if resolved is None:
             parent, last = posixpath.split(path)
             if parent == path:
                 return path
-            found = posixpath.join(self._follow(parent, links_max), last)
-            target = self.target(self._relative(found))
+            resolved = posixpath.join(self._follow(parent, links_max), last)
+            target = self.target(self._relative(resolved))
             if target is not None:
                 if not links_max:
                     raise os_error(errno.ELOOP, path)
-                there = posixpath.normpath(posixpath.join(posixpath.dirname(found), target))
-                return self._follow(there, links_max - 1)
-            if not self._is_hidden(self._relative(found)):
+                target_path = posixpath.normpath(posixpath.join(posixpath.dirname(resolved), target))
+                return self._follow(target_path, links_max - 1)
+            if not self._is_hidden(self._relative(resolved)):
                 try:
-                    if stat.S_ISLNK(_lstat(found).st_mode) and _stat(found):  # it leads somewhere
-                        found = self._follow(
-                            posixpath.normpath(posixpath.join(posixpath.dirname(found), _readlink(found)))
+                    if stat.S_ISLNK(_lstat(resolved).st_mode) and _stat(
+                        resolved
+                    ):  # `_stat` raises if it dangles
+                        resolved = self._follow(
+                            posixpath.normpath(
+                                posixpath.join(posixpath.dirname(resolved), _readlink(resolved))
+                            )
                         )
                 except OSError:
                     pass
             if len(self._resolved) >= RESOLVED_MAX:
                 self._resolved.clear()
             if not self._targets:
-                self._resolved[path] = found
-        return found
+                self._resolved[path] = resolved
+        return resolved
 
     def target(self, name: str) -> str | None:
         """Return the target of a simulated symbolic link, or None if the name is not one."""
@@ -127,8 +134,8 @@ class Tree:
 
     def find(self, name: str) -> int | None:
         """Return the inode of a file or directory on the simulated disk."""
-        found = self.files.find(name)
-        return found if found is not None else self.files.find(name + "/")
+        inode = self.files.find(name)
+        return inode if inode is not None else self.files.find(name + "/")
 
     def real_stat(self, name: str) -> os.stat_result | None:
         """Return the status of the real file, if the program still sees it."""
@@ -154,12 +161,12 @@ class Tree:
 
     def stat(self, name: str) -> os.stat_result:
         """Simulate `os.stat`."""
-        found = self.files.find(name)
-        if found is not None:
-            return self.stat_inode(found)
-        found = self.files.find(name + "/")
-        if found is not None:
-            return self.stat_inode(found, is_directory=True)
+        inode = self.files.find(name)
+        if inode is not None:
+            return self.stat_inode(inode)
+        inode = self.files.find(name + "/")
+        if inode is not None:
+            return self.stat_inode(inode, is_directory=True)
         if self._is_hidden(name):
             raise os_error(errno.ENOENT, self.real(name))
         return _stat(self.real(name))
@@ -203,18 +210,20 @@ class Tree:
         below = self.files.below(prefix)
         if not name:
             below = [child for child in below if not child.startswith("/")]
-        found = {child[len(prefix) :].partition("/")[0] for child in below}
+        entries = {child[len(prefix) :].partition("/")[0] for child in below}
         if self.real_stat(name) is not None:
-            found.update(child for child in _listdir(self.real(name)) if not self._is_hidden(prefix + child))
-        return sorted(found - {""})
+            entries.update(
+                child for child in _listdir(self.real(name)) if not self._is_hidden(prefix + child)
+            )
+        return sorted(entries - {""})
 
     # -- copies -----------------------------------------------------------------------------------------------
 
     def copy_up(self, name: str) -> int:
         """Return the inode of a name, copying the real file to the simulated disk if necessary."""
-        found = self.find(name)
-        if found is not None:
-            return found
+        inode = self.find(name)
+        if inode is not None:
+            return inode
         real = self.real_stat(name)
         if real is None:
             raise os_error(errno.ENOENT, self.real(name))
@@ -223,9 +232,9 @@ class Tree:
                 errno.EACCES, "Sources and installed packages are read-only", self.real(name)
             )
         self._copy(name, real)
-        found = self.find(name)
-        assert found is not None, "copied"
-        return found
+        inode = self.find(name)
+        assert inode is not None, "copied"
+        return inode
 
     def read_real(self, name: str) -> bytes:
         """Read a real file; raise `NotSimulated` if it is too large."""
@@ -240,10 +249,11 @@ class Tree:
         return data
 
     def add_reader(self, name: str, opened: Any) -> None:
-        """Register an open file that reads the real file, so that it is told when that is copied."""
+        """Register an open file that reads the real file, so that it switches to the copy once there is one."""
         self._readers.setdefault(name, weakref.WeakSet()).add(opened)
 
     def _copy(self, name: str, real: os.stat_result) -> None:
+        """Copy one real file, or a directory without its contents, to the simulated disk."""
         is_directory = stat.S_ISDIR(real.st_mode)
         if is_directory:
             self.files.provide(name + "/", b"")

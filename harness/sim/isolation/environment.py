@@ -1,4 +1,7 @@
-"""The environment of a simulated process: variables, root logger, standard streams, and its share of `memory`.
+"""The interpreter state that each simulated process has to itself, and that is swapped when another process runs.
+
+It consists of the environment variables, the root logger's handlers, the standard streams, `sys.argv`, and the
+process's copy of the global state of packages (`harness.sim.isolation.memory`).
 
 A process starts with a copy of its parent's variables, and a root logger without handlers. One that is started by a
 command line also has its own `sys.path` and `__main__`.
@@ -40,13 +43,13 @@ class Environment:
         else:
             self.environ = dict(parent.environ if parent is not None else cpython.environ_data())
         self.log_handlers: list[logging.Handler] = []  # of the root logger
-        self._memory: Memory | None = parent._memory if parent is not None else None  # noqa: SLF001 - one for the run
-        self._saved_state: list[Any] | None = None  # while another process runs
+        self._memory: Memory | None = parent._memory if parent is not None else None  # noqa: SLF001 - one per run
+        self._saved_state: list[Any] | None = None  # its global state, while another process runs
         self._standard = list(standard)
         self.streams: tuple[Any, Any, Any] = parent.streams if parent else (sys.stdin, sys.stdout, sys.stderr)
         self._argv = [*sys.argv]
-        self._sys_variables: dict[str, Any] | None = None
-        self._before: dict[str, Any] = {}
+        self._sys_variables: dict[str, Any] | None = None  # its attributes of `sys`, if it has a command line
+        self._replaced: dict[str, Any] = {}  # what these and its `__main__` replace while it runs
         if argv is not None:
             self._set_command(argv)
 
@@ -75,10 +78,10 @@ class Environment:
     def open_pipes(self) -> None:
         """Wrap the streams from the parent as `sys.stdin`, `sys.stdout` and `sys.stderr`; call it in the child."""
         assert self._sys_variables is not None, "of a child"
-        for fd, (name, given) in enumerate(zip(STANDARD, self._standard, strict=True)):
-            file = given
-            if hasattr(given, "makefile"):
-                stream = given.makefile("rb" if fd == 0 else "wb")
+        for fd, (name, source) in enumerate(zip(STANDARD, self._standard, strict=True)):
+            file = source
+            if hasattr(source, "makefile"):
+                stream = source.makefile("rb" if fd == 0 else "wb")
                 file = io.TextIOWrapper(stream, "utf-8", line_buffering=fd == 2, write_through=fd == 2)
                 file.mode = "r" if fd == 0 else "w"  # type: ignore[misc]
             self._sys_variables[name] = file
@@ -100,8 +103,8 @@ class Environment:
         cpython.set_environ_data(self.environ)
         (sys.stdin, sys.stdout, sys.stderr), sys.argv = self.streams, self._argv
         if self._sys_variables is not None:
-            self._before = {name: getattr(sys, name) for name in ("path", *STANDARD)}
-            self._before["main"] = sys.modules["__main__"]
+            self._replaced = {name: getattr(sys, name) for name in ("path", *STANDARD)}
+            self._replaced["main"] = sys.modules["__main__"]
             for name, value in self._sys_variables.items():
                 setattr(sys, name, value)
             sys.modules["__main__"] = self._main
@@ -112,25 +115,25 @@ class Environment:
             assert self._saved_state is not None, "entered before"
             self._memory.leave(self._saved_state)
         self.log_handlers = logging.root.handlers
-        if self._sys_variables is not None and self._before:
+        if self._sys_variables is not None and self._replaced:
             for name in self._sys_variables:
                 self._sys_variables[name] = getattr(sys, name)
-            sys.modules["__main__"] = self._before.pop("main")
-            for name, value in self._before.items():
+            sys.modules["__main__"] = self._replaced.pop("main")
+            for name, value in self._replaced.items():
                 setattr(sys, name, value)
-            self._before = {}
+            self._replaced = {}
         self.streams, self._argv = (sys.stdin, sys.stdout, sys.stderr), sys.argv
 
 
 @contextlib.contextmanager
 def restoring_loggers() -> Iterator[None]:
-    """Undo the logging configuration of the block; for worlds without `memory`, which would do it."""
-    before = {logger: _configuration(logger) for logger in _loggers()}
+    """Undo the block's changes to the logging configuration. A world with a `Memory` does not need this."""
+    saved = {logger: _configuration(logger) for logger in _loggers()}
     try:
         yield
     finally:
         for logger in _loggers():
-            vars(logger).update(before.get(logger) or _configuration(logging.Logger("new")))  # noqa: LOG001
+            vars(logger).update(saved.get(logger) or _configuration(logging.Logger("new")))  # noqa: LOG001
         cpython.clear_log_level_cache()
 
 

@@ -46,21 +46,24 @@ TOOLS = frozenset((
     "py", "pytest_cov", "pytest_timeout", "pytest_asyncio", "pytest_mock", "pydevd", "debugpy", "IPython", "pdbpp",
     "pudb",
 ))  # fmt: skip
-OBJECTS_MAX = 2_000_000
-BATCH = 64
+OBJECTS_MAX = 2_000_000  # where a walk stops
+BATCH = 64  # locations that are read or compared in one step
+#: The value of an absent key or an empty slot.
 MISSING: Any = type("Missing", (), {"__repr__": lambda _self: "nothing"})()
 
+# Types whose instances neither are nor lead to mutable state.
 PLAIN = frozenset((
     object, str, int, float, complex, bytes, bool, type(None), type(Ellipsis), type(NotImplemented), range, slice,
     types.CodeType, types.GetSetDescriptorType, types.MemberDescriptorType, types.WrapperDescriptorType,
     types.MethodDescriptorType, types.ClassMethodDescriptorType, types.GenericAlias, types.UnionType, re.Pattern,
 ))  # fmt: skip
 # Instances of classes from these modules hold no state of a program, or are handled elsewhere.
-_SKIPPED = frozenset((
+_SKIPPED_MODULES = frozenset((
     "typing", "importlib", "_frozen_importlib", "_frozen_importlib_external", "inspect", "logging", "os", "io", "_io",
     "re", "ast", "enum", "_thread", "_abc", "site", "_sitebuiltins", "dataclasses", "attr", "annotated_types", "ctypes",
     "unittest",
 ))  # fmt: skip
+# For types that are no location themselves: a function that returns the objects that an instance refers to.
 _PARTS: dict[type, Callable[[Any], Iterable[Any]]] = {
     tuple: iter,
     frozenset: iter,
@@ -70,18 +73,21 @@ _PARTS: dict[type, Callable[[Any], Iterable[Any]]] = {
     functools.partial: lambda obj: (obj.func, obj.args, obj.keywords),
     contextvars.ContextVar: gc.get_referents,  # its default
     types.MethodType: lambda obj: (obj.__func__, obj.__self__),
-    types.BuiltinFunctionType: lambda obj: (obj.__self__,),  # as `append` of a list
-    types.MethodWrapperType: lambda obj: (obj.__self__,),  # as `__next__` of a counter
+    types.BuiltinFunctionType: lambda obj: (obj.__self__,),  # such as `append` of a list
+    types.MethodWrapperType: lambda obj: (obj.__self__,),  # such as `__next__` of a counter
 }
 CODE = (
     types.FunctionType, types.BuiltinFunctionType, types.ModuleType, type, staticmethod, classmethod, property,
     types.MemberDescriptorType, types.GetSetDescriptorType,
 )  # fmt: skip
-_CONSTANT = frozenset(
+# Instances of classes from these modules count as immutable.
+_IMMUTABLE_MODULES = frozenset(
     ("datetime", "decimal", "enum", "fractions", "inspect", "ipaddress", "pathlib", "typing", "uuid")
 )
 _SEQUENCES = (list, collections.deque, set)
-_CONTENTS: Any = types.CellType.cell_contents
+_CELL_CONTENTS: Any = (
+    types.CellType.cell_contents
+)  # the descriptor with which a closure cell is treated like a slot
 
 
 class Counts(NamedTuple):
@@ -100,18 +106,19 @@ class Snapshot:
         dicts, sequences, slots, opaque = since or Counts()
         self.dicts = [dict.copy(obj) for obj in state.dicts[dicts:]]
         self.sequences = [[*items_of(obj)] for obj in state.sequences[sequences:]]
-        self.slots = _contents(state.slots[slots:])
+        self.slots = _read_slots(state.slots[slots:])
         self.opaque = list(map(state_of, state.opaque[opaque:]))
         self._owners = state.owners[dicts:]
+        # For `data_of`: a getter for each dictionary of a module or class, and masks for the two kinds of dictionary.
         self._getters: list[Callable[[Any], Iterable[Any]]] = []
         self._is_plain: list[bool] = []
         self._is_owned: list[bool] = []
-        self._all: _Flattened | None = None
+        self._flattened_cache: _Flattened | None = None
         self._data_cache: list[Any] | None = None
 
     def changed(self) -> None:
         """Drop the derived lists after a copy has been modified."""
-        self._all = self._data_cache = None
+        self._flattened_cache = self._data_cache = None
 
     def reorder(self, state: GlobalState) -> None:
         """Adopt the current order of the names in modules and classes; order is not state there."""
@@ -123,11 +130,13 @@ class Snapshot:
 
     def flattened(self) -> _Flattened:
         """Return all values in one list."""
-        if self._all is None:
+        if self._flattened_cache is None:
             flat = _flat(_rows(self.dicts), self.sequences)
             sizes = _sizes(self.dicts, self.sequences)
-            self._all = _Flattened(sizes, flat, _mutable_indexes(flat), _mutable_indexes(self.slots))
-        return self._all
+            self._flattened_cache = _Flattened(
+                sizes, flat, _mutable_indexes(flat), _mutable_indexes(self.slots)
+            )
+        return self._flattened_cache
 
     def data_of(self, dicts: list[Any], sequences: list[Any]) -> list[Any]:
         """Return the current values that are not code, for a quick comparison; few programs replace code."""
@@ -149,7 +158,7 @@ class Snapshot:
         return self._data_cache
 
     def without_garbage(self, changes: Iterable[Change]) -> Iterator[Change]:
-        """Filter out the removal of dead weak references, which the collector does and no program."""
+        """Filter out the removal of dead weak references, which is the garbage collector's doing, not a program's."""
         for change in changes:
             is_container = change.kind in ("dicts", "sequences")
             alive = _without_dead_refs(change.before, change.after) if is_container else None
@@ -289,6 +298,7 @@ class GlobalState:
         self._add(self._stdlib.loggers())
 
     def _add(self, slots: list[tuple[Any, Any]]) -> None:
+        """Add variables of the standard library, each as (holder, descriptor), and walk their values."""
         self.slots += slots
         for holder, attribute in slots:
             value, external_refs = read_slot(holder, attribute), self.external_refs
@@ -332,7 +342,7 @@ class GlobalState:
             return False
         self.external_refs[id(code)] = code
         is_wrapper = kind is types.FunctionType and obj.__closure__ and obj.__module__ == "functools"
-        return is_code and not is_wrapper  # as of `singledispatch`
+        return is_code and not is_wrapper  # a wrapper, such as that of `singledispatch`, is walked
 
     def _visit(self, obj: Any, kind: type) -> Iterable[Any]:
         """Record the object if it is a location, and return the objects that it refers to."""
@@ -348,8 +358,8 @@ class GlobalState:
         if opaque is not None:
             self.opaque.append(opaque)
         package = str(kind.__module__).partition(".")[0]
-        is_skipped = package in _SKIPPED and not issubclass(kind, threading.local)
-        is_of_module = kind is dict and "__spec__" in obj  # as `globals()`
+        is_skipped = package in _SKIPPED_MODULES and not issubclass(kind, threading.local)
+        is_of_module = kind is dict and "__spec__" in obj  # such as `globals()`
         if opaque is not None or is_skipped or is_of_module or package in TOOLS or obj is sys.modules:
             return ()
         return self._visit_instance(obj, kind)
@@ -368,8 +378,8 @@ class GlobalState:
         for cell in obj.__closure__ or ():
             if id(cell) not in self._seen:
                 self._seen[id(cell)] = cell
-                self.slots.append((cell, _CONTENTS))
-                yield read_slot(cell, _CONTENTS)
+                self.slots.append((cell, _CELL_CONTENTS))
+                yield read_slot(cell, _CELL_CONTENTS)
 
     def _visit_instance(self, obj: Any, kind: type) -> Iterator[Any]:
         if issubclass(kind, dict):
@@ -421,7 +431,7 @@ class GlobalState:
                 return snapshot.data_of(self.dicts, self.sequences) == snapshot.data()
             return (
                 _is_same(_flat(_rows(self.dicts), self.sequences), flat.flat, flat.mutable)
-                and _is_same(_contents(self.slots), snapshot.slots, flat.mutable_slots)
+                and _is_same(_read_slots(self.slots), snapshot.slots, flat.mutable_slots)
                 and list(map(state_of, self.opaque)) == snapshot.opaque
             )
         except Exception:  # noqa: BLE001 - a name is gone, or a new object has an `__eq__` that raises
@@ -437,7 +447,7 @@ class GlobalState:
         for index in _differing(self.sequences, snapshot.sequences, items_of):
             sequence, items = self.sequences[index], snapshot.sequences[index]
             changes.append(Change("sequences", index, sequence, None, items, [*items_of(sequence)]))
-        values = _contents(self.slots[: len(snapshot.slots)])
+        values = _read_slots(self.slots[: len(snapshot.slots)])
         for index in itertools.compress(itertools.count(), map(operator.is_not, values, snapshot.slots)):
             after, before = values[index], snapshot.slots[index]
             changes.append(Change("slots", index, self.slots[index], None, before, after))
@@ -488,6 +498,7 @@ def _differing(after: list[Any], before: list[Any], *rows: Callable[[Any], Itera
 
 
 def _rows(dicts: list[Any]) -> Iterator[Iterable[Any]]:
+    """Return the keys of each dictionary, then the values of each."""
     return itertools.chain(map(dict.keys, dicts), map(dict.values, dicts))
 
 
@@ -514,14 +525,15 @@ def base_of(obj: Any) -> Any:
     return next(base for base in (*_SEQUENCES, collections.OrderedDict, dict) if isinstance(obj, base))
 
 
-def _contents(slots: list[Any]) -> list[Any]:
+def _read_slots(slots: list[Any]) -> list[Any]:
+    """Read all slots, in batches for speed; an empty one gives `MISSING`."""
     values: list[Any] = []
     for start in range(0, len(slots), BATCH):
-        some = slots[start : start + BATCH]
+        batch = slots[start : start + BATCH]
         try:
-            values += [descriptor.__get__(holder) for holder, descriptor in some]
+            values += [descriptor.__get__(holder) for holder, descriptor in batch]
         except (AttributeError, ValueError):  # one of them is empty
-            values += itertools.starmap(read_slot, some)
+            values += itertools.starmap(read_slot, batch)
     return values
 
 
@@ -578,4 +590,4 @@ def is_constant(obj: Any, depth: int = 3) -> bool:
         return depth > 0 and all(is_constant(part, depth - 1) for part in obj)
     if type(obj) in PLAIN or isinstance(obj, (type, types.FunctionType, types.ModuleType)):
         return True
-    return any(base.__module__ in _CONSTANT for base in type(obj).__mro__)
+    return any(base.__module__ in _IMMUTABLE_MODULES for base in type(obj).__mro__)

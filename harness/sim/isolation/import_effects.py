@@ -7,9 +7,10 @@ Theory of operation
         NAME = f"node-{NODE_ID}"        # reads a variable that has changed
         class Refused(Exception): ...   # neither, so it stays the same class everywhere
 
-    `run_trials` executes each statement that has a call once more, in a world that is thrown away, and notes whether it
-    reaches a patch of the standard library or reads the environment. Each process starts by executing the statements
-    that do, and then those that read what has changed. `memory` keeps the results apart.
+    `run_trials` executes each statement that has a call once more, in a world that is thrown away. It notes whether the
+    statement calls a simulated function of the standard library or reads the environment. Each process starts by
+    executing the statements that do, and then those that read a variable that has changed as a result.
+    `harness.sim.isolation.memory` keeps the results of different processes apart.
 
 Rules of this module
     1. A statement that only reads environment variables is repeated only in a process in which they differ.
@@ -37,15 +38,16 @@ from splitbrain.harness.sim.isolation.modules import file_of, is_user_module
 from splitbrain.harness.sim.isolation.statements import Statement, Variable, statements_of
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 
-ALL_VARIABLES = "*"
+ALL_VARIABLES = "*"  # recorded for a statement that iterates over the environment
 _IGNORED_VARIABLES = ("PYTEST_CURRENT_TEST", "TZ")
 
 
 @dataclass(slots=True)
 class _Analysis:
-    """The results for one module.
+    """The results of the trials for one module.
 
     Attributes:
+        is_complete: whether the trials have been run, or none is needed.
         using_process: the statements that every process repeats.
         using_environment: the names of the environment variables that each of the others reads.
     """
@@ -57,26 +59,29 @@ class _Analysis:
 
 
 _analyses: dict[types.ModuleType, _Analysis] = {}
+# The variables of each user's module before the test could patch them, and the names of all modules seen so far.
 _as_imported: weakref.WeakKeyDictionary[types.ModuleType, dict[str, Any]] = weakref.WeakKeyDictionary()
-_looked_at: set[str] = set()
+_seen_modules: set[str] = set()
 
 
 def _analysis_of(module: types.ModuleType) -> _Analysis:
     if module not in _analyses:
         statements = statements_of(module)
-        _analyses[module] = _Analysis(statements, not any(one.may_use_process for one in statements))
+        _analyses[module] = _Analysis(
+            statements, not any(statement.may_use_process for statement in statements)
+        )
     return _analyses[module]
 
 
 def remember_imports(importing: str) -> None:
     """Note the variables of the user's modules, before fixtures can replace them; `importing` is still loading."""
-    for name in sys.modules.keys() - _looked_at - {importing}:
+    for name in sys.modules.keys() - _seen_modules - {importing}:
         module = sys.modules.get(name)
         if type(module) is types.ModuleType and is_user_module(name, file_of(module)):
             if getattr(module.__spec__, "_initializing", False):
                 continue
             _as_imported[module] = dict(vars(module))
-        _looked_at.add(name)
+        _seen_modules.add(name)
 
 
 def not_from_imports(objects: Iterable[Any]) -> list[Any]:
@@ -127,6 +132,7 @@ def _execute(statement: Statement, variables: dict[str, Any]) -> dict[str, Any]:
 
 @contextlib.contextmanager
 def _recording_environment() -> Iterator[set[str]]:
+    """Collect the names of the environment variables that the block reads."""
     names: set[str] = set()
     cls: Any = type(os.environ)
     get, iterate = cls.__getitem__, cls.__iter__
@@ -147,21 +153,22 @@ def _recording_environment() -> Iterator[set[str]]:
 
 
 class ImportEffects:
-    """Repeats statements for the processes of one run; create it before anything has changed the environment."""
+    """The repeater of statements for the processes of one run. Create it before anything changes the environment."""
 
     def __init__(self, modules: Sequence[types.ModuleType]) -> None:
         self._analyses = {module: _analysis_of(module) for module in modules}
         self.uses_process = any(analysis.using_process for analysis in self._analyses.values())
         self._uses_environment = any(analysis.using_environment for analysis in self._analyses.values())
         self._environment = dict(os.environ) if self._uses_environment else {}
-        self._variables = {
-            module: _as_imported.get(module) for module in modules
-        }  # without the test's patches
-        self._contents: dict[int, tuple[Any, dict[Any, Any]]] = {}  # of their values, by `id`
+        # By module: its variables without the test's patches.
+        self._variables = {module: _as_imported.get(module) for module in modules}
+        # By `id` of a value of these: the value, and its unpatched attributes or items.
+        self._contents: dict[int, tuple[Any, dict[Any, Any]]] = {}
+        # By `id`: each object that a repeated statement has replaced, with that statement.
         self._replaced: dict[int, tuple[Any, Statement]] = {}
 
     def covers(self, modules: Iterable[types.ModuleType]) -> bool:
-        """Whether it has repeated all that is necessary for these modules, which the run has turned out to use."""
+        """Whether no statement was missed in these modules, which the run turned out to use."""
         others = (_analysis_of(module) for module in modules if module not in self._analyses)
         return all(
             other.is_complete and not (other.using_process or other.using_environment) for other in others
@@ -169,7 +176,7 @@ class ImportEffects:
 
     def apply_to_test(self) -> None:
         """Repeat the statements in the test's process, before its fixtures are set up."""
-        kept = self._apply(self._seeds(())) if self.uses_process else {}
+        kept = self._apply(self._directly_affected(())) if self.uses_process else {}
         self._replaced.clear()
         for module in self._analyses:
             variables = self._variables[module] = dict(vars(module))
@@ -184,10 +191,11 @@ class ImportEffects:
     def apply_to_node(self, isolated: Collection[str]) -> None:
         """Repeat the statements in a new process, and the imports of the packages that it loads for itself."""
         if self.uses_process or self._uses_environment or isolated:
-            self._apply(self._seeds(isolated))
+            self._apply(self._directly_affected(isolated))
 
-    def _seeds(self, isolated: Collection[str]) -> set[Statement]:
-        seeds: set[Statement] = set()
+    def _directly_affected(self, isolated: Collection[str]) -> set[Statement]:
+        """Return the statements that depend directly on the running process, its environment or an isolated package."""
+        direct: set[Statement] = set()
         differing = (
             {name for name, _ in self._environment.items() ^ os.environ.items()}
             if self._environment
@@ -196,33 +204,36 @@ class ImportEffects:
         differing.difference_update(_IGNORED_VARIABLES)
         differing |= {ALL_VARIABLES} if differing else set()
         for analysis in self._analyses.values():
-            seeds |= analysis.using_process
-            seeds |= {
+            direct |= analysis.using_process
+            direct |= {
                 statement for statement, names in analysis.using_environment.items() if names & differing
             }
             if isolated:
-                seeds |= {
-                    one for one in analysis.statements if not one.imported_packages.isdisjoint(isolated)
+                direct |= {
+                    statement
+                    for statement in analysis.statements
+                    if not statement.imported_packages.isdisjoint(isolated)
                 }
-        return seeds
+        return direct
 
-    def _apply(self, seeds: set[Statement]) -> set[Variable]:
-        """Execute the seeds and what depends on them; return the variables that kept the test's values."""
+    def _apply(self, direct: set[Statement]) -> set[Variable]:
+        """Execute these statements and all that depend on them; return the variables that kept the test's values."""
         changed: set[Variable] = set()
         kept: set[Variable] = set()
-        for module, analysis in self._analyses.items() if seeds else ():
+        for module, analysis in self._analyses.items() if direct else ():
             name = module.__name__
+            # A statement such as `items.append(...)` is repeated together with the `items = []` before it.
             filled = {
                 variable
-                for seed in seeds
-                if seed.module is module and not seed.writes
-                for variable in seed.reads
+                for direct_statement in direct
+                if direct_statement.module is module and not direct_statement.writes
+                for variable in direct_statement.reads
             }
             for statement in analysis.statements:
                 written = {(name, variable) for variable in statement.writes if statement.class_name is None}
                 is_refilled = not filled.isdisjoint(written) and statement.is_empty_container
                 if (
-                    statement in seeds
+                    statement in direct
                     or is_refilled
                     or (changed and not changed.isdisjoint(statement.reads | written))
                 ):
@@ -230,6 +241,7 @@ class ImportEffects:
         return kept
 
     def _repeat(self, statement: Statement, changed: set[Variable], kept: set[Variable]) -> None:
+        """Execute a statement again. Add each variable that it rebinds to `changed`, or to `kept` if it is patched."""
         module, variables = statement.module, vars(statement.module)
         before, unpatched = dict(variables), self._variables[module] or {}
         try:
@@ -259,9 +271,9 @@ class ImportEffects:
                 kept.add(variable)
                 continue
             changed.add(variable)
-            self._take_over(old, new, statement)
+            self._carry_over_patches(old, new, statement)
 
-    def _take_over(self, old: Any, new: Any, statement: Statement) -> None:
+    def _carry_over_patches(self, old: Any, new: Any, statement: Statement) -> None:
         """Give a new object what the test has set on the one that it replaces."""
         if isinstance(old, logging.Handler):
             for logger in (logging.root, *logging.Logger.manager.loggerDict.values()):
@@ -277,7 +289,7 @@ class ImportEffects:
             self._replaced.setdefault(id(old), (old, statement))
 
     def lost_patch(self, early: Sequence[Any], late: Sequence[Any]) -> Statement | None:
-        """Return a statement whose repetition has lost a patch, given the objects patched before and after it."""
+        """Return a statement whose repetition lost a patch, given the objects patched before and after nodes start."""
         for old, statement in self._replaced.values() if early or late else ():
             reachable = GlobalState()
             reachable.walk([old])

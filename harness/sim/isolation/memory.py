@@ -61,11 +61,11 @@ from splitbrain.harness.sim.isolation.swap import ContainerEntry, SwapEntry
 from splitbrain.harness.sim.isolation.usage import Loaded, Tripwire, packages_behind
 from splitbrain.harness.sim.kernel import cpython
 
-ENTRIES_MAX = 10_000  # remembered for later scenarios
+ENTRIES_MAX = 10_000  # unused swap entries that are remembered for later scenarios
 FIRST_CHECK = 2  # the process switch at which changes are first searched for
-CHECK_FACTOR, FIRST_FACTOR = 8, 4  # the growth of that interval; in a scenario's first run
-_REPLACED = (*CODE, types.MethodType)  # as `random.choice` is
-_ROOT_LEVEL = swap.SlotEntry(logging.root, attribute("level"))  # most programs set it
+CHECK_FACTOR, FIRST_FACTOR = 8, 4  # how fast that number grows: normally, and in a scenario's first run
+_PATCHABLE = (*CODE, types.MethodType)  # what patches may replace; `random.choice` is a method
+_ROOT_LEVEL = swap.SlotEntry(logging.root, attribute("level"))  # swapped from the start: most programs set it
 _IGNORED_NAMES = frozenset((  # attributes that Python sets by itself
     "__annotations__", "__annotations_cache__", "__annotate__", "__annotate_func__", "__doc__", "__abstractmethods__",
     "__warningregistry__", "__signature__", "__parameters__", "__module__", "__qualname__", "__slotnames__",
@@ -76,7 +76,7 @@ class _Cache:
     """The results that all runs of this interpreter share."""
 
     state = GlobalState()
-    entries: dict[Any, SwapEntry] = {_ROOT_LEVEL.key: _ROOT_LEVEL}  # noqa: RUF012 - there is one of it
+    entries: dict[Any, SwapEntry] = {_ROOT_LEVEL.key: _ROOT_LEVEL}  # noqa: RUF012 - every location to swap
     before: Snapshot | None = None  # the state before the last run, and after it
     last_announced: Any = None  # the scenario of the current or last run, if it was announced
     announced: Any = None  # the scenario of the next run
@@ -88,7 +88,7 @@ class _Cache:
     unchanged: Bookmark | None = None  # only simulated code has run since the modules before it were searched
 
 
-def _use(loaded: Loaded, packages: Iterable[str]) -> set[str]:
+def _track_packages(loaded: Loaded, packages: Iterable[str]) -> set[str]:
     """Add these packages and all that they refer to; return the names of both."""
     state, added = _Cache.state, set[str]()
     state.add_stdlib()
@@ -112,7 +112,10 @@ def _use(loaded: Loaded, packages: Iterable[str]) -> set[str]:
 
 
 def _prepare(scenario: Any, shared: Iterable[Any], *, is_known: bool) -> tuple[Snapshot, Tripwire]:
-    """Bring the known locations up to date; return their snapshot, and a tripwire for the unused packages."""
+    """Bring the known locations up to date; return their snapshot, and a tripwire for the unused packages.
+
+    `is_known` means that only the simulator has run since the last run of this scenario, so its snapshot still holds.
+    """
     before, tripwire = _Cache.before, _Cache.tripwire
     is_unchanged = is_known and tripwire is not None and tripwire.loaded.end.after() == []
     loaded = tripwire.loaded if tripwire is not None and is_unchanged else Loaded.now()
@@ -126,7 +129,9 @@ def _prepare(scenario: Any, shared: Iterable[Any], *, is_known: bool) -> tuple[S
         since = _Cache.state.count()
         _Cache.state.leave_out(shared)
         _Cache.scenario, _Cache.visited = scenario, {}
-        _use(loaded, _Cache.used | loaded.unguarded | packages_behind([scenario], loaded, _Cache.visited))
+        _track_packages(
+            loaded, _Cache.used | loaded.unguarded | packages_behind([scenario], loaded, _Cache.visited)
+        )
         if since != _Cache.state.count():
             before.add(Snapshot(_Cache.state, since))
     if before is not _Cache.before:
@@ -157,7 +162,10 @@ def expect_rerun() -> None:
 
 
 class Memory:
-    """The state of installed packages for all processes of one run.
+    """The global state of packages for all processes of one run.
+
+    The state of one process is a list with one saved value for each swapped location (`SwapEntry`). The object is also
+    an import hook, so that it notices packages that are loaded during the run.
 
     Args:
         switch: swaps the modules that are not loaded once.
@@ -237,6 +245,7 @@ class Memory:
             self._share(before, self._save(), None)
 
     def _share(self, before: list[Any], after: list[Any], names: Container[Any] | None) -> None:
+        """Apply the change from `before` to `after` to all process states; with `names`, only for these names."""
         others = [state for state in self._process_states if state is not self._original]
         for index, (entry, old, new) in enumerate(zip(self._entries, before, after, strict=False)):
             if old is not new and (apply := entry.difference(old, new, names)) is not None:
@@ -257,7 +266,7 @@ class Memory:
             finally:
                 self._is_busy = False
         if saved is None:
-            saved = _initial(self._entries, self._start)
+            saved = _initial_state(self._entries, self._start)
             self._process_states.append(saved)
         self._restore(saved)
         return saved
@@ -292,9 +301,10 @@ class Memory:
     # -- packages that are first used in the middle of a run --------------------------------------------------
 
     def _on_access(self, package: str) -> None:
+        """Start to track a package, because the tripwire reports its first use."""
         if not self._is_busy and self._is_simulated():
             self._tripwire.release(package)
-            self._tripwire.loaded.complete(package)  # here, what it imports is still noticed
+            self._tripwire.loaded.complete(package)  # before `_extend`, so that its imports are still noticed
             self._extend(self._tripwire.loaded, {package})
 
     def _extend(self, loaded: Loaded, packages: set[str], objects: Iterable[Any] = ()) -> None:
@@ -303,7 +313,7 @@ class Memory:
         since = state.count()
         try:
             state.walk(objects)
-            for package in _use(loaded, packages):
+            for package in _track_packages(loaded, packages):
                 self._tripwire.release(package)
             self._before.add(self._unpatched(since))
             self._add_entries()
@@ -332,8 +342,8 @@ class Memory:
         saved = [entry.save() for entry in new]
         self._entries += new
         for state in self._process_states:
-            state.extend(saved if state is self._original else _initial(new, saved))
-        for entry, value in zip(new, _initial(new, saved), strict=True):
+            state.extend(saved if state is self._original else _initial_state(new, saved))
+        for entry, value in zip(new, _initial_state(new, saved), strict=True):
             entry.restore(value)
 
     # -- changes ----------------------------------------------------------------------------------------------
@@ -352,7 +362,7 @@ class Memory:
                 entries = (
                     entry
                     for entry in self._entries_for(change)
-                    if not isinstance(change.before.get(entry.key[1]), _REPLACED)
+                    if not isinstance(change.before.get(entry.key[1]), _PATCHABLE)
                 )
                 self._start_swapping(change, entries)
                 before.dicts[change.position].update(self._ignorable(change))
@@ -478,15 +488,16 @@ class Memory:
         return spec
 
     def _import(self, run: Callable[[Any], None], module: Any) -> None:
+        """Execute a module that all processes share, and learn what its import has changed."""
         at_import = self._at_import = Snapshot(self._state)
         name, before = module.__name__, set(sys.modules)
         try:
             run(module)
         finally:
             self._at_import = None
-            self._learn(at_import, {name, *sys.modules.keys() - before})
+            self._adopt_import(at_import, {name, *sys.modules.keys() - before})
 
-    def _learn(self, at_import: Snapshot, imported: set[str]) -> None:
+    def _adopt_import(self, at_import: Snapshot, imported: set[str]) -> None:
         """Share the changes of an import with all processes, and track the imported packages."""
         state = self._state
         changes = state.changes(at_import)
@@ -495,12 +506,14 @@ class Memory:
             if change.kind in ("slots", "opaque"):
                 saved[change.position] = change.after
                 continue
-            saved[change.position] = _added(saved[change.position], change)
+            saved[change.position] = _with_added_items(saved[change.position], change)
             for index, entry in enumerate(self._entries):
                 if entry.key[0] == id(change.location):
                     is_whole, value = isinstance(entry, ContainerEntry), entry.part(change.after)
                     for process_state in self._process_states:
-                        process_state[index] = _added(process_state[index], change) if is_whole else value
+                        process_state[index] = (
+                            _with_added_items(process_state[index], change) if is_whole else value
+                        )
         loaded = Loaded.now()
         packages = {unit_of(name) for name in imported if not self._switch.is_own(name)} & loaded.tracked
         if not self._is_simulated():
@@ -514,10 +527,10 @@ def _import_own(run: Callable[[Any], None], module: Any) -> None:
     run(module)
 
 
-def _initial(entries: list[SwapEntry], saved: list[Any]) -> list[Any]:
+def _initial_state(entries: list[SwapEntry], saved: list[Any]) -> list[Any]:
     """Derive the state of a new process from a saved state."""
-    made: dict[int, Any] = {}
-    return [entry.initial(value, made) for entry, value in zip(entries, saved, strict=True)]
+    renewed: dict[int, Any] = {}
+    return [entry.initial(value, renewed) for entry, value in zip(entries, saved, strict=True)]
 
 
 def _describe(opaque: Any) -> str:
@@ -532,7 +545,7 @@ def _describe_generator(generator: types.GeneratorType[Any, Any, Any]) -> str:
     return f"the generator {name}, and each takes what another would have got{remedy}"
 
 
-def _added(saved: Any, change: Change) -> Any:
+def _with_added_items(saved: Any, change: Change) -> Any:
     """Return saved contents plus the items that an import has added."""
     if isinstance(saved, dict):
         return {**saved, **change.assigned()}

@@ -30,7 +30,7 @@ _INSTALLED = re.compile(r"[/\\](?:site|dist)-packages[/\\]")
 
 
 class Bookmark:
-    """A position in `sys.modules`. New modules go to its end, so they are found without a look at the others."""
+    """A position in `sys.modules`. New modules go to its end, so they are found without scanning the others."""
 
     def __init__(self, skip: int = 0) -> None:
         """Mark the position before the last `skip` modules."""
@@ -44,29 +44,29 @@ class Bookmark:
 
 
 class Switch:
-    """Swaps the modules that each process loads for itself.
+    """The swapper of the modules that each process loads for itself.
 
     Attributes:
-        holds: those of the running process.
-        isolated: the packages that the test has named.
+        holds: the running process's own modules, by name.
+        isolated: the packages that the test has passed to `Sim.isolate`.
         private: the user's packages that a node has imported, and the test has not.
     """
 
     def __init__(self, test_modules: Modules) -> None:
         self.isolated: set[str] = set()
         self.private: set[str] = set()
-        self.holds = self._of_test = test_modules
-        self._count = len(sys.modules)
+        self.holds = self._test_modules = test_modules
+        self._module_count = len(sys.modules)  # at the last switch, to notice imports
 
     @property
     def is_in_test(self) -> bool:
         """Whether the test's process is running."""
-        return self.holds is self._of_test
+        return self.holds is self._test_modules
 
     def isolate(self, packages: Collection[str]) -> None:
         """Have each node load these packages again; the test keeps its copies."""
         self.isolated.update(packages)
-        self._count = -1
+        self._module_count = -1
 
     def is_own(self, name: str) -> bool:
         """Whether each process has its own copy of that module."""
@@ -78,12 +78,12 @@ class Switch:
         if modules is self.holds:
             return
         if self.private or self.isolated:
-            if len(sys.modules) != self._count:  # a module was imported
+            if len(sys.modules) != self._module_count:  # a module was imported
                 self.holds.update((name, sys.modules[name]) for name in [*sys.modules] if self.is_own(name))
             for name in filter(self.is_own, self.holds):
                 sys.modules.pop(name, None)
             sys.modules.update((name, module) for name, module in modules.items() if self.is_own(name))
-        self.holds, self._count = modules, len(sys.modules)
+        self.holds, self._module_count = modules, len(sys.modules)
 
     def own_version(self, function: Callable[..., T]) -> Callable[..., T]:
         """Return the running process's copy of a function of an isolated package, or any other function as is."""
@@ -109,7 +109,7 @@ def wrap_execution(spec: ModuleSpec, execute: Callable[[Callable[[Any], None], A
 
 
 class _WrappedLoader:
-    """Stands for a loader until its module is executed."""
+    """A proxy for a loader, which puts the real one back when the module is executed."""
 
     def __init__(self, loader: Any, execute: Callable[[Callable[[Any], None], Any], None]) -> None:
         self._loader, self._execute = loader, execute
@@ -130,13 +130,13 @@ def file_of(module: Any) -> str | None:
 
 
 def is_installed_file(path: str | None) -> bool:
-    """Whether a module's file is of an installed package."""
+    """Whether a module's file belongs to an installed package."""
     return path is not None and _INSTALLED.search(path) is not None
 
 
 def is_user_file(path: str) -> bool:
-    """Whether a file is the user's: neither installed, nor Python's own, nor of this package."""
-    return not path.startswith(("<", *_FOREIGN)) and not is_installed_file(path)
+    """Whether a file is the user's: not part of an installed package, the standard library or the harness."""
+    return not path.startswith(("<", *_NON_USER_DIRECTORIES)) and not is_installed_file(path)
 
 
 def is_user_module(name: str, file: str | None) -> bool:
@@ -162,6 +162,7 @@ def unit_of(name: str) -> str:
     return name if name in user_modules else name.partition(".")[0]
 
 
-_FOREIGN = (str(Path(__file__).parents[2]), sysconfig.get_path("stdlib"))
+#: The directories of the harness and of the standard library.
+_NON_USER_DIRECTORIES = (str(Path(__file__).parents[2]), sysconfig.get_path("stdlib"))
 #: The names of the user's modules that `usage.Loaded` has seen.
 user_modules: set[str] = set()

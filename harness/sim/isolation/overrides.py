@@ -1,8 +1,8 @@
-"""Notice when the test overrides something, so that the change can be made in all processes.
+"""Notice when the test patches something, so that the change can be made in all simulated processes.
 
 A process starts with the state that the test had when the first host started. Later changes by the test stay in its
-own process, as those of a library that it calls must. Two kinds of change are meant for the program, and reach it:
-those made with a tool for patching, and assignments that stand in the test's own source.
+own process, which is essential for those made by a library that it calls. Two kinds of change are meant for the
+programs, and do reach them: those made with a patching tool (`TOOLS`), and assignments in the test's own source.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ Override = Callable[[list[Any]], AbstractContextManager[None]]
 
 @contextlib.contextmanager
 def watching_tools(override: Override) -> Iterator[None]:
-    """Run each call of a tool inside `override(targets)`; by its end the list has the object that was patched."""
+    """Run each call of a patching tool inside `override(targets)`. The call adds the patched objects to `targets`."""
     originals = [
         (cls, name, vars(cls)[name])
         for (module, class_name), names in TOOLS.items()

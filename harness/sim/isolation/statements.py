@@ -1,4 +1,8 @@
-"""The top-level statements of a user's module, with the variables that each reads and writes when it is imported."""
+"""The top-level statements of a user's module, with the variables that each reads and writes when it is imported.
+
+`harness.sim.isolation.import_effects` uses this to repeat, in each simulated process, only the statements whose results
+depend on the process.
+"""
 
 from __future__ import annotations
 import __future__
@@ -17,7 +21,7 @@ from splitbrain.harness.sim.isolation.modules import file_of, user_modules
 
 #: The name of a module, and of one of its variables.
 Variable = tuple[str, str]
-FUNCTIONS_MAX = 200  # that are followed from one statement
+FUNCTIONS_MAX = 200  # how many called functions are searched for the variables that one statement reads
 _DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 _IMPORTS = (ast.Import, ast.ImportFrom)
 _ASSIGNMENTS = (ast.Assign, ast.AnnAssign)
@@ -25,10 +29,10 @@ _ASSIGNMENTS = (ast.Assign, ast.AnnAssign)
 
 @dataclass(eq=False)
 class Statement:
-    """A statement of a module, or an assignment in the body of one of its classes.
+    """A top-level statement of a module, or an assignment in the body of one of its classes.
 
     Attributes:
-        class_name: the class, for the latter.
+        class_name: the name of that class; None for a top-level statement.
     """
 
     module: types.ModuleType
@@ -44,7 +48,7 @@ class Statement:
 
     @functools.cached_property
     def may_use_process(self) -> bool:
-        """Whether it can read a clock, the environment or the like; it does if a trial shows that."""
+        """Whether it might read a clock, the environment or other state of the process. Only a trial can tell."""
         has_call = any(isinstance(node, ast.Call) for node in self._nodes)
         return not isinstance(self.node, _DEFINITIONS) and (has_call or self.mentions("environ", "argv"))
 
@@ -95,9 +99,10 @@ class Statement:
                 )
                 variables |= {(self._source_of(node), name) for name in names}
         called = (self._value_of(node.func) for node in self._nodes if isinstance(node, ast.Call))
-        return variables | _read_by(called)
+        return variables | _globals_read_by(called)
 
     def _source_of(self, node: ast.ImportFrom) -> str:
+        """Return the absolute name of the module that a `from ... import` names."""
         parents = (self.module.__package__ or "").rsplit(".", node.level - 1)[:1] if node.level else []
         return ".".join([*parents, *filter(None, [node.module])])
 
@@ -152,7 +157,7 @@ def _evaluated(node: ast.AST) -> Iterator[ast.AST]:
         yield from _evaluated(child)
 
 
-def _read_by(called: Iterable[Any]) -> set[Variable]:
+def _globals_read_by(called: Iterable[Any]) -> set[Variable]:
     """Return the global variables that the user's functions and constructors among these mention, transitively."""
     variables: set[Variable] = set()
     pending, seen = [*called], set[int]()

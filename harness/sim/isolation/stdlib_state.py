@@ -17,6 +17,7 @@ from typing import Any
 from splitbrain.harness.sim.isolation.modules import file_of, is_installed_file
 from splitbrain.harness.sim.kernel import cpython
 
+#: By module, the variables to isolate.
 VARIABLES = {
     "sys": ("path", "excepthook", "displayhook", "unraisablehook", "path_hooks", "dont_write_bytecode"),
     "threading": ("excepthook",),
@@ -65,7 +66,7 @@ class Attribute:
         delattr(holder, self.name)
 
 
-attribute = functools.cache(Attribute)
+attribute = functools.cache(Attribute)  # one descriptor per name, since descriptors are part of keys
 
 
 class Setting:
@@ -122,17 +123,19 @@ def _locale_settings() -> tuple[Setting, ...]:
     )
 
 
+#: By module, a function that returns the accessors for state that has no variable of its own.
 SETTINGS = {
     "sys": _sys_settings,
     "csv": _csv_settings,
     "decimal": _decimal_settings,
     "locale": _locale_settings,
 }
+#: The attributes of a logger to isolate, with their initial values; None stands for an empty list.
 LOGGER = {"level": logging.NOTSET, "propagate": True, "disabled": False, "handlers": None, "filters": None}
 
 
 class StdlibState:
-    """Finds the state of the standard library incrementally: each call returns only what is new."""
+    """An incremental finder of the standard library's state: each call returns only what is new."""
 
     def __init__(self) -> None:
         self._known: set[str] = set()

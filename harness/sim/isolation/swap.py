@@ -1,4 +1,8 @@
-"""The units of global state that `memory` swaps when another process runs."""
+"""The units of global state that `harness.sim.isolation.memory` swaps when another simulated process runs.
+
+A `SwapEntry` saves and restores one location: a whole container, a variable, a slot, or an object with `getstate` and
+`setstate`. `harness.sim.isolation.global_state` finds the locations.
+"""
 
 from __future__ import annotations
 
@@ -200,23 +204,24 @@ def entries_holding(state: GlobalState, opaque: Any, original_state: Any) -> Ite
         return
     renewed = Renewed(opaque, make)
 
-    def refers_to_it(value: Any) -> bool:
+    def refers_to_opaque(value: Any) -> bool:
         return value is opaque or (type(value) is types.MethodWrapperType and value.__self__ is opaque)
 
     for location, owner in zip(state.dicts, state.owners, strict=True):
-        names = [name for name, value in location.items() if refers_to_it(value)]
+        names = [name for name, value in location.items() if refers_to_opaque(value)]
         yield from (VariableEntry(location, owner, name, renewed) for name in names)
-    yield from (SlotEntry(*slot, renewed) for slot in state.slots if refers_to_it(read_slot(*slot)))
+    yield from (SlotEntry(*slot, renewed) for slot in state.slots if refers_to_opaque(read_slot(*slot)))
 
 
 def _factory(opaque: Any, original_state: Any) -> Callable[[], Any] | None:
+    """Return a function that creates a counter, cache or iterator in its original state; None if that is impossible."""
     if type(opaque) is itertools.count:
         arguments = original_state[len("count(") : -1].split(", ")
-        return lambda: itertools.count(*map(_number, arguments))
+        return lambda: itertools.count(*map(_parse_number, arguments))
     if not isinstance(opaque, cpython.LruCache):
         return restored(opaque, original_state)
     return lambda: functools.lru_cache(**opaque.cache_parameters())(opaque.__wrapped__)
 
 
-def _number(text: str) -> Any:
+def _parse_number(text: str) -> Any:
     return int(text) if text.lstrip("-").isdigit() else float(text)

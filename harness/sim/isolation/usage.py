@@ -55,13 +55,13 @@ _OWNER_DEPTH = 3  # references from a variable of a module: a class, its diction
 
 
 class Loaded:
-    """The modules in `sys.modules`, apart from the standard library and test tools, by top-level package.
+    """An index of `sys.modules` by top-level package, without the standard library and test tools.
 
     Attributes:
-        modules: of each package, by name.
+        modules: for each package, its modules by name.
         end: the end of `sys.modules` when the index was built.
         tracked: the packages that have a module in `site-packages`, and the user's modules.
-        unguarded: those whose top-level module is an object on which no tripwire can be set.
+        unguarded: the tracked packages whose top-level module is an object on which no tripwire can be set.
     """
 
     _latest: Loaded | None = None
@@ -101,7 +101,7 @@ class Loaded:
         return len(self._all) == len(sys.modules) and self._all == [*sys.modules.values()]
 
     def imported_by(self, name: str) -> Iterator[str]:
-        """Yield the user's modules that are variables of this one of them, apart from its own submodules."""
+        """Yield the user's modules that the user's module `name` holds in variables, apart from its own submodules."""
         for module in self.modules.get(name, {}).values():
             for value in cpython.module_dict(module).values():
                 other = (
@@ -146,16 +146,16 @@ _WITHOUT_STATE = PLAIN | (frozenset(CODE) - {type})
 
 def _is_alias(name: str, module: types.ModuleType) -> bool:
     """Whether the module also has another name, as `requests.packages.urllib3` does."""
-    own = cpython.module_dict(module).get("__name__", name)
-    return own != name and isinstance(own, str) and sys.modules.get(own) is module
+    real_name = cpython.module_dict(module).get("__name__", name)
+    return real_name != name and isinstance(real_name, str) and sys.modules.get(real_name) is module
 
 
 def _can_be_guarded(module: Any) -> bool:
-    return issubclass(type(module), types.ModuleType) and _guarded(type(module)) is not None
+    return issubclass(type(module), types.ModuleType) and _guarded_class(type(module)) is not None
 
 
 class Tripwire:
-    """Reports attribute accesses to the modules of unused packages."""
+    """A detector of attribute accesses to the modules of unused packages. At most one is armed at a time."""
 
     _armed: Tripwire | None = None
     _is_sweeping = False
@@ -184,20 +184,20 @@ class Tripwire:
             return
         Tripwire.disarm()
         Tripwire._armed, self._has_released = self, False
-        _set_classes(self._plain, _guarded(types.ModuleType))
+        _set_classes(self._plain, _guarded_class(types.ModuleType))
         for module in self._special:
-            cpython.set_class(module, _guarded(type(module)) or type(module))
+            cpython.set_class(module, _guarded_class(type(module)) or type(module))
 
     def is_current(self, loaded: Loaded, used: Collection[str], *, is_known: bool) -> bool:
         """Whether it can be armed again; `is_known` says that only the simulator has run since the last time."""
         is_alike = self.loaded is loaded and self.used == used
         return is_alike and (
-            is_known or set(map(type, self._plain)) <= {types.ModuleType, _guarded(types.ModuleType)}
+            is_known or set(map(type, self._plain)) <= {types.ModuleType, _guarded_class(types.ModuleType)}
         )
 
     def release(self, package: str) -> None:
         """Give the modules of a package their own classes back."""
-        _restore(self.loaded.modules.get(package, {}).values())
+        _restore_classes(self.loaded.modules.get(package, {}).values())
         self._has_released = True
 
     def close(self) -> None:
@@ -213,10 +213,10 @@ class Tripwire:
         if wire is None:
             return
         if wire._has_released:  # a package in use may have changed the class of a module
-            _restore(wire._plain)
+            _restore_classes(wire._plain)
         else:
             _set_classes(wire._plain, types.ModuleType)
-        _restore(wire._special)
+        _restore_classes(wire._special)
 
     @classmethod
     @contextlib.contextmanager
@@ -244,22 +244,22 @@ def _set_classes(modules: list[types.ModuleType], cls: type | None) -> None:
     collections.deque(map(cpython.set_class, modules, itertools.repeat(cls)), maxlen=0)
 
 
-def _restore(modules: Iterable[Any]) -> None:
+def _restore_classes(modules: Iterable[Any]) -> None:
     for module in modules:
         if type(module) in _original_of:
             cpython.set_class(module, _original_of[type(module)])
 
 
-_original_of: dict[type, type] = {}
+_original_of: dict[type, type] = {}  # for each reporting subclass, the module class that it replaces
 
 
-def _guarded(base: type) -> type | None:
+def _guarded_class(base: type) -> type | None:
     """Return a subclass of a module class that reports accesses, or None if there can be none."""
-    return base if base in _original_of else _subclass(base)
+    return base if base in _original_of else _make_guarded_class(base)
 
 
 @functools.cache
-def _subclass(base: Any) -> type | None:
+def _make_guarded_class(base: Any) -> type | None:
     def get_attribute(module: Any, name: str) -> Any:
         if name not in _METADATA:
             Tripwire.report(module)
@@ -308,17 +308,17 @@ def packages_behind(roots: Iterable[Any], loaded: Loaded, seen: dict[int, Any]) 
         if len(seen) >= OBJECTS_MAX:
             return set(loaded.tracked)
         seen[id(obj)] = obj
-        homes = _homes(obj)
+        homes = _defining_packages(obj)
         packages |= loaded.tracked.intersection(homes)
         stack += _references(obj, homes[0], loaded)
-        # Beside its holder, `seen` and `obj` refer to it. If nothing else does, no package has it.
+        # Three references are its holder, `seen` and `obj`. Without a fourth, no package can hold it.
         is_shared = cpython.reference_count(seen, id(obj)) > 3
         if is_shared and _is_anonymous(obj, homes[0]) and id(obj) in loaded.owners:
             packages.add(loaded.owners[id(obj)])
     return packages
 
 
-def _homes(obj: Any) -> list[str]:
+def _defining_packages(obj: Any) -> list[str]:
     """Return the top-level package that defines the object, followed by others that it needs."""
     cls = type(obj)
     names: list[Any]
@@ -370,19 +370,22 @@ def _public(variables: Any, keep: tuple[type, ...] = ()) -> list[Any]:
 
 
 def _used_by(function: types.FunctionType, *, is_users: bool) -> Iterator[Any]:
+    """Yield a function's closure, defaults and attributes; for a user's function, also the globals that it names."""
     yield from function.__closure__ or ()
     yield from function.__defaults__ or ()
     yield from (function.__kwdefaults__ or {}).values()
     yield from vars(function).values()
     if is_users:
-        names = _names(function.__code__)
+        names = _mentioned_names(function.__code__)
         if names.isdisjoint(("globals", "eval", "exec")):
             yield from map(function.__globals__.get, names)
         else:
             yield from _public(function.__globals__)
 
 
-def _names(code: types.CodeType) -> set[str]:
+def _mentioned_names(code: types.CodeType) -> set[str]:
     """Return the global names and attributes that the code and the functions in it mention."""
-    inner = (_names(constant) for constant in code.co_consts if isinstance(constant, types.CodeType))
+    inner = (
+        _mentioned_names(constant) for constant in code.co_consts if isinstance(constant, types.CodeType)
+    )
     return functools.reduce(operator.or_, inner, set(code.co_names))

@@ -25,7 +25,7 @@ from splitbrain.harness.config.seeds import HasTime
 from splitbrain.nemesis.target import RIGHT_CLOCK, ClockRule
 
 EPOCH_S = 1_700_000_000  # the wall clock at the start of a simulation
-RATE_MIN, RATE_MAX = 0.01, 100.0
+RATE_MIN, RATE_MAX = 0.01, 100.0  # the speed of a monotonic clock relative to true time
 
 
 class SimClock:
@@ -38,10 +38,10 @@ class SimClock:
         self._true = true
         self.rate = 1.0
         self.skew_us = 0
-        self._base_true_us = 0
+        self._base_true_us = 0  # true time and the monotonic clock when the rate last changed
         self._base_mono_us = 0
         self._rule = RIGHT_CLOCK
-        self._set_us = 0
+        self._set_us = 0  # the true time at which the rule was set
 
     def mono_us(self) -> int:
         """Read the monotonic clock."""

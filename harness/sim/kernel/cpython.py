@@ -53,6 +53,7 @@ PRIVATE_NAMES = [
 
 
 def _resolve(name: str) -> Any:
+    """Return the object with this `module:attribute` name, or `NotImplemented`."""
     try:
         return pkgutil.resolve_name(name)
     except (ImportError, AttributeError):
@@ -60,6 +61,7 @@ def _resolve(name: str) -> Any:
 
 
 def _private(name: str) -> Any:
+    """Look up a private name, and add it to those that the self-test requires."""
     PRIVATE_NAMES.append(name)
     return _resolve(name)
 
@@ -184,7 +186,7 @@ def is_numpy_probe() -> bool:
 module_dict: Callable[[Any], dict[str, Any]] = vars(types.ModuleType)["__dict__"].__get__
 #: Assigns `__class__` without running any `__setattr__`.
 set_class: Callable[[Any, Any], None] = vars(object)["__class__"].__set__
-_ONE_REFERENCE = {0: object()}
+_ONE_REFERENCE = {0: object()}  # the baseline for `reference_count`
 
 
 def leak(obj: object) -> None:
@@ -262,6 +264,7 @@ def _words(obj: object, count: int) -> Any:
 
 
 def _new_builtin(definition: int, owner: object, module: object) -> Any:
+    """Create a built-in function, which is never freed, from the address of a `PyMethodDef`."""
     signature = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_void_p, ctypes.py_object, ctypes.py_object)
     function = signature(("PyCFunction_NewEx", ctypes.pythonapi))(definition, owner, module)
     leak(function)
@@ -282,7 +285,9 @@ def builtin_like(original: Any, target: Callable[..., Any]) -> Any:
 
 
 class Redirection:
-    """Changes a built-in function or a bound method in place, so that every reference to it calls another function.
+    """An in-place change of a built-in function or a bound method, so that every reference to it calls `target`.
+
+    It overwrites the object's C fields with those of a donor object that calls `target`.
 
     Attributes:
         real: a copy that keeps the original behavior.
@@ -340,7 +345,7 @@ class ClassMethodRedirection:
 # -- the self-test ---------------------------------------------------------------------------------------------
 
 
-def _handles() -> bool:
+def _check_handles() -> bool:
     calls: list[int] = []
     loop: Any = types.SimpleNamespace(get_debug=bool)
     context = contextvars.Context()
@@ -350,7 +355,7 @@ def _handles() -> bool:
     return calls == [1, 1] and context_of(handle) is context
 
 
-def _tasks() -> bool:
+def _check_tasks() -> bool:
     loop: Any = types.SimpleNamespace(get_debug=bool)
     future = asyncio.Future[None](loop=loop)
     future.set_exception(ValueError())
@@ -360,17 +365,17 @@ def _tasks() -> bool:
     return was_unreported and not has_unreported_error(future) and has_flag
 
 
-def _coroutines() -> bool:
+def _check_coroutines() -> bool:
     coroutine = asyncio.sleep(0)
     coroutine.close()
     return unwrap_coroutine(coroutine.__await__()) is coroutine
 
 
-def _tls() -> bool:
+def _check_tls() -> bool:
     return "_app_transport" in sslproto.SSLProtocol.__init__.__code__.co_names
 
 
-def _threads() -> bool:
+def _check_threads() -> bool:
     thread = threading.Thread()
     register_thread(thread, -1)
     is_registered = is_started(thread) and thread.ident == -1 and thread in threading.enumerate()
@@ -378,11 +383,11 @@ def _threads() -> bool:
     return is_registered and thread not in threading.enumerate() and thread_context(thread) is None
 
 
-def _locks() -> bool:
+def _check_locks() -> bool:
     return "_allocate_lock" in PyRLock.__init__.__code__.co_names
 
 
-def _environment() -> bool:
+def _check_environment() -> bool:
     real = environ_data()
     set_environ_data({b"key": b"value"})
     try:
@@ -391,14 +396,14 @@ def _environment() -> bool:
         set_environ_data(real)
 
 
-def _reference_counts() -> bool:
+def _check_reference_counts() -> bool:
     table = {0: object()}
     before = reference_count(table, 0)
     leak(table[0])
     return (before, reference_count(table, 0)) == (1, 2)
 
 
-def _builtin_types() -> bool:
+def _check_builtin_types() -> bool:
     old = patch_builtin_type(dt.datetime, {"utcnow": "patched"})
     try:
         return str(dt.datetime.utcnow) == "patched"
@@ -406,7 +411,7 @@ def _builtin_types() -> bool:
         patch_builtin_type(dt.datetime, old)
 
 
-def _redirections() -> bool:
+def _check_redirections() -> bool:
     builtin: Any = [0].count
     method, now = threading.Event().is_set, dt.datetime.now
     has_layout = (
@@ -432,51 +437,51 @@ def _redirections() -> bool:
     return bool(results == ("0", "", dt.UTC)) and bool(builtin(0) == 1)
 
 
-def _type_flags() -> bool:
+def _check_type_flags() -> bool:
     return is_heap_type(SubprocessTransport) and not is_heap_type(int)
 
 
-def _caches() -> bool:
+def _check_caches() -> bool:
     bounded, unbounded = functools.lru_cache(8)(hex), functools.cache(hex)
     results = [bounded(1)], [unbounded(2)]
     return ([*bounded_cache_results(bounded)], [*unbounded_cache_dict(unbounded).values()]) == results
 
 
-def _thread_locals() -> bool:
+def _check_thread_locals() -> bool:
     local = threading.local()
     local.key = "value"
     return thread_local_dicts(local) == [{"key": "value"}]
 
 
-def _cycles() -> bool:
+def _check_cycles() -> bool:
     source = iter("ab")
     cycle = itertools.cycle(source)
     next(cycle)
     return cycle_state(cycle) == (source, ["a"])
 
 
-def _context_variables() -> bool:
+def _check_context_variables() -> bool:
     default = frozenset("a")
     return default in gc.get_referents(contextvars.ContextVar("example", default=default))
 
 
 ASSUMPTIONS: dict[str, Callable[[], bool]] = {
     "the interpreter is CPython": lambda: platform.python_implementation() == "CPython",
-    "an asyncio handle keeps its callback and context in known attributes": _handles,
-    "an asyncio task keeps what it will log in known attributes": _tasks,
-    "the collector sees the coroutine behind its __await__": _coroutines,
-    "asyncio's TLS protocol keeps the application's transport in a known attribute": _tls,
-    "threading keeps started threads in known attributes": _threads,
-    "a reentrant lock can be built on a patched lock": _locks,
-    "os.environ keeps its variables in one dictionary": _environment,
-    "reference counts can be read and raised": _reference_counts,
-    "methods of datetime can be replaced": _builtin_types,
-    "built-in functions and bound methods can be changed in place": _redirections,
-    "a flag marks classes written in Python": _type_flags,
-    "the collector sees the results of functools.lru_cache": _caches,
-    "the collector sees the attributes of threading.local": _thread_locals,
-    "the collector sees the state of itertools.cycle": _cycles,
-    "the collector sees the default of a context variable": _context_variables,
+    "an asyncio handle keeps its callback and context in known attributes": _check_handles,
+    "an asyncio task keeps what it will log in known attributes": _check_tasks,
+    "the collector sees the coroutine behind its __await__": _check_coroutines,
+    "asyncio's TLS protocol keeps the application's transport in a known attribute": _check_tls,
+    "threading keeps started threads in known attributes": _check_threads,
+    "a reentrant lock can be built on a patched lock": _check_locks,
+    "os.environ keeps its variables in one dictionary": _check_environment,
+    "reference counts can be read and raised": _check_reference_counts,
+    "methods of datetime can be replaced": _check_builtin_types,
+    "built-in functions and bound methods can be changed in place": _check_redirections,
+    "a flag marks classes written in Python": _check_type_flags,
+    "the collector sees the results of functools.lru_cache": _check_caches,
+    "the collector sees the attributes of threading.local": _check_thread_locals,
+    "the collector sees the state of itertools.cycle": _check_cycles,
+    "the collector sees the default of a context variable": _check_context_variables,
 }
 
 

@@ -27,7 +27,7 @@ class DelaySchedule:
     def __init__(self, late: Collection[int] = ()) -> None:
         self._late = frozenset(late)
         self._last = max(late, default=-1)
-        self._times = array("q")
+        self._times = array("q")  # by event number: its due time, and in `_hosts` its host
         self._hosts: list[str | None] = []
         self.host_of: Callable[[Event], str | None] = lambda _: None
         self.on_delay: Callable[[int, str | None], None] = lambda _when_us, _host: None
@@ -52,7 +52,10 @@ class DelaySchedule:
             heappush(heap, (event[0] + LATE_US, *event[1:]))
 
     def choices(self) -> Sequence[int]:
-        """Return the events after the last delayed one that another event of the same host could overtake."""
+        """Return the numbers of the events that are worth delaying next.
+
+        These follow the last delayed event, and another event of the same host is due soon enough to overtake them.
+        """
         candidates = array("q")
         for number in range(self._last + 1, len(self._times)):
             host, until_us = self._hosts[number], self._times[number] + LATE_US

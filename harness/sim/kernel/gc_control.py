@@ -56,16 +56,16 @@ def collector_paused() -> Iterator[None]:
 
 def _collect_if_grown() -> None:
     if not _Stats.objects:
-        _Stats.objects = _count()
-    elif _count() > _Stats.objects * GROWTH + GROWTH_MIN:
+        _Stats.objects = _object_count()
+    elif _object_count() > _Stats.objects * GROWTH + GROWTH_MIN:
         gc.unfreeze()
         gc.collect()
         gc.freeze()
-        _Stats.objects = _count()
+        _Stats.objects = _object_count()
 
 
-def _count() -> int:
-    """Estimate the number of objects; counting them takes time for each, and is needed only without pymalloc."""
+def _object_count() -> int:
+    """Estimate the number of objects. The exact count takes linear time, and is used only without pymalloc."""
     return sys.getallocatedblocks() or gc.get_freeze_count()
 
 

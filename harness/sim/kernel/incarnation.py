@@ -1,4 +1,7 @@
-"""The record of one incarnation of a simulated program, as evidence for `nemesis.node_exits`."""
+"""The record of one incarnation of a simulated program: one process, from its start to its exit.
+
+`nemesis.node_exits` uses it as evidence of whether a fault excuses a crash.
+"""
 
 from __future__ import annotations
 

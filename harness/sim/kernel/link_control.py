@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-Ends = tuple[str, str]  # of one direction of a link
+Ends = tuple[str, str]  # the source and destination hosts of one direction of a link
 
 
 class LinkControl:
@@ -33,7 +33,7 @@ class LinkControl:
         return True
 
     def release(self, links: Iterable[Ends]) -> None:
-        """Make the waiting deliveries, in order."""
+        """Stop holding these links, and make their waiting deliveries in order."""
         for ends in links:
             for arrive in self.held.pop(ends, ()):
                 arrive()

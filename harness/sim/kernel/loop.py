@@ -45,12 +45,12 @@ from splitbrain.harness.sim.kernel.watchdog import watchdog
 T = TypeVar("T")
 
 US_PER_S = 1_000_000
-CLOSES_MAX = 20
-WAITING_SHOWN = 12
+CLOSES_MAX = 20  # attempts to close the coroutines of an unfinished task
+WAITING_SHOWN = 12  # tasks that the report of a deadlock names
 EVENTS_PER_CHECKPOINT = 1 << 18
-NEVER_US = 1 << 62
-SPINS_MAX = 2_000_000  # callbacks in one instant
-ASYNCIO = asyncio.__file__.rsplit("/", 1)[0]
+NEVER_US = 1 << 62  # a timer at or after this time is never scheduled
+SPINS_MAX = 2_000_000  # this many callbacks in one instant are a livelock
+ASYNCIO = asyncio.__file__.rsplit("/", 1)[0]  # its directory
 MAX_EVENTS_DEFAULT = 2_000_000_000
 
 #: Due time, tie-breaker, callback and arguments. A plain tuple, because a run creates millions.
@@ -104,7 +104,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         self._tasks: list[asyncio.Task[Any]] = []
         self.pop: Callable[[list[Event]], Event] = heappop  # chooses the next event
         self._trace = hashlib.sha256()
-        self._traced: list[int] = []
+        self._traced: list[int] = []  # times and tie-breakers of fired timers, not yet added to `_trace`
 
     # -- the simulator's own interface ------------------------------------------------------------------------
 
@@ -174,7 +174,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         take, traced = ready.popleft, self._traced
         main_is_done = main.done if main is not None else _never
         is_task = isinstance(main, asyncio.Task)  # a task ends only in a ready callback, never in a timer
-        count = self.events_run
+        count = self.events_run  # the watchdog reads this local by name
         checkpoint_at = min(count + EVENTS_PER_CHECKPOINT, self._max_events)
         spins_at = count + SPINS_MAX
         try:
@@ -279,8 +279,8 @@ class SimLoop(asyncio.AbstractEventLoop):
                     coro.close()
                 if not _is_closed(coro):
                     break  # it awaits something new; closing its callers would leave it open
-        # It catches its own end, as with a bare `except:` in a loop. Python would close it again when it frees it,
-        # and without a running loop it would spin for ever. So it is never freed.
+        # The coroutine swallows `GeneratorExit`, as a bare `except:` in a loop does. Python would close it again when
+        # freeing it, and without a running loop it would spin forever. So it is never freed.
         cpython.leak(task.get_coro())
 
     def is_running(self) -> bool:
@@ -343,6 +343,7 @@ class SimLoop(asyncio.AbstractEventLoop):
         return task
 
     def _track(self, task: asyncio.Task[Any]) -> None:
+        """Remember a task for deadlock reports and for `close`; drop finished ones now and then."""
         self._tasks.append(task)
         if len(self._tasks) > 256 and len(self._tasks) % 256 == 0:
             self._tasks = [t for t in self._tasks if not t.done()]

@@ -60,7 +60,18 @@ class NetworkParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class _Link:
-    """One direction of one link."""
+    """One direction of one link.
+
+    Attributes:
+        rule: its current fault, if any.
+        own_loss, own_duplicate, own_rate_kbit: its properties without a fault.
+        loss, duplicate, rate_kbit: its properties with the current fault; a rate of 0 is unlimited.
+        is_plain: whether it qualifies for the fast paths: no fault, no rate limit, and some duplication.
+        busy_until_us: when a rate-limited link has sent all that is queued.
+        healed_us: when it was unblocked, while its slow start lasts.
+        last_jitter, was_lost: the previous message's jitter and loss, for correlated faults.
+        resets: the number of resets so far; a message is lost if this changes while it is in flight.
+    """
 
     __slots__ = (
         "busy_until_us", "delay_mean_us", "delay_min_us", "dst", "duplicate", "healed_us", "is_plain", "last_jitter",
@@ -69,12 +80,14 @@ class _Link:
 
     def __init__(self, src: str, dst: str, rng: Dice, params: NetworkParams) -> None:
         self.src, self.dst, self.rng = src, dst, rng
-        own = params.links.get(f"{src}->{dst}", LinkParams())
-        self.delay_min_us = params.delay_min_us if own.delay_min_us is None else own.delay_min_us
-        self.delay_mean_us = params.delay_mean_us if own.delay_mean_us is None else own.delay_mean_us
-        self.own_loss = params.loss if own.loss is None else own.loss
-        self.own_duplicate = params.duplicate if own.duplicate is None else own.duplicate
-        self.own_rate_kbit = own.rate_kbit
+        overrides = params.links.get(f"{src}->{dst}", LinkParams())
+        self.delay_min_us = params.delay_min_us if overrides.delay_min_us is None else overrides.delay_min_us
+        self.delay_mean_us = (
+            params.delay_mean_us if overrides.delay_mean_us is None else overrides.delay_mean_us
+        )
+        self.own_loss = params.loss if overrides.loss is None else overrides.loss
+        self.own_duplicate = params.duplicate if overrides.duplicate is None else overrides.duplicate
+        self.own_rate_kbit = overrides.rate_kbit
         self.busy_until_us = 0
         self.healed_us: int | None = None
         self.last_jitter = 0.0
@@ -259,6 +272,7 @@ class SimNetwork:
         return lost
 
     def _delay_us(self, link: _Link) -> int:
+        """Draw the latency of one message: the link's own, plus that of a fault and of a slow start."""
         rng, rule = link.rng, link.rule
         delay_us = link.delay_min_us + rng.skewed(link.delay_mean_us)
         if rule is None and link.healed_us is None:
@@ -272,6 +286,7 @@ class SimNetwork:
         return int(delay_us)
 
     def _slow_start_us(self, link: _Link, healed_us: int) -> float:
+        """Draw an extra delay of up to the remaining time of the slow start."""
         left_us = self._params.slow_start_ms * 1000 - (self._loop.now_us - healed_us)
         if left_us <= 0:
             link.healed_us = None
@@ -279,7 +294,7 @@ class SimNetwork:
         return left_us * link.rng.random()
 
     def _queue_us(self, link: _Link, size_bytes: int, limit_us: int | None) -> int:
-        """Return the queueing and transmission delay on a link with a rate."""
+        """Queue a message on a rate-limited link, unless its delay would exceed `limit_us`; return that delay."""
         now_us = self._loop.now_us
         done_us = max(now_us, link.busy_until_us) + int(size_bytes * 8 * 1000 / link.rate_kbit)
         if limit_us is None or done_us - now_us <= limit_us:
@@ -287,6 +302,7 @@ class SimNetwork:
         return done_us - now_us
 
     def _arrive(self, link: _Link, message: Any, resets: int) -> None:
+        """Deliver a message, unless its link is blocked or held, or has been reset since the message was sent."""
         rule = link.rule
         if (
             (rule is not None and rule.blocked)
@@ -338,7 +354,7 @@ class SimNetwork:
 
 
 def _jitter_ms(link: _Link, rule: LinkRule, rng: HasRandom) -> float:
-    """Uniform in [0, jitter], or another distribution of mean jitter / 2 and standard deviation jitter / 4."""
+    """Draw a jitter: uniform in [0, jitter], or else with mean jitter / 2 and standard deviation jitter / 4."""
     uniform = rule.distribution == "uniform"
     share = rng.random() if uniform else max(0.0, 0.5 + 0.25 * _standardized(rule.distribution, rng))
     if rule.delay_correlation:
@@ -349,10 +365,10 @@ def _jitter_ms(link: _Link, rule: LinkRule, rng: HasRandom) -> float:
 
 
 def _standardized(distribution: str, rng: HasRandom) -> float:
-    """A number of mean 0 and standard deviation 1.
+    """Draw a number with mean 0 and standard deviation 1.
 
-    Built from what IEEE 754 rounds alike everywhere: a sum of twelve for the normal distribution, a fourth root for
-    Pareto's with shape 4, and for netem's "paretonormal" a quarter of the one and three of the other.
+    Only operations that IEEE 754 rounds the same everywhere are used: a sum of twelve uniform numbers for the normal
+    distribution, and a fourth root for Pareto's with shape 4. netem's "paretonormal" is 1/4 normal and 3/4 Pareto.
     """
     normal = sum(rng.random() for _ in range(12)) - 6.0 if distribution != "pareto" else 0.0
     if distribution == "normal":

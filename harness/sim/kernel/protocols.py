@@ -1,4 +1,7 @@
-"""The view that the lower layers have of a world, its hosts and their processes; `harness.sim.world` implements it."""
+"""The interfaces that the simulator's lower layers need from a world (one run), its hosts and their processes.
+
+`harness.sim.world` implements them. They keep the lower layers from importing that package.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A watchdog that ends a callback which is in an endless loop.
+"""A watchdog that interrupts a callback that is stuck in an endless loop.
 
 Virtual time stands still while a callback runs, so only a CPU timer can notice one that never returns. If the loop has
 not reached another callback between two ticks, the signal handler raises an exception at the program's current line.

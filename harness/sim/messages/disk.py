@@ -47,9 +47,9 @@ class SimDisk:
     """The log of one node, which survives its processes.
 
     Attributes:
-        troubles: how often each field of the rule has taken effect.
+        troubles: how often each fault took effect, by the name of its field in `DiskRule`.
         is_damaged: whether there may be damaged records.
-        folded: a cache for the reader: a number of records and the state that they give. Cleared when one changes.
+        folded: the reader's cache: a record count, and the state after replaying those records. Cleared if one changes.
     """
 
     def __init__(self, loop: SimLoop, rng: Dice, params: DiskParams) -> None:
@@ -60,7 +60,7 @@ class SimDisk:
         self.is_damaged = False
         self.folded: tuple[int, Any] | None = None
         self._durable_count = 0
-        self._epoch = 0  # raised by a crash, so that a sync of a dead process never calls back
+        self._epoch = 0  # incremented by a crash, so that a sync of a dead process never calls back
         self._last_sync_us = 0
         self._rule = HEALTHY_DISK
         self._stalled: list[tuple[int, Callable[..., None], tuple[Any, ...]]] = []
@@ -169,8 +169,8 @@ class SimDisk:
 
 def intact_prefix(records: Sequence[Any]) -> tuple[Sequence[Any], bool]:
     """Return the records before the first damaged one, and whether no intact record follows it."""
-    whole = list(itertools.takewhile(lambda record: not isinstance(record, Damaged), records))
-    return whole, all(isinstance(record, Damaged) for record in records[len(whole) :])
+    intact = list(itertools.takewhile(lambda record: not isinstance(record, Damaged), records))
+    return intact, all(isinstance(record, Damaged) for record in records[len(intact) :])
 
 
 def _damaged(record: Any) -> Damaged:

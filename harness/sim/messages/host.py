@@ -26,7 +26,7 @@ from splitbrain.nemesis.node_exits import Cause, Exposure, NodeExit, unexcused
 from splitbrain.nemesis.target import ClockRule, CrashPoint
 
 INBOX_MAX = 100_000  # queued events of a paused host; more are dropped, as by a full kernel buffer
-FATAL = (Exception, Crashed)
+FATAL = (Exception, Crashed)  # the exceptions that kill a process
 EVENT_US = 100  # the cost of one event at normal speed; charged only on a slow host
 
 Observer = Callable[..., None]  # (event, **fields)
@@ -111,7 +111,7 @@ class SimHost:
         waited: how often an event waited for a slow process.
         exchanges: the requests that the process has not answered.
         joins: whether its processes start as new members, without a configuration.
-        observer, request_observer: are told of events here, and of requests and replies; they change nothing.
+        observer, request_observer: passive listeners for the node's events, and for its requests and replies.
     """
 
     def __init__(
@@ -136,7 +136,7 @@ class SimHost:
         self.clock = SimClock(loop)
         self.crash_point: CrashPoint | None = None
         self._true_time = True  # a fast path: its monotonic clock has never drifted
-        self._event_us = 0
+        self._event_us = 0  # the extra time per event of a slow process
         self.waited = 0
         self._busy_until_us = 0
         self._draining = False
@@ -150,7 +150,7 @@ class SimHost:
         self.request_observer: Observer | None = None
         network.attach(name, self._on_message)
 
-    # -- what the process sees --------------------------------------------------------------------------------
+    # -- calls by the process ---------------------------------------------------------------------------------
 
     def now_us(self) -> int:
         """Read the monotonic clock."""
@@ -186,7 +186,7 @@ class SimHost:
             self.crash_point = None
             raise Crashed(point)
 
-    # -- what the world does to it ----------------------------------------------------------------------------
+    # -- life cycle and faults --------------------------------------------------------------------------------
 
     @property
     def alive(self) -> bool:
@@ -297,7 +297,7 @@ class SimHost:
     def _record_exit(
         self, cause: Cause, message: str, *faults: Exposure, error: str = "", function: str = ""
     ) -> None:
-        number = (self.incarnation + 1) // 2  # it counts both starts and kills
+        number = (self.incarnation + 1) // 2  # `incarnation` counts both starts and kills
         self.exits.append(
             NodeExit(
                 self.name,

@@ -35,8 +35,10 @@ class NetLoop(SimLoop):
     def __init__(self, world: NetWorld) -> None:
         super().__init__()
         self._world = world
-        self._unreachable: set[tuple[str, str, Any]] = set()  # already reported
-        self._debugged: set[NetProcess] = set()
+        self._unreachable: set[tuple[str, str, Any]] = (
+            set()
+        )  # (client, server, port) that `_why_refused` reported
+        self._debugged: set[NetProcess] = set()  # the processes in asyncio's debug mode
 
     def get_debug(self) -> bool:
         return self._world.current() in self._debugged if self._debugged else False
@@ -218,9 +220,9 @@ class NetLoop(SimLoop):
         return len(data)
 
     async def sock_sendall(self, sock: Any, data: Any) -> None:
-        left = memoryview(data).cast("B")
-        while left:
-            left = left[await sock.when_ready(sock.send, left) :]
+        remaining = memoryview(data).cast("B")
+        while remaining:
+            remaining = remaining[await sock.when_ready(sock.send, remaining) :]
 
     async def sock_sendto(self, sock: Any, data: Any, address: Any) -> Any:
         return await sock.when_ready(sock.sendto, data, address)
@@ -236,46 +238,49 @@ class NetLoop(SimLoop):
     async def _connect(
         self, target: NetHost, port: Any, addresses: list[str], local_addr: Any, family: int = 0
     ) -> Endpoint:
-        """Shake hands with the listener on the first of these addresses that has one."""
+        """Connect to the listener on the first of these addresses that has one, and return the client's endpoint."""
         world, here = self._world, self._world.current().host
         await self._send_handshake(here, target)
         # The kernel of a paused host would accept, and the program would see the connection after the pause.
         while target.paused and port in target.ports:  # noqa: ASYNC110 - a pause has no event
             await sleep(RETRY_US_MIN / US_PER_S)
-        number = (local_addr[1] if local_addr else 0) or here.free_port()
+        source_port = (local_addr[1] if local_addr else 0) or here.free_port()
         for requested in addresses:
             address = plain(requested)
-            own = source_address(here.address, address)
-            bound = target.ports.find(port, address, (own, number))
+            source_ip = source_address(here.address, address)
+            bound = target.ports.find(port, address, (source_ip, source_port))
             if bound is not None:
                 break
         else:
             await self._send_handshake(target, here)
             here.incarnation.broken_us = self.now_us
             raise ConnectionRefusedError(errno.ECONNREFUSED, self._why_refused(here, target, port))
-        local, remote, theirs_local, theirs_remote = "", port, port, ""
+        local, remote, server_local, server_remote = "", port, port, ""
         if not isinstance(port, str):
-            mine, theirs = family or family_of(requested), family_of(bound.address)
-            local, remote = seen(own, number, mine), seen(address, port, mine)
-            theirs_local, theirs_remote = seen(address, port, theirs), seen(own, number, theirs)
-        end, their_end = connected(
-            world, (here.name, local, remote), (target.name, theirs_local, theirs_remote)
+            client_family, server_family = family or family_of(requested), family_of(bound.address)
+            local, remote = seen(source_ip, source_port, client_family), seen(address, port, client_family)
+            server_local, server_remote = (
+                seen(address, port, server_family),
+                seen(source_ip, source_port, server_family),
+            )
+        client_end, server_end = connected(
+            world, (here.name, local, remote), (target.name, server_local, server_remote)
         )
-        their_end.belongs_to(bound.owner.process)
-        self.call_soon(bound.owner.take, their_end, context=bound.owner.context.copy())
+        server_end.belongs_to(bound.owner.process)
+        self.call_soon(bound.owner.take, server_end, context=bound.owner.context.copy())
         await self._send_handshake(target, here)
-        return end
+        return client_end
 
     def _why_refused(self, here: NetHost, target: NetHost, port: Any) -> str:
         """Explain a refused connection, and report a wrong bind address to the observer once."""
-        why = f"nothing listens on port {port} of {target.name}"
+        reason = f"nothing listens on port {port} of {target.name}"
         if port in target.ports:
             where = target.ports.where(port)
-            why = f"{target.name} listens on {where} only, which this connection does not reach; listen on 0.0.0.0"
+            reason = f"{target.name} listens on {where} only, which this connection does not reach; listen on 0.0.0.0"
             if (here.name, target.name, port) not in self._unreachable:
                 self._unreachable.add((here.name, target.name, port))
-                self._world.emit(here.name, f"cannot connect: {why}")
-        return why
+                self._world.emit(here.name, f"cannot connect: {reason}")
+        return reason
 
     async def _send_handshake(self, src: NetHost, dst: NetHost) -> None:
         """Send one packet of a handshake, and retransmit it while the link loses it or is blocked."""
@@ -298,6 +303,7 @@ class NetLoop(SimLoop):
             await self._back_off(src, dst, started_us, RETRY_US_MIN)
 
     async def _back_off(self, src: NetHost, dst: NetHost, started_us: int, wait_us: int) -> None:
+        """Wait before a retransmission, or raise `TimeoutError` if the attempt to connect has taken too long."""
         self._world.current().host.incarnation.broken_us = self.now_us
         if self.now_us - started_us > CONNECT_TIMEOUT_US:
             raise TimeoutError(errno.ETIMEDOUT, f"connecting {src.name} and {dst.name} timed out")
@@ -333,7 +339,7 @@ class NetLoop(SimLoop):
 
 
 def _check_socket(sock: Any, address_name: str, *, has_address: bool) -> None:
-    """Validate the argument `sock`, in asyncio's words."""
+    """Validate the argument `sock`, with asyncio's error message."""
     if sock is not None and has_address:
         raise ValueError(f"{address_name} and sock can not be specified at the same time")
     if isinstance(sock, _RealSocket):

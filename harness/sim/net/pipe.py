@@ -17,12 +17,12 @@ from splitbrain.harness.sim.kernel.failures import os_error
 from splitbrain.harness.sim.kernel.loop import SimLoop, SimTimer
 from splitbrain.harness.sim.kernel.network import RETRANSMIT_US, SimNetwork
 
-RETRY_US_MIN, RETRY_US_MAX = 200_000, 3_000_000
-RETRANSMIT_US_MAX = 120_000_000  # Linux's
+RETRY_US_MIN, RETRY_US_MAX = 200_000, 3_000_000  # the backoff on a blocked link
+RETRANSMIT_US_MAX = 120_000_000  # Linux's longest retransmission timeout
 CHUNK_BYTES = 256 * 1024  # the most that asyncio reads at once
-LOCAL_US = 20
-IMMEDIATE_MAX = 100  # segments of a socket pair in one instant
-SHOWN_BYTES = 60  # of a stalled segment, for the observer
+LOCAL_US = 20  # the delay within one host
+IMMEDIATE_MAX = 100  # how many segments a socket pair delivers in one instant
+SHOWN_BYTES = 60  # how much of a stalled segment the timeline shows
 
 EOF = None  # a pipe carries bytes, `EOF`, or `_RESET`
 _RESET = b""
@@ -44,7 +44,7 @@ class Links(Protocol):
 
 
 class PipeEnd(Protocol):
-    """The sender or the receiver of a pipe, on the host of this name."""
+    """The sender or the receiver of a pipe; `host` is the name of its host."""
 
     host: str
 
@@ -76,7 +76,7 @@ class _Segment(msgspec.Struct, gc=False):
 
 
 class Pipe:
-    """One direction of a connection. `dst` is for a receiver that stands in for one on that host."""
+    """One direction of a connection. `dst` overrides the destination host, if the receiver is only a stand-in."""
 
     def __init__(
         self,
@@ -106,7 +106,7 @@ class Pipe:
         flight_us, retry_us = LOCAL_US, 0
         if self._src != self.dst:
             if network.may_reset and network.resets(self._src, self.dst):
-                item = _RESET  # what was written is gone, and only the receiver is told
+                item = _RESET  # the data is lost, and only the receiver sees the reset
             flight_us, is_lost = network.launch(self._src, self.dst, size_bytes)
             if is_lost:
                 flight_us += RETRANSMIT_US
@@ -115,7 +115,7 @@ class Pipe:
             flight_us = 0
         self._queue.append(_Segment(loop.now_us + flight_us, item, loop.now_us, retry_us))
         if self._timer is None:
-            self._timer = timer = SimTimer(self._due, ())
+            self._timer = timer = SimTimer(self._deliver_due, ())
             if self.is_immediate and not flight_us:
                 loop.post_ready(timer.fire)
             else:
@@ -163,16 +163,17 @@ class Pipe:
         """Resume delivery, because the receiver reads again."""
         if self._queue and self._timer is None:
             if self._takes_no_time():
-                self._timer = SimTimer(self._due, ())
+                self._timer = SimTimer(self._deliver_due, ())
                 self._world.loop.post_ready(self._timer.fire)
             else:
                 self._wait_until(self._world.loop.now_us)
 
     def _wait_until(self, at_us: int) -> None:
         loop = self._world.loop
-        self._timer = loop.schedule(at_us - loop.now_us, self._due)
+        self._timer = loop.schedule(at_us - loop.now_us, self._deliver_due)
 
-    def _due(self) -> None:
+    def _deliver_due(self) -> None:
+        """Deliver the segments that are due, and set the timer for the next."""
         self._timer = None
         control = self._world.network.control
         if control.held and control.waits(self._src, self.dst, self.resume):
@@ -183,7 +184,7 @@ class Pipe:
             if not self._passes(now_us):
                 break
             if not self._receiver.readable:
-                return  # `resume` goes on
+                return  # `resume` continues
             item = self._queue.popleft().item
             if item is _RESET:
                 self.drop()
@@ -211,15 +212,16 @@ class Pipe:
                 self._give_up_at(max(now_us, end_us))
             first.at_us, first.retry_us = at_us, min(2 * first.retry_us, RETRANSMIT_US_MAX)
             return False
-        first.retry_us = 0  # it is there, though its program may be yet to read it
+        first.retry_us = 0  # it has arrived, even if the program has not read it yet
         return True
 
     def _stall(self, now_us: int) -> None:
+        """Handle a blocked link: retry with exponential backoff until the sender's timeout."""
         if self._stalled_us is None:
             self._stalled_us = now_us
-            held = self._queue[0].item
-            what = "the end of a connection" if held is EOF else repr(bytes(held[:SHOWN_BYTES]))
-            self._world.emit("network", f"holds up {self._src} -> {self.dst}: {what}")
+            item = self._queue[0].item
+            shown = "the end of a connection" if item is EOF else repr(bytes(item[:SHOWN_BYTES]))
+            self._world.emit("network", f"holds up {self._src} -> {self.dst}: {shown}")
         end_us = self._stalled_us + self._sender.timeout_us
         if now_us + self._retry_us >= end_us:
             self._give_up_at(max(now_us, end_us))

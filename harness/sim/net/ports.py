@@ -63,7 +63,7 @@ def is_loopback(address: str) -> bool:
 
 
 def is_broadcast(address: str) -> bool:
-    """Whether the address means every host; no host's own address ends like that."""
+    """Whether it is a broadcast address; no simulated host has an address that ends in 255."""
     return address.endswith(".255")
 
 
@@ -143,8 +143,8 @@ class Ports:
             return None
         if len(listening) == 1:
             return listening[0] if listening[0].matches(address) else None
-        found = [bound for bound in listening if bound.matches(address)]
-        exact = [bound for bound in found if bound.address == address] or found
+        matching = [bound for bound in listening if bound.matches(address)]
+        exact = [bound for bound in matching if bound.address == address] or matching
         return exact[zlib.crc32(repr(source).encode()) % len(exact)] if exact else None
 
     def find_all(self, port: Port, address: str) -> Iterator[Any]:

@@ -1,4 +1,7 @@
-"""The network's view of a world, its hosts and their processes."""
+"""The interfaces that the network layer needs from a world, its hosts and their processes.
+
+`harness.sim.world` implements them. They keep this layer from importing that one.
+"""
 
 from __future__ import annotations
 

@@ -19,14 +19,14 @@ def getaddrinfo(
 ) -> list[Any]:  # fmt: skip
     """Simulate `socket.getaddrinfo`."""
     try:
-        number = int(port or 0)
+        port_number = int(port or 0)
     except ValueError:
-        number = socket.getservbyname(as_text(port))
+        port_number = socket.getservbyname(as_text(port))
     address = address_of(world, host, family, flags)
-    its_family = ports.family_of(address)
+    address_family = ports.family_of(address)
     kinds = ((socket.SOCK_STREAM, 6), (socket.SOCK_DGRAM, 17), (socket.SOCK_RAW, 0))
     return [
-        (its_family, kind, protocol, "", ports.seen(address, number, its_family))
+        (address_family, kind, protocol, "", ports.seen(address, port_number, address_family))
         for kind, protocol in kinds
         if type in (0, kind) and proto in (0, protocol)
     ]
@@ -35,21 +35,21 @@ def getaddrinfo(
 def address_of(world: NetWorld, host: Any, family: int = 0, flags: int = 0) -> str:
     """Return the address that a name means on the current host."""
     text = as_text(host)
-    wants_6 = family == socket.AF_INET6
+    wants_ipv6 = family == socket.AF_INET6
     if not text and flags & socket.AI_PASSIVE:
-        return ports.ANY6 if wants_6 else ports.ANY
+        return ports.ANY6 if wants_ipv6 else ports.ANY
     if text in ("", "localhost"):
-        return ports.LOOPBACK6 if wants_6 else ports.LOOPBACK
+        return ports.LOOPBACK6 if wants_ipv6 else ports.LOOPBACK
     if ports.is_address(text.partition("%")[0]):
         if family in (0, ports.family_of(text)):
             return text if text.startswith(ports.MAPPED) else ports.plain(text)
-        if wants_6 and flags & socket.AI_V4MAPPED:
+        if wants_ipv6 and flags & socket.AI_V4MAPPED:
             return ports.MAPPED + text
         raise socket.gaierror(socket.EAI_ADDRFAMILY, f"Address family for hostname not supported: {text}")
     if flags and flags & socket.AI_NUMERICHOST:
         raise socket.gaierror(socket.EAI_NONAME, f"Name or service not known: {text!r} is no address")
     address = host_of(world, text).address
-    return ports.address6(address) if wants_6 else address
+    return ports.address6(address) if wants_ipv6 else address
 
 
 def getnameinfo(world: NetWorld, sockaddr: Any, flags: int = 0) -> tuple[str, str]:

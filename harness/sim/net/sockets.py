@@ -37,7 +37,7 @@ if sys.platform != "win32":
 
 POLL_S = 1.0  # a thread in `select` polls this often, in case it misses a notification
 ROOM_BYTES = 1024 * 1024  # the kernel's send buffer, after which `send` would block
-JOINS = {  # which options join a group, and which leave it
+JOINS = {  # the options that join (True) or leave (False) a multicast group
     (socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP): True,
     (socket.IPPROTO_IP, socket.IP_DROP_MEMBERSHIP): False,
     (socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP): True,
@@ -87,13 +87,13 @@ class SimSocket:
         self._inheritable = False
         self._closed = False
         self._close_requested = False  # by the program; a file from `makefile` may still use it
-        self._io_refs = 0  # of `makefile`
+        self._io_refs = 0  # open files from `makefile`; the name is that of `socket.socket`
         self._listener: _Listener | None = None
         self._buffer: ReceiveBuffer | None = None
         self._connecting: asyncio.Task[Any] | None = None
-        self._error = 0
+        self._error = 0  # the value of SO_ERROR
         self.watchers: list[Callable[[], None]] = []
-        self._callbacks: dict[Condition, asyncio.Handle] = {}
+        self._callbacks: dict[Condition, asyncio.Handle] = {}  # from `add_reader` and `add_writer`
 
     def __repr__(self) -> str:
         """Leave out the memory address, which differs between runs."""
@@ -283,6 +283,7 @@ class SimSocket:
     # -- bytes ------------------------------------------------------------------------------------------------
 
     def _open_buffer(self) -> ReceiveBuffer:
+        """Return the receive buffer. The first call attaches it as the protocol of the socket's transport."""
         if self._buffer is None:
             if self.endpoint is None and self.type == socket.SOCK_STREAM:
                 raise os_error(errno.ENOTCONN)
@@ -349,9 +350,9 @@ class SimSocket:
         return len(piece)
 
     def sendall(self, data: Any, _flags: int = 0) -> None:
-        left = memoryview(data).cast("B")
-        while left:
-            left = left[self.send(left) :]
+        remaining = memoryview(data).cast("B")
+        while remaining:
+            remaining = remaining[self.send(remaining) :]
 
     def sendto(self, data: Any, *args: Any) -> int:
         if self.endpoint is None:
@@ -453,20 +454,22 @@ class SimSocket:
 
     def watch(self, condition: Condition, handle: asyncio.Handle | None) -> bool:
         """Set or remove the loop's callback for a condition; return whether there was one."""
-        before = self._callbacks.pop(condition, None)
+        previous = self._callbacks.pop(condition, None)
         if handle is not None:
             self._callbacks[condition] = handle
             if self.endpoint is not None or self.type == socket.SOCK_DGRAM:
                 self._open_buffer()
             self._call_back(condition)
-        return before is not None
+        return previous is not None
 
     def _call_back(self, condition: Condition) -> None:
+        """Schedule the loop's callback for a condition, if that holds."""
         handle = self._callbacks.get(condition)
         if handle is not None and self._holds(condition):
             _world().loop.call_soon(self._run, condition, handle, context=cpython.context_of(handle))
 
     def _run(self, condition: Condition, handle: asyncio.Handle) -> None:
+        """Run the callback if it is still due, and schedule it again while the condition holds (level-triggered)."""
         if self._callbacks.get(condition) is handle and self._holds(condition):
             cpython.call_directly(handle)
             self._call_back(condition)
@@ -482,7 +485,7 @@ class SimSocket:
             return condition == "readable" and bool(self._listener.waiting)
         if self._connecting is not None and not self._connecting.done():
             return False
-        if self._buffer is None and self.endpoint is not None:  # a protocol reads it, and leaves only the end
+        if self._buffer is None and self.endpoint is not None:  # a protocol takes the data; only EOF shows
             has_ended = self.endpoint.is_closing() or getattr(self.endpoint, "peer_ended", False)
             return condition == "writable" or has_ended
         if self._buffer is None:
@@ -536,8 +539,8 @@ class SimPoll:
             [(file, names[event]) for file, event in requested], None if timeout is None else timeout / 1000
         )
         revents: dict[int, int] = {}
-        for number in ready:
-            file, event = requested[number]
+        for index in ready:
+            file, event = requested[index]
             revents[file] = revents.get(file, 0) | event
         return list(revents.items())
 
@@ -546,7 +549,7 @@ def select_sockets(readers: Any, writers: Any, _others: Any, timeout: float | No
     """Simulate `select.select`."""
     requested: list[tuple[Any, Condition]] = [(file, "readable") for file in readers]
     requested += [(file, "writable") for file in writers]
-    ready = [requested[number] for number in _wait_for_any(requested, timeout)]
+    ready = [requested[index] for index in _wait_for_any(requested, timeout)]
     return tuple(
         [file for file, condition in ready if condition == wanted]
         for wanted in ("readable", "writable", "other")
@@ -556,17 +559,17 @@ def select_sockets(readers: Any, writers: Any, _others: Any, timeout: float | No
 def _wait_for_any(requested: list[tuple[Any, Condition]], timeout_s: float | None) -> list[int]:
     """Wait until one of the conditions holds or the time is up; return the indexes of those that hold."""
     world = _world()
-    numbers = [descriptor_of(file) for file, _ in requested]
-    for number in numbers:
-        if number not in world.sockets:
+    fds = [descriptor_of(file) for file, _ in requested]
+    for fd in fds:
+        if fd not in world.sockets:
             raise NotSimulated(
-                f"select waits for the file {number}, which is not simulated; use asyncio's streams, or a "
+                f"select waits for the file {fd}, which is not simulated; use asyncio's streams, or a "
                 "socket made while the program runs"
             )
     end_us = None if timeout_s is None else world.loop.now_us + round(timeout_s * 1e6)
-    watched = [world.sockets[number] for number in dict.fromkeys(numbers)]
+    watched = [world.sockets[fd] for fd in dict.fromkeys(fds)]
     while True:
-        ready = [at for at, number in enumerate(numbers) if world.sockets[number].is_ready(requested[at][1])]
+        ready = [index for index, fd in enumerate(fds) if world.sockets[fd].is_ready(requested[index][1])]
         left_s = POLL_S if end_us is None else (end_us - world.loop.now_us) / 1e6
         if ready or left_s <= 0:
             return ready
@@ -703,9 +706,9 @@ def _world() -> NetWorld:
 def _in_loop(call: Callable[..., T], *args: Any) -> T:
     """Make a call with the world's loop as the running one, which a thread does not have."""
     loop = _world().loop
-    before = cpython.get_running_loop()
+    previous = cpython.get_running_loop()
     cpython.set_running_loop(loop)
     try:
         return call(*args)
     finally:
-        cpython.set_running_loop(before)
+        cpython.set_running_loop(previous)

@@ -28,8 +28,8 @@ from splitbrain.harness.sim.net.pipe import CHUNK_BYTES, EOF, Pipe, blocked, tra
 from splitbrain.harness.sim.net.protocols import NetProcess, NetWorld
 from splitbrain.harness.sim.net.sockets import ReceiveBuffer, SimSocket
 
-TIMEOUT_US = 60_000_000  # of data that is not acknowledged; Linux gives up after minutes
-HIGH_WATER = 64 * 1024
+TIMEOUT_US = 60_000_000  # how long data may stay unacknowledged; Linux gives up after minutes
+HIGH_WATER = 64 * 1024  # asyncio's default limit of a write buffer
 KERNEL_BYTES = 1024 * 1024  # the socket buffers of both kernels
 HELD_DATAGRAMS_MAX = 256  # while reading is paused; a kernel drops the rest, too
 DATAGRAM_BYTES_MAX = 65_507
@@ -41,9 +41,10 @@ class Endpoint(asyncio.Transport):
     """One end of a connection.
 
     Attributes:
+        out: the `Pipe` that carries its data to `peer`, the other end.
         peer_ended: whether the peer's end of stream has arrived.
-        only_writes: whether it is the write end of a pipe, whose protocol has no `eof_received`.
-        pipe: the file object of a pipe, kept so that Python does not close it.
+        only_writes: whether it is the write end of an OS pipe, whose protocol has no `eof_received`.
+        pipe: the file object of an OS pipe, kept so that Python does not close it.
     """
 
     def __init__(self, world: NetWorld, host: str, local: Any, remote: Any) -> None:
@@ -62,7 +63,7 @@ class Endpoint(asyncio.Transport):
         self._open = True
         self._broken: Exception | None = None
         self._eof_sent = False
-        self._buffered = 0
+        self._buffered = 0  # bytes written and not yet delivered
         self._writing_paused = False
         self._high, self._low = HIGH_WATER, HIGH_WATER // 4
         self._flushing = False  # closed by its program, with more to send than a kernel takes
@@ -89,7 +90,7 @@ class Endpoint(asyncio.Transport):
         self._process = self._world.current()
         self._context = contextvars.copy_context()
         self._protocol = protocol
-        if not self._open:  # it was broken while its process was on the way to it
+        if not self._open:  # the connection broke before the process could attach
             protocol.connection_made(self)
             self._call(protocol.connection_lost, self._broken)
             return
@@ -146,7 +147,7 @@ class Endpoint(asyncio.Transport):
             self._lose(error)
 
     def _lose(self, error: BaseException | None) -> None:
-        """Tell the protocol that the connection has ended."""
+        """Mark the connection as ended, and call the protocol's `connection_lost`."""
         self._open = self._flushing = False
         self._process.endpoints.pop(self, None)
         if self.server is not None:
@@ -174,6 +175,7 @@ class Endpoint(asyncio.Transport):
             self.peer.reset(os_error(errno.EPIPE) if ended else error)
 
     def _call(self, callback: Callable[..., object], *args: Any) -> None:
+        """Schedule a callback in the context of the endpoint's process."""
         self._world.loop.call_soon(callback, *args, context=self._context)
 
     def _data_received(self, data: bytes) -> None:
@@ -208,18 +210,18 @@ class Endpoint(asyncio.Transport):
 
     def write(self, data: Any) -> None:
         if not isinstance(data, (bytes, bytearray, memoryview)):
-            cpython.SocketTransport.write(self, data)  # raises TypeError, in the words of this Python
+            cpython.SocketTransport.write(self, data)  # raises asyncio's own TypeError
         if self._open and self._eof_sent:
             raise RuntimeError("Cannot call write() after write_eof()")
         if not self._open or not data or not self._process.alive:
             return
-        sent = bytes(data)
-        self._buffered += len(sent)
-        if len(sent) <= CHUNK_BYTES:
-            self._push(sent)
+        payload = bytes(data)
+        self._buffered += len(payload)
+        if len(payload) <= CHUNK_BYTES:
+            self._push(payload)
         else:
-            for begin in range(0, len(sent), CHUNK_BYTES):
-                self._push(sent[begin : begin + CHUNK_BYTES])
+            for begin in range(0, len(payload), CHUNK_BYTES):
+                self._push(payload[begin : begin + CHUNK_BYTES])
         if self._buffered > self._high and not self._writing_paused and self._protocol is not None:
             self._writing_paused = True
             self._protocol.pause_writing()
@@ -289,6 +291,7 @@ class Endpoint(asyncio.Transport):
 
 
 def _fill(protocol: asyncio.BufferedProtocol, data: bytes) -> None:
+    """Feed data to a `BufferedProtocol`, one buffer at a time."""
     while data:
         buffer = memoryview(protocol.get_buffer(len(data)))
         count = min(len(buffer), len(data))
@@ -321,7 +324,7 @@ class Server(asyncio.AbstractServer):
         self._closed = False
         self._ssl_context: Any = None  # programs read it, since asyncio offers no other way
         self._forever: asyncio.Future[None] | None = None
-        self._finished = world.loop.create_future()  # closed, and with it what it accepted
+        self._finished = world.loop.create_future()  # resolved when `wait_closed` may return
         self._accepted: dict[Endpoint, None] = {}
 
     @property
@@ -456,12 +459,12 @@ class DatagramEndpoint(asyncio.DatagramTransport):
             targets = [target] if target is not None else []
             if target is not None and not ports.is_address(address):
                 address = ports.LOOPBACK if target is here else target.address
-        own = self._local[0]
-        if ports.is_loopback(own) and targets != [here]:
-            raise OSError(errno.EINVAL, f"Invalid argument: {own} reaches its own host only")
-        if own in (ports.ANY, ports.ANY6):
-            own = ports.source_address(here.address, address)
-        message = ((own, self._local[1]), (address, to[1]), data)
+        source_ip = self._local[0]
+        if ports.is_loopback(source_ip) and targets != [here]:
+            raise OSError(errno.EINVAL, f"Invalid argument: {source_ip} reaches its own host only")
+        if source_ip in (ports.ANY, ports.ANY6):
+            source_ip = ports.source_address(here.address, address)
+        message = ((source_ip, self._local[1]), (address, to[1]), data)
         for host in targets:
             self.process.after_disk(self._world.network.send, here.name, host.name, message)
 

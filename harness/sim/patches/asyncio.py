@@ -29,20 +29,21 @@ def uvloop_patches(module: Any) -> Iterator[Patch]:
 
 
 def _initialize_loop(world: PatchedWorld, loop: Any, selector: Any = None) -> None:
+    """Replace `SelectorEventLoop.__init__`: turn the new loop into a simulated one, and reject subclasses."""
     del selector
     if type(loop) is not asyncio.SelectorEventLoop:
         loop._closed = True  # noqa: SLF001 - for its `__del__`
-        raise _foreign(loop)
+        raise _unsupported_loop_error(loop)
     world.adopt_loop(loop)
 
 
 def _set_running_loop(_world: PatchedWorld, loop: Any) -> None:
     if loop is not None and not isinstance(loop, SimLoop):
-        raise _foreign(loop)
+        raise _unsupported_loop_error(loop)
     cpython.set_running_loop(loop)
 
 
-def _foreign(loop: Any) -> NotSimulated:
+def _unsupported_loop_error(loop: Any) -> NotSimulated:
     return NotSimulated(
         f"an event loop of the class {type(loop).__module__}.{type(loop).__qualname__} would use the real clock and "
         "network; call asyncio.run or asyncio.new_event_loop when the program starts"
@@ -57,5 +58,5 @@ def _all_tasks(world: PatchedWorld, loop: Any = None) -> set[asyncio.Task[Any]]:
 def _as_completed(_world: PatchedWorld, fs: Any, **kwargs: Any) -> Any:
     """Create the tasks in the given order; asyncio would create them in the order of their addresses."""
     if not (asyncio.isfuture(fs) or asyncio.iscoroutine(fs)):
-        fs = [asyncio.ensure_future(one) for one in dict.fromkeys(fs)]
+        fs = [asyncio.ensure_future(awaitable) for awaitable in dict.fromkeys(fs)]
     return _real_as_completed(fs, **kwargs)

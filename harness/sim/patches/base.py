@@ -1,4 +1,8 @@
-"""The patch mechanism, and the view that replacements have of a world."""
+"""The building blocks of the simulator's patches of the standard library.
+
+A `Patch` is a replacement value for an attribute. `function_patch` makes one that calls a simulated version of a
+function while a world is `Active`. `PatchedWorld` and `PatchedProcess` are the interfaces that replacements use.
+"""
 
 from __future__ import annotations
 
@@ -86,7 +90,7 @@ def original_of(patch: Patch) -> Any:
 
 
 def same_kind(patch: Patch) -> Patch:
-    """Make the replacement of a built-in function one too: as an attribute of a class, it must not become a method."""
+    """Make the replacement of a built-in function a built-in too, so that it does not bind as a method in a class."""
     original = original_of(patch)
     if not isinstance(original, types.BuiltinFunctionType):
         return patch
@@ -105,7 +109,7 @@ def function_patch(
     """Return a patch that calls `simulate(world, ...)` during a run, and otherwise `outside` or the original.
 
     The replacement decides at each call, so a module that keeps it after a run has the real function again. A class
-    is replaced by a class, of which the objects of the class `makes` are instances too.
+    is replaced by a class, and `isinstance` then also accepts instances of `makes`.
 
     >>> import os
     >>> patch = function_patch(os, "getpid", lambda world: 7)
@@ -140,7 +144,10 @@ def simulated_only(owner: Any, name: str, simulate: Callable[..., Any], makes: t
 
 
 def _class_like(real: type, make: Callable[..., Any], made: type | None) -> type:
-    """Return a class that calls `make`: `threading.Lock` is used in `isinstance` and `|` since Python 3.13."""
+    """Return a class whose constructor calls `make`, and for which `isinstance` accepts `real` and `made`.
+
+    A function would not do: since Python 3.13, `threading.Lock` is used in `isinstance` and with `|`.
+    """
     kinds = (real, made or real)
 
     class Replacement(type):

@@ -1,7 +1,7 @@
-"""The harmless and the rejected names of the patched modules.
+"""The lists of standard library names that need no simulation (harmless), or that raise `NotSimulated` (rejected).
 
 Only code written in C can reach the machine. So a function or class written in Python is as simulated as what it calls,
-and a constant, an exception or a record does nothing. Every other name is listed here, as harmless or as rejected.
+and a constant, an exception or a record does nothing. Every other name that has no patch is listed here.
 
 A built-in function of the modules in `GUARDED` that is not listed at all, as a new Python may bring, is rejected too.
 """
@@ -20,7 +20,7 @@ from splitbrain.harness.sim.patches.base import Patch, simulated_only
 
 GUARDED = ("_thread", "fcntl", "os", "random", "resource", "select", "signal", "socket", "time", "uuid")
 
-#: By reason: the names, by module.
+#: By the reason why they are harmless, then by module: the names, separated by whitespace.
 HARMLESS = {
     "computes its result from its arguments": {
         "builtins": """
@@ -82,7 +82,7 @@ PATCHED_INSIDE = {
     "datetime.datetime": "`now`, `utcnow` and `today` read the host's clock",
     "sqlite3.Connection": "a node's call is rejected by the default VFS",
 }
-#: They would act on the real machine, or on the simulator's own process.
+#: By module: names that would act on the real machine, or on the simulator's own process.
 REJECTED = {
     "_interpreters": "create",
     "_socket": "getaddrinfo socketpair",

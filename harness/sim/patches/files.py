@@ -27,6 +27,7 @@ from splitbrain.harness.sim.patches.base import Patch, PatchedWorld, current_fil
 if sys.platform != "win32":
     import fcntl
 
+# The functions of `os` that are directed to the methods of `Files` with the same names.
 PATH_FUNCTIONS = (
     "open", "stat", "lstat", "access", "listdir", "scandir", "mkdir", "rmdir", "unlink", "remove", "rename", "replace",
     "link", "truncate", "chmod", "chown", "utime", "chdir", "symlink", "mkfifo", "mknod", "sync", "getcwd", "getcwdb",
@@ -38,6 +39,7 @@ DESCRIPTOR_FUNCTIONS = (
     "set_blocking", "pwritev", "readv", "preadv", "sendfile", "copy_file_range", "dup2", "get_inheritable",
     "set_inheritable", "fchown", "fstatvfs", "readinto",
 )  # fmt: skip
+#: What the functions of `os` do with the descriptor of a simulated socket or pipe.
 SOCKET_FUNCTIONS: dict[str, Callable[..., Any]] = {
     "read": lambda sock, size: sock.recv(size),
     "readinto": lambda sock, buffer: sock.recv_into(buffer),
@@ -106,6 +108,8 @@ def ctypes_patches(module: Any) -> Iterator[Patch]:
 
 
 def _by_path(simulate: Callable[..., Any], real: Callable[..., Any]) -> Callable[..., Any]:
+    """Return a replacement that calls `simulate` with the caller's files, or `real` if it has no simulated disk."""
+
     def call(_world: PatchedWorld, *args: Any, **kwargs: Any) -> Any:
         files = current_files()
         is_descriptor = bool(args) and isinstance(args[0], int) and simulate is not Files.umask
@@ -124,6 +128,7 @@ def _by_path(simulate: Callable[..., Any], real: Callable[..., Any]) -> Callable
 
 
 def _by_descriptor(name: str) -> Callable[..., Any]:
+    """Return a replacement of `os.<name>` that dispatches to a simulated socket, a simulated file or the real one."""
     real, on_file, on_socket = getattr(os, name), getattr(Files, name), SOCKET_FUNCTIONS.get(name)
 
     def call(world: PatchedWorld, fd: Any, *args: Any, **kwargs: Any) -> Any:
@@ -148,6 +153,7 @@ def _open(
     open_path: Callable[..., Any], world: PatchedWorld, file: Any, mode: str = "r", buffering: int = -1,
     *args: Any, **options: Any,
 ) -> Any:  # fmt: skip
+    """Simulate `open`, which also accepts the descriptor of a simulated socket or pipe."""
     sock = world.sockets.get(_redirected(world, file)) if isinstance(file, int) else None
     if sock is None:
         return open_path(world, file, mode, buffering, *args, **options)
@@ -185,6 +191,8 @@ class FileIO(_RealRaw, metaclass=_FileIOType):
 
 @functools.cache
 def _guarded_mmap(real: Any) -> type:
+    """Return a subclass of `mmap` that rejects simulated files."""
+
     class Map(real):  # type: ignore[misc]
         def __new__(cls, fileno: int, *args: Any, **options: Any) -> Any:
             if _simulated_file(fileno) is not None:

@@ -42,6 +42,7 @@ from splitbrain.harness.sim.process import subprocesses, threads
 
 #: Python loads modules with these, from the real disk.
 IMPORT_SYSTEM = ("importlib", "posix", "_io", "zipimport", "_frozen_importlib", "_frozen_importlib_external")
+#: Prefixes of the names of modules whose calls reach the real function.
 _REAL_CALLERS = (
     "importlib._bootstrap", "_frozen_importlib", "zipimport", "_pytest.assertion.rewrite", f"{OWN_PACKAGE}.",
 )  # fmt: skip
@@ -89,7 +90,7 @@ def _active(
 ) -> Iterator[list[Original]]:
     """Make the world the active one; yield a list for the original values of attributes, which are restored."""
     originals: list[Original] = []
-    before = Active.world, Active.originals, NotSimulated.listener
+    previous = Active.world, Active.originals, NotSimulated.listener
     Active.world, Active.originals, NotSimulated.listener = world, (originals, aliases), world.on_unsupported
     threads_before = threads.activate(world.threads)
     try:
@@ -98,10 +99,10 @@ def _active(
         with time_patches.dates():
             yield originals
     finally:
-        for redirection in redirections if before[0] is None else ():
+        for redirection in redirections if previous[0] is None else ():
             redirection.switch(is_on=False)
         _undo(originals)
-        Active.world, Active.originals, NotSimulated.listener = before
+        Active.world, Active.originals, NotSimulated.listener = previous
         threads.activate(threads_before)
 
 
@@ -130,6 +131,7 @@ def patched() -> Iterator[Original]:
 
 @functools.cache
 def _functions() -> tuple[Patch, ...]:
+    """Return the patches of all functions, including those that reject a call."""
     modules = (time_patches, random_patches, process, socket_patches, files, asyncio_patches, machine)
     simulated = [patch for module in modules for patch in module.functions()]
     return (*simulated, *catalogue.rejections({(patch.owner, patch.name) for patch in simulated}))
@@ -150,7 +152,7 @@ def _redirections() -> tuple[cpython.Redirection, ...]:
 
 @functools.cache
 def _preparing_redirections() -> tuple[cpython.Redirection, ...]:
-    """Return those of time and randomness. Real locks, queues and event loops keep the real clock for timeouts."""
+    """Return the redirections of time and randomness. Real locks, queues and loops keep real time for timeouts."""
     callers = (*_REAL_CALLERS, "asyncio.", "concurrent.", "queue", "subprocess", "threading", "_pytest.")
     return _redirect_all((*time_patches.preparing_functions(), *random_patches.functions()), callers)
 
@@ -164,7 +166,8 @@ def _redirect_all(patches: Iterable[Patch], real_callers: tuple[str, ...]) -> tu
 def _redirect(
     original: Any, simulate: Callable[..., Any], real_callers: tuple[str, ...]
 ) -> cpython.Redirection:
-    calls_users_function = threads.Threads.run_job.__code__
+    """Prepare the in-place redirection of a function to `simulate`, except for calls from `real_callers`."""
+    calls_users_function = threads.Threads.run_job.__code__  # in this package, but it calls for the program
 
     def call(*args: Any, **kwargs: Any) -> Any:
         caller = cpython.get_frame(0).f_back
@@ -183,6 +186,7 @@ def _redirect(
 
 
 def _apply(patches: Iterable[Patch], originals: list[Original]) -> None:
+    """Assign the patches and add the old values to `originals`. Skip functions that the test has replaced itself."""
     for patch in patches:
         current, expected = getattr(patch.owner, patch.name), original_of(patch)
         if expected is None or current is expected:
@@ -201,6 +205,7 @@ def _patches_by_original() -> dict[int, Patch]:
 
 
 def _patch_aliases(unchanged: Bookmark | None, originals: list[Original]) -> None:
+    """Patch the module variables that hold a patched object, as after `from time import sleep`."""
     late = (patch for patch in optional.loaded_patches() if original_of(patch) is not None)
     patch_of = _patches_by_original() | {id(original_of(patch)): patch for patch in late}
     for module, variables, name in _alias_index.update(patch_of, unchanged):
@@ -221,6 +226,7 @@ class _AliasIndex:
     """The aliases in all loaded modules. A module is searched again only when its number of variables changes."""
 
     def __init__(self) -> None:
+        # By name: the module, its variables, their number at the last search, and its aliases.
         self._known: dict[str, tuple[Any, dict[str, Any], int, list[_Alias]]] = {}
         self._mark: Bookmark | None = None
         self._before_mark: list[_Alias] = []
@@ -256,9 +262,9 @@ def _variables(module: Any) -> dict[str, Any]:
 
 
 def _alias_names(variables: Mapping[str, Any], patch_of: Mapping[int, Patch]) -> Iterator[str]:
-    package = str(variables.get("__name__")).partition(".")[
-        0
-    ]  # not its key, which may be an old name of ours
+    """Yield the names of a module's variables that hold the original of a patch and should be patched too."""
+    # The module's own name, since its key in `sys.modules` may be an old name of this package.
+    package = str(variables.get("__name__")).partition(".")[0]
     if package in (OWN_PACKAGE, *IMPORT_SYSTEM) or patch_of.keys().isdisjoint(map(id, [*variables.values()])):
         return
     is_standard = package in sys.stdlib_module_names

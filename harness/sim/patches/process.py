@@ -29,9 +29,10 @@ from splitbrain.harness.sim.patches.base import (
 )
 from splitbrain.harness.sim.process import subprocesses, threads
 
+# The rejected names of `signal` and of `multiprocessing`.
 SIGNAL_FUNCTIONS = ("pthread_kill", "alarm", "setitimer", "pause", "sigwait", "sigwaitinfo", "sigtimedwait")
 MULTIPROCESSING = ("Pool", "Manager", "Queue", "SimpleQueue", "JoinableQueue", "Pipe")
-_real_pid, _real_at_exit, _real_not_at_exit = os.getpid, atexit.register, atexit.unregister
+_real_pid, _real_register, _real_unregister = os.getpid, atexit.register, atexit.unregister
 
 
 def functions() -> Iterator[Patch]:
@@ -46,8 +47,8 @@ def functions() -> Iterator[Patch]:
             threading, name, lambda _world, *_self: threads.make_lock(), makes=threads.SimLock
         )
     yield function_patch(threading, "RLock", lambda _world, *_self: threads.make_rlock())
-    yield function_patch(atexit, "register", _at_exit)
-    yield function_patch(atexit, "unregister", _not_at_exit)
+    yield function_patch(atexit, "register", _register_at_exit)
+    yield function_patch(atexit, "unregister", _unregister_at_exit)
     for name, result in (
         ("set_wakeup_fd", -1),
         ("siginterrupt", None),
@@ -90,7 +91,7 @@ def multiprocessing_patches(module: Any) -> Iterator[Patch]:
 
 
 def sanic_patches(module: Any) -> Iterator[Patch]:
-    """Yield the patch of Sanic, which starts even one worker with `multiprocessing`: that one runs in the process."""
+    """Yield the patch of Sanic, which uses `multiprocessing` even for one worker: run that worker in the process."""
     real = vars(module.StartupMixin)["serve"].__func__
 
     def serve(cls: Any, /, primary: Any = None, **options: Any) -> None:
@@ -110,22 +111,22 @@ def _start_new_thread(
     return world.threads.start(lambda: function(*args, **(kwargs or {}))).ident
 
 
-def _at_exit(world: PatchedWorld, function: Any, *args: Any, **kwargs: Any) -> Any:
+def _register_at_exit(world: PatchedWorld, function: Any, *args: Any, **kwargs: Any) -> Any:
     if current_files() is None:  # the test's process is the real one
-        return _real_at_exit(function, *args, **kwargs)
+        return _real_register(function, *args, **kwargs)
     world.current().at_exit.append(functools.partial(function, *args, **kwargs))
     return function
 
 
-def _not_at_exit(world: PatchedWorld, function: Any) -> None:
+def _unregister_at_exit(world: PatchedWorld, function: Any) -> None:
     if current_files() is None:
-        _real_not_at_exit(function)
+        _real_unregister(function)
     calls = world.current().at_exit
     calls[:] = [call for call in calls if getattr(call, "func", None) != function]
 
 
 def _without_effect(result: Any, *_args: Any, **_kwargs: Any) -> Any:
-    """Stand in for a setting of signals: they never interrupt a call here, and cannot be blocked."""
+    """Replace a function that configures signals, which never interrupt a call here and cannot be blocked."""
     return result() if callable(result) else result
 
 
@@ -136,7 +137,7 @@ def _getpid(world: PatchedWorld) -> int:
 
 def _kill(world: PatchedWorld, pid: int, number: int) -> None:
     process = world.current()
-    if pid == _real_pid():  # the test's, or read before the run
+    if pid == _real_pid():  # the caller means itself: it is the test, or read its PID before the run
         pid = process.pid
     elif pid < FIRST_PID:
         _reject_end("os.kill")

@@ -58,6 +58,8 @@ def attributes(world: PatchedWorld) -> Iterator[Patch]:
 
 
 def _from_process(name: str) -> Callable[..., Any]:
+    """Return a replacement of `random.<name>` that uses the process's own generator, or else its host's."""
+
     def call(world: PatchedWorld, *args: Any, **kwargs: Any) -> Any:
         process = world.current()
         if process.rng is None and name in STATEFUL:
@@ -76,13 +78,13 @@ def _with_process_state(real: Callable[..., uuid.UUID]) -> Callable[..., uuid.UU
     """Wrap a function of `uuid` whose results are ordered within a process."""
 
     def call(world: PatchedWorld, *args: Any, **kwargs: Any) -> uuid.UUID:
-        own, variables = world.current().uuid_state, vars(uuid)
+        process_state, variables = world.current().uuid_state, vars(uuid)
         shared = {name: variables[name] for name in UUID_STATE}
-        variables.update(own or UUID_STATE)
+        variables.update(process_state or UUID_STATE)
         try:
             return real(*args, **kwargs)
         finally:
-            own.update((name, variables[name]) for name in UUID_STATE)
+            process_state.update((name, variables[name]) for name in UUID_STATE)
             variables.update(shared)
 
     return call

@@ -46,7 +46,7 @@ def functions() -> Iterator[Patch]:
 
 
 def preparing_functions() -> Iterator[Patch]:
-    """Yield the patches for code that prepares a run: it sleeps in real time too, since it may wait for real things."""
+    """Yield the patches for code that prepares a run. Its sleeps take real time too: it may wait for real things."""
     yield from (patch for patch in functions() if patch.name != "sleep")
     yield function_patch(time, "sleep", _sleep_in_both_times)
 
@@ -73,8 +73,8 @@ def dates() -> Iterator[None]:
 
 
 def _now(cls: type[dt.datetime], tz: dt.tzinfo | None = None) -> dt.datetime:
-    at = cls.fromtimestamp(_active_wall_s("now"), tz or dt.UTC)
-    return at if tz is not None else at.replace(tzinfo=None)
+    moment = cls.fromtimestamp(_active_wall_s("now"), tz or dt.UTC)
+    return moment if tz is not None else moment.replace(tzinfo=None)
 
 
 def _today(cls: type[dt.date]) -> dt.date:
@@ -82,6 +82,7 @@ def _today(cls: type[dt.date]) -> dt.date:
 
 
 def _active_wall_s(name: str) -> float:
+    """Return the wall clock of the active world, or the real one, and report the call `name` to `Active.on_call`."""
     if Active.on_call is not None:
         Active.on_call(name)
     return _time() if Active.world is None else _wall_s(Active.world)
@@ -117,14 +118,14 @@ def _or_now(world: PatchedWorld, at: time.struct_time | None) -> time.struct_tim
 
 def _set_zone(zone: str | None) -> str | None:
     """Set the time zone of the C library, and return the previous one."""
-    before = os.environ.get("TZ")
-    if zone != before:
+    previous = os.environ.get("TZ")
+    if zone != previous:
         if zone is None:
             del os.environ["TZ"]
         else:
             os.environ["TZ"] = zone
         _tzset()
-    return before
+    return previous
 
 
 def _sleep_in_both_times(world: PatchedWorld, seconds: float) -> None:

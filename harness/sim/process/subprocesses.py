@@ -71,10 +71,10 @@ class Command:
 
     def __init__(self, words: Sequence[Any], executable: Any = None) -> None:
         texts = [os.fsdecode(word) for word in words]
-        first = os.fsdecode(executable) if executable else texts[0]
-        if first != sys.executable and not PYTHON.fullmatch(posixpath.basename(first)):
+        program = os.fsdecode(executable) if executable else texts[0]
+        if program != sys.executable and not PYTHON.fullmatch(posixpath.basename(program)):
             raise NotSimulated(
-                f"{first!r} is not a Python program, and the simulator runs Python only; put the call behind a "
+                f"{program!r} is not a Python program, and the simulator runs Python only; put the call behind a "
                 "function that the test replaces, or test on a real cluster"
             )
         self.module: str | None = None
@@ -106,7 +106,7 @@ class Command:
             return
         if self.code is None:
             main.__file__ = self.argv[0]
-            with open(self.argv[0], "rb") as file:  # noqa: PTH123 - of the host
+            with open(self.argv[0], "rb") as file:  # noqa: PTH123 - patched: it reads the host's disk
                 source: Any = file.read()
         else:
             source = self.code
@@ -120,7 +120,7 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         """Start a real process if the caller has kept this class beyond a run."""
         return _Popen(*args, **options) if threads.simulated() is None else super().__new__(cls)
 
-    def __init__(  # noqa: PLR0913, PLR0917 - as there
+    def __init__(  # noqa: PLR0913, PLR0917 - the signature of `Popen`
         self, args: Any, bufsize: int = -1, executable: Any = None, stdin: Any = None, stdout: Any = None,
         stderr: Any = None, preexec_fn: Any = None, close_fds: bool = True, shell: bool = False, cwd: Any = None,  # noqa: FBT001, FBT002
         env: Any = None, universal_newlines: bool | None = None, startupinfo: Any = None, creationflags: int = 0,  # noqa: FBT001
@@ -159,6 +159,7 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         child.context().run(simulated.start, lambda: self._main(command))
 
     def _pipes(self, streams: tuple[Any, ...]) -> tuple[list[Any], list[Any]]:
+        """Create the child's standard streams; return the parent's ends (None without a pipe) and the child's."""
         parent_ends: list[Any] = []
         child_ends: list[Any] = []
         for fd, stream in enumerate(streams):
@@ -189,6 +190,7 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
     # -- running ----------------------------------------------------------------------------------------------
 
     def _main(self, command: Command) -> None:
+        """Run the command in the child's main thread, and exit as Python would."""
         environment = self.process.environment
         assert environment is not None, "set before the thread begins"
         environment.open_pipes()
@@ -218,7 +220,7 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         self.process.end(code or 0)
 
     def ended(self, code: int) -> None:
-        """Record the exit code, and wake those who wait for it."""
+        """Record the exit code, wake the threads in `wait`, and run the callbacks."""
         self.returncode = code
         self._done.set()
         callbacks, self._callbacks = self._callbacks, []
@@ -275,10 +277,11 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
 
 
 def _file(sock: Any, mode: str, bufsize: int, text: tuple[str | None, str | None] | None) -> Any:
+    """Wrap the parent's end of a pipe as a file; `text` is the encoding and error mode for a text file."""
     if sock is None:
         return None
     file = sock.makefile(mode, buffering=bufsize if bufsize != 1 else -1)
-    sock.close()  # with the file
+    sock.close()  # takes effect when the file is closed
     if text is None:
         return file
     return io.TextIOWrapper(file, *text, write_through=bufsize == 1, line_buffering=bufsize == 1)
@@ -290,14 +293,14 @@ async def start(
     """Simulate `loop.subprocess_exec` and `loop.subprocess_shell`."""
     protocol = protocol_factory()
     waiter = loop.create_future()
-    given = {name: options.pop(name, subprocess.PIPE) for name in ("stdin", "stdout", "stderr")}
-    make: Any = cpython.SubprocessTransport  # type checkers know nothing of its parameters
-    transport = make(
+    streams = {name: options.pop(name, subprocess.PIPE) for name in ("stdin", "stdout", "stderr")}
+    transport_class: Any = cpython.SubprocessTransport  # type checkers know nothing of its parameters
+    transport = transport_class(
         loop,
         protocol,
         args,
         has_shell,
-        *given.values(),
+        *streams.values(),
         options.pop("bufsize", 0),
         waiter,
         popen=Child,

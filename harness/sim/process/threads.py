@@ -37,11 +37,12 @@ from splitbrain.harness.sim.kernel.protocols import BaseProcess, BaseWorld
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 
 TURN_US = 1000  # the longest delay before a runnable thread resumes
-STUCK_S = 60.0  # of real time
+STUCK_S = 60.0  # the real time that a thread may run without blocking
 THREADS_MAX = 1000  # of one world at once
-UNWINDS_MAX = 20
-NEVER = -1.0
+UNWINDS_MAX = 20  # how often `Ended` is raised in a thread that keeps catching it
+NEVER = -1.0  # the timeout of `Lock.acquire` that means none
 
+# The originals, which are patched during a run.
 _allocate, _start_new_thread, _get_ident = _thread.allocate_lock, _thread.start_new_thread, _thread.get_ident
 _start, _join, _is_alive = threading.Thread.start, threading.Thread.join, threading.Thread.is_alive
 _RLock, REAL_SIMPLE_QUEUE = threading.RLock, queue.SimpleQueue
@@ -119,7 +120,7 @@ class SimThread:
             self._go.acquire()
         if self.ending:
             self.ending += 1
-            if self.ending > UNWINDS_MAX:  # it catches its own end: it is left as it is
+            if self.ending > UNWINDS_MAX:  # it keeps catching `Ended`, so leave it blocked forever
                 self._threads.back.release()
                 self._go.acquire()
             raise Ended
@@ -133,7 +134,7 @@ class Threads:
         self._rng = world.streams.stream("threads")
         self.back = _allocate()  # released by a thread that waits or ends
         self.back.acquire()
-        self.known: dict[int, SimThread] = {}
+        self.known: dict[int, SimThread] = {}  # the live threads, by identifier
 
     def start(self, body: Callable[[], Any]) -> SimThread:
         """Start a thread in the running process."""
@@ -232,19 +233,19 @@ def in_thread() -> bool:
 
 def activate(threads: Threads | None) -> Threads | None:
     """Make these the simulated threads, and return the previous ones."""
-    before, _Running.threads = _Running.threads, threads
+    previous, _Running.threads = _Running.threads, threads
     _Running.loop_thread = _get_ident()
-    return before
+    return previous
 
 
 @contextlib.contextmanager
 def suspended() -> Iterator[None]:
     """Count no thread as simulated for the length of the block."""
-    before, _Running.threads = _Running.threads, None
+    previous, _Running.threads = _Running.threads, None
     try:
         yield
     finally:
-        _Running.threads = before
+        _Running.threads = previous
 
 
 def simulated() -> Threads | None:
@@ -275,6 +276,7 @@ class SimLock:
         return self._wait(threads, timeout)
 
     def _wait(self, threads: Threads, timeout: float) -> bool:
+        """Acquire a contended lock: a thread blocks in virtual time; the event loop runs threads until it is free."""
         thread = threads.current()
         if thread is None:
             while not self._real.acquire(False):
@@ -393,9 +395,9 @@ def join_thread(self: threading.Thread, timeout: float | None = None) -> None:
 def join_others(process: BaseProcess) -> None:
     """Wait for the threads of a process that Python waits for before it exits."""
     for thread in threading.enumerate():
-        own: SimThread | None = getattr(thread, "splitbrain_thread", None)
+        sim_thread: SimThread | None = getattr(thread, "splitbrain_thread", None)
         is_awaited = not thread.daemon and thread not in cpython.pool_threads()
-        if own is not None and own.process is process and is_awaited:
+        if sim_thread is not None and sim_thread.process is process and is_awaited:
             thread.join()
 
 

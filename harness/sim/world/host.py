@@ -43,12 +43,13 @@ from splitbrain.nemesis.node_exits import Exposure
 from splitbrain.nemesis.target import CrashPoint
 
 Program = Callable[[], Coroutine[Any, Any, Any]]
-INBOX_MAX = 100_000
-EPHEMERAL_PORT, EPHEMERAL_PORTS = 49_152, 16_384
+INBOX_MAX = 100_000  # queued callbacks of one host; more end the run
+EPHEMERAL_PORT, EPHEMERAL_PORTS = 49_152, 16_384  # the first one, and their number
 EVENT_US = 100  # the cost of one callback at normal speed; charged only on a slow host
-LOST_SHOWN = 4  # files
+LOST_SHOWN = 4  # how many files with lost data the timeline names
 CHILDREN_MAX = 1000  # of one host at once
 
+#: The signals whose default action does not end a process.
 HARMLESS = tuple(
     number for number in signal.Signals if number.name in ("SIGCHLD", "SIGURG", "SIGWINCH", "SIGCONT")
 )
@@ -252,7 +253,7 @@ class Host(NetHost):
         self.rng = world.streams.stream(f"node/{name}")
         self.world = world
         self._program = program
-        self._event_us = 0
+        self._event_us = 0  # the extra time per callback of a slow host
         self._busy_until_us = 0
         self.disk_busy_until_us = 0  # the program itself waits for its disk
         self._draining = False
@@ -308,10 +309,11 @@ class Host(NetHost):
             self.world.loop.call_soon(self._main, context=self.process.context())
 
     def _main(self) -> None:
+        """Start the program's main task; runs in the context of the new process."""
         process = self.process
         assert process is not None, "started"
         assert self._program is not None, "only hosts with a program are started"
-        if decimal := sys.modules.get("decimal"):  # or it would share the context of its starter
+        if decimal := sys.modules.get("decimal"):  # otherwise it would share its starter's decimal context
             decimal.setcontext(decimal.getcontext().copy())
         try:
             process.main = asyncio.ensure_future(self._program())
@@ -323,6 +325,7 @@ class Host(NetHost):
             process.main.add_done_callback(self._exited)
 
     def _exited(self, task: asyncio.Task[Any]) -> None:
+        """End the process, because its main task is done."""
         error = None if task.cancelled() else task.exception()
         if isinstance(error, NotSimulated):
             self.world.loop.fail(error)
@@ -397,6 +400,7 @@ class Host(NetHost):
             raise Crashed(point)
 
     def _end(self, how: str, at_us: int | None = None) -> None:
+        """End the program and its children, reset their connections, and cut the disk's power at `at_us` or now."""
         process, self.process, self.paused = self.process, None, False
         if process is None:
             return
@@ -478,7 +482,7 @@ class Host(NetHost):
             self._busy_until_us = now_us + self._event_us
             return True
         self.inbox.append((process, handle))
-        if len(self.inbox) > INBOX_MAX:  # bytes of a connection must not be missing silently
+        if len(self.inbox) > INBOX_MAX:  # dropping callbacks would silently lose bytes of a connection
             message = f"more than {INBOX_MAX} callbacks wait for {self.name}, which is paused or slow"
             self.world.loop.fail(InternalError(message))
         self.waited += not self.paused
@@ -536,6 +540,7 @@ class Host(NetHost):
         self._drain_in(self._busy_until_us - self.world.loop.now_us)
 
     def _on_datagram(self, src: str, message: Any) -> None:
+        """Deliver a datagram to its listeners, or answer with "port unreachable"."""
         source, (address, port), data = message
         if is_group(address) or is_broadcast(address):
             for endpoint in self.datagram_ports.find_all(port, address):

@@ -54,7 +54,7 @@ class SimFuture(asyncio.Future[Any]):
     _loop: WorldLoop
 
     def __hash__(self) -> int:
-        return _number(self)
+        return _serial_number(self)
 
 
 class SimTask(asyncio.Task[Any]):
@@ -63,14 +63,15 @@ class SimTask(asyncio.Task[Any]):
     splitbrain_process: SimProcess
 
     def __hash__(self) -> int:
-        return _number(self)
+        return _serial_number(self)
 
 
-for _made, _name in ((SimFuture, "Future"), (SimTask, "Task")):  # as in asyncio's messages
-    _made.__name__ = _made.__qualname__ = _name
+for _class, _name in ((SimFuture, "Future"), (SimTask, "Task")):  # so that messages read like asyncio's
+    _class.__name__ = _class.__qualname__ = _name
 
 
-def _number(future: Any) -> int:
+def _serial_number(future: Any) -> int:
+    """Return the serial number of a future, assigning one on first use."""
     try:
         number: int = future.splitbrain_number
     except AttributeError:
@@ -91,7 +92,7 @@ class WorldLoop(NetLoop):
 
     def __init__(self, world: HostWorld) -> None:
         super().__init__(world)
-        self._tie = world.streams.stream("loop").getrandbits
+        self._tie_breaker_bits = world.streams.stream("loop").getrandbits
         self.next_number = itertools.count().__next__
         self._task_numbers = itertools.count(1)
         self._process_of: weakref.WeakKeyDictionary[asyncio.Task[Any], SimProcess] = (
@@ -105,7 +106,9 @@ class WorldLoop(NetLoop):
         when_us = self.now_us + delay_us if delay_us > 0 else self.now_us
         self._seq = seq = self._seq + 1
         # Drawn for each event, so that every order of a tie can occur; the low bits make it unique.
-        heappush(self._heap, (when_us, (self._tie(31) << 32) | (seq & 0xFFFFFFFF), callback, args))
+        heappush(
+            self._heap, (when_us, (self._tie_breaker_bits(31) << 32) | (seq & 0xFFFFFFFF), callback, args)
+        )
 
     def use_delays(self, schedule: DelaySchedule) -> None:
         """Delay the events that this schedule chooses."""
@@ -113,6 +116,7 @@ class WorldLoop(NetLoop):
         self.pop = schedule.pop
 
     def _host_of_event(self, event: Event) -> str | None:
+        """Return the host that an event affects; None if it is unknown, and "" if the event must not be delayed."""
         callback, args = event[2:]
         if callback == self.dispatch:
             process = cpython.context_of(args[0]).get(current_process)
@@ -121,7 +125,7 @@ class WorldLoop(NetLoop):
         if isinstance(owner, SimTimer):
             pipe = getattr(owner.callback, "__self__", None)
             return str(getattr(pipe, "dst", ""))
-        if callback == self._too_late:
+        if callback == self._on_time_limit:
             return ""
         return getattr(args[0], "dst", None) if args else None  # a datagram on its link
 
@@ -258,7 +262,7 @@ class WorldLoop(NetLoop):
     def get_exception_handler(self) -> Any:
         return self._world.current().exception_handler
 
-    # -- the end ----------------------------------------------------------------------------------------------
+    # -- shutdown and tasks------------------------------------------------------------------------------------
 
     def report_failed_tasks(self) -> None:
         """Report the exceptions of tasks that were never retrieved; asyncio would when it frees them."""
@@ -286,9 +290,10 @@ class WorldLoop(NetLoop):
 
     def limit(self, seconds: float) -> None:
         """End the run with an error if it has not ended after so many virtual seconds."""
-        self.post(round(seconds * US_PER_S), self._too_late, seconds)
+        self.post(round(seconds * US_PER_S), self._on_time_limit, seconds)
 
-    def _too_late(self, seconds: float) -> None:
+    def _on_time_limit(self, seconds: float) -> None:
+        """End the run at its time limit; report a deadlock if nothing else is scheduled."""
         if self._heap:
             self.fail(SimDeadlock(f"not over after {seconds:g} virtual seconds; {self._waiting()}"))
         else:
@@ -362,6 +367,7 @@ class WorldLoop(NetLoop):
         return future
 
     def _when_disk_is_done(self, files: SimFiles, settle: Callable[[], None]) -> None:
+        """Call `settle`, which resolves an executor's future, once the disk has finished the job's requests."""
         end_us = files.end_us
         if end_us is None:
             files.when_unstalled(functools.partial(self._when_disk_is_done, files, settle))

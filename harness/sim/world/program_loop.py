@@ -1,13 +1,13 @@
 """An event loop that a program creates itself, as `asyncio.run`, `asyncio.Runner` and `new_event_loop` do.
 
 Theory of operation
-    A `ProgramLoop` is a second face of the world's loop: another object with the same attributes, so the same queues
-    and the same clock. It has an identity of its own, which asyncio uses to tell whose tasks and futures are whose, and
-    a life cycle of its own. The thread that calls `run_forever` blocks, and the world runs the loop's callbacks in its
-    place, with `asyncio.get_running_loop` returning the `ProgramLoop`.
+    A `ProgramLoop` is another object with the same `__dict__` as the world's loop, so the two share their queues and
+    their clock. It has its own identity, by which asyncio tells which loop a task or future belongs to, and its own
+    life cycle. The thread that calls `run_forever` blocks, and the world runs the loop's callbacks in its place, with
+    `asyncio.get_running_loop` returning the `ProgramLoop`.
 
-    A callback names its loop in a context variable, as it names its process. So a connection, which calls its protocol
-    in the context that opened it, needs to know nothing of loops.
+    A callback carries its loop in a context variable, like its process. So a connection, which calls its protocol in
+    the context that opened it, needs to know nothing of loops.
 
 Rules of this module
     1. Callbacks wait while their loop is not running, and are dropped once it is closed.
@@ -62,6 +62,7 @@ class ProgramLoop(WorldLoop):
         return life
 
     def _context_for(self, context: contextvars.Context | None) -> contextvars.Context:
+        """Make a context belong to this loop and its process; copy it if it is in use."""
         context = contextvars.copy_context() if context is None else context
         if context.get(current_loop) is not self:
             try:
@@ -107,15 +108,15 @@ class ProgramLoop(WorldLoop):
             elif not life.is_closed:
                 life.waiting.append(handle)
             return
-        before = cpython.get_running_loop()
+        previous = cpython.get_running_loop()
         cpython.set_running_loop(self)
         try:
             cpython.run_handle(handle)
         except (SystemExit, KeyboardInterrupt) as error:
             life.error = error
-            self._return(life.running)
+            self._end_run_forever(life.running)
         finally:
-            cpython.set_running_loop(before)
+            cpython.set_running_loop(previous)
 
     # -- the life cycle ---------------------------------------------------------------------------------------
 
@@ -151,16 +152,16 @@ class ProgramLoop(WorldLoop):
     def run_until_complete(self, future: Any) -> Any:
         self._check_runnable()
         task: asyncio.Future[Any] = asyncio.ensure_future(future, loop=self)
-        task.add_done_callback(self._stop_for)
+        task.add_done_callback(self._stop_when_done)
         try:
             self.run_forever()
         finally:
-            task.remove_done_callback(self._stop_for)
+            task.remove_done_callback(self._stop_when_done)
         if not task.done():
             raise RuntimeError("Event loop stopped before Future completed.")
         return task.result()
 
-    def _stop_for(self, task: asyncio.Future[Any]) -> None:
+    def _stop_when_done(self, task: asyncio.Future[Any]) -> None:
         # These two have stopped the loop already, and this callback runs when it is started again.
         if task.cancelled() or not isinstance(task.exception(), SystemExit | KeyboardInterrupt):
             self.stop()
@@ -170,9 +171,10 @@ class ProgramLoop(WorldLoop):
         life = self._life
         life.is_stopping = True
         if life.running is not None:
-            self.call_soon(self._return, life.running)
+            self.call_soon(self._end_run_forever, life.running)
 
-    def _return(self, running: threads.SimLock) -> None:
+    def _end_run_forever(self, running: threads.SimLock) -> None:
+        """Let the call of `run_forever` that waits on this lock return."""
         life = self._life
         if life.running is running:
             life.running, life.is_stopping = None, False

@@ -63,9 +63,9 @@ from splitbrain.nemesis.target import HEALTHY_DISK, ClockRule, CrashPoint, Damag
 
 T = TypeVar("T")
 
-UNCAUGHT_MAX = 1000
-CLOCK_READS_MAX = 2_000_000  # in one instant, by all programs
-TEST = "test"
+UNCAUGHT_MAX = 1000  # entries of each of `World.uncaught`, `crashes` and `unsupported`
+CLOCK_READS_MAX = 2_000_000  # in one instant, by all programs; more are taken for a busy wait
+TEST = "test"  # the name of the host on which the test runs
 
 
 class Crash(NamedTuple):
@@ -134,7 +134,7 @@ class World(HostWorld):
         self._clock_read_at_us = self._clock_reads = 0
         self._environment: Environment | None = None  # the installed one
         self._test = self._add(TEST, None)
-        self._outside = SimProcess(self._test)
+        self._outside = SimProcess(self._test)  # the process of code that runs before and after `run`
 
     def host(self, name: str, program: Program) -> Host:
         """Add a host that runs the program; it starts with the world, or at once if that is running."""
@@ -277,6 +277,7 @@ class World(HostWorld):
                 endpoint.reset(os_error(errno.ECONNRESET))
 
     def _between(self, a: str, b: str) -> Iterator[Endpoint]:
+        """Yield the endpoints on both sides of all connections between two hosts' programs."""
         for here, there in ((a, b), (b, a)):
             if (process := self.hosts[here].process) is not None:
                 yield from [endpoint for endpoint in process.endpoints if endpoint.peer.host == there]
