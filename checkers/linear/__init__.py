@@ -1,13 +1,15 @@
-"""Linearizability: the check as a whole, from a history to a verdict.
+"""The entry point of the linearizability check: from a history and a model to a verdict.
 
-Rules of this module
-    1. Objects that are independent by the model (keys) are checked apart: a history is linearizable iff
-       each of its objects is (Herlihy and Wing 1990, locality). Ties are the exception (`checkers.linear.tied`).
-    2. Every yes of a search and of the zones is verified (`checkers.linear.witness`), every no is explained
-       (`checkers.linear.explain`), and what runs out of its budget is ``unknown`` and says how far it got. Of
-       transactions both may rest on their dependencies instead (`checkers.linear.transactions`).
-    3. A fault in a checker or in a user's model is ``unknown`` with the error, never a pass. A history
-       that cannot be paired, or has operations that the model does not know, is a `HistoryError`.
+Invariants
+    1. Objects that the model treats as independent (keys) are checked separately: a history is linearizable iff each
+       of its objects is (Herlihy and Wing 1990, locality). The exception is a history with *ties*, where consecutive
+       operations of one client share a timestamp (`checkers.linear.tied`).
+    2. Every linearization from a search or the zones algorithm is verified (`checkers.linear.witness`), and every
+       violation is explained (`checkers.linear.explain`). For transactions, either verdict may rest on the dependency
+       graph instead (`checkers.linear.transactions`).
+    3. A bug in a checker or in a user's model gives ``unknown`` with the error, never a pass. A history whose events
+       cannot be paired, or that has operations unknown to the model, raises `HistoryError`.
+    4. A check that exhausts its budget gives ``unknown``, and reports how far it got.
 
 >>> from splitbrain.checkers.history import Op
 >>> history = History.of([
@@ -45,17 +47,17 @@ from splitbrain.checkers.models.validation import (
 )
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 
-#: Configurations of transactions that are searched before their dependencies are looked at.
-_TRANSACTIONS_FIRST = 5_000
+#: For transactions, the configurations to search before falling back on the dependency graph.
+_TRANSACTION_SEARCH_STEPS = 5_000
 
-#: Built-in models that have columns.
-_KNOWN = frozenset({Register, StringKv, Counter})
+#: Built-in models that have a columnar form (`checkers.linear.columns`). They skip `validate_model`.
+_COLUMNAR_MODELS = frozenset({Register, StringKv, Counter})
 
 __all__ = ["ALGORITHMS", "Budget", "check_linearizable"]
 
-#: What ``algorithm`` may be, beside ``auto``: which of them may decide.
+#: The values of the parameter ``algorithm``. ``auto`` uses all, and each other value restricts the check to one.
 ALGORITHMS = ("auto", "zones", "containers", "revisions", "search", "wgl-dfs", "jit-bfs", "graph")
-#: Up to this share of the keys, cutting them out is faster than checking all keys again.
+#: If at most this fraction of the keys fails, extracting them is faster than checking all keys again.
 _SUSPECTS_SHARE = 0.05
 
 
@@ -68,23 +70,23 @@ def check_linearizable(
     explain: bool = True,
     confirm: ConfirmationScope = "none",
 ) -> Verdict:
-    """Whether the history could have come from one correct object that does one thing at a time.
+    """Decide whether a single correct object, executing one operation at a time, could have produced the history.
 
     Args:
-        history: a history, or its lines.
-        model: what a correct object does; a name stands for that model with the history's initial value.
-        budget: what the check may use.
-        algorithm: one of `ALGORITHMS`; what it alone cannot decide is ``unknown``.
-        explain: whether an invalid history gets its counterexample, which may take longer than the check.
-        confirm: what the graph checker decides a second time (`checkers.linear.confirmation`).
+        history: a history, or its events.
+        model: the sequential specification, or the name of a built-in one, which gets the history's initial value.
+        budget: the limits on time, memory and search steps.
+        algorithm: one of `ALGORITHMS`; a history that it cannot decide alone is ``unknown``.
+        explain: whether to build a counterexample for an invalid history, which may take longer than the check.
+        confirm: which results the graph checker decides a second time (`checkers.linear.confirmation`).
 
     Returns:
-        A verdict that names the model and the algorithm; invalid ones hold a counterexample.
+        A verdict that names the model and the algorithm; an invalid one holds a counterexample.
 
     Raises:
-        HistoryError: where the lines do not pair, or hold operations that the model does not know.
-        ValueError: for an unknown name of a model or an algorithm.
-        TypeError: for what is no history, or no model.
+        HistoryError: the events cannot be paired, or the model does not know one of the operations.
+        ValueError: the name of the model or the algorithm is unknown.
+        TypeError: `history` or `model` has the wrong type.
     """
     if algorithm not in ALGORITHMS:
         raise ValueError(f"unknown algorithm {algorithm!r}: use one of {', '.join(ALGORITHMS)}")
@@ -96,19 +98,19 @@ def check_linearizable(
     budget = (budget or Budget()).started()
     if etcd.stands_for_checker(model.name, history):
         return _check_etcd_report(history, budget)
-    nothing = why_empty(history)
-    if nothing is not None:
+    empty_reason = why_empty(history)
+    if empty_reason is not None:
         return Verdict(
-            valid="unknown", model=model.name, algorithm="none", cause=nothing, notes=history.notes
+            valid="unknown", model=model.name, algorithm="none", cause=empty_reason, notes=history.notes
         )
     try:
         verdict = _decide(history, model, budget, algorithm, explain=explain)
-        is_wanted = verdict.valid == "invalid" or (
+        needs_confirmation = verdict.valid == "invalid" or (
             confirm == "all" and verdict.keys > len(verdict.unknown_keys)
         )
         # The graph checker takes one key at a time, so it cannot see a cycle through several.
         spans_keys = verdict.algorithm == "process-order" and len(verdict.failing_keys) > 1
-        if confirm == "none" or algorithm == "graph" or not is_wanted or spans_keys:
+        if confirm == "none" or algorithm == "graph" or not needs_confirmation or spans_keys:
             return replace(verdict, core=None)  # a user's states may not survive pickling
         from splitbrain.checkers.linear.confirmation import confirmed  # noqa: PLC0415 - imports networkx
 
@@ -121,7 +123,7 @@ def check_linearizable(
             history, model, budget=budget, algorithm=algorithm, explain=explain, confirm=confirm
         )
     except Exception as error:  # noqa: BLE001  (rule 3: a crash is never a pass)
-        return _crashed(history, model, error)
+        return _crash_verdict(history, model, error)
 
 
 def _check_etcd_report(history: History, budget: Budget) -> Verdict:
@@ -137,17 +139,18 @@ def _check_etcd_report(history: History, budget: Budget) -> Verdict:
 def _model_of(model: Model | str, history: History) -> Model:
     if isinstance(model, str):
         return model_by_name(model, history.initial)
-    return model if type(model) in _KNOWN else validate_model(model)
+    return model if type(model) in _COLUMNAR_MODELS else validate_model(model)
 
 
 def _decide(history: History, model: Model, budget: Budget, algorithm: str, *, explain: bool) -> Verdict:
+    """Check the history by its intervals, and handle ties if it has any."""
     by_intervals = partial(_by_intervals, model=model, budget=budget, algorithm=algorithm, explain=explain)
     with collector_paused(), returning(model, budget.seconds):
         if not has_ties(history):
             return by_intervals(history)
-        # Lines may be in any order within one time, so this attempt must leave enough for the others.
-        share = replace(budget, seconds=budget.seconds - max(0.0, budget.seconds_left()) / 2)
-        strict = by_intervals(in_line_order(history), budget=share, explain=False)
+        # First try the recorded order of tied events. It may be arbitrary, so keep half the time for other orders.
+        half_budget = replace(budget, seconds=budget.seconds - max(0.0, budget.seconds_left()) / 2)
+        strict = by_intervals(in_line_order(history), budget=half_budget, explain=False)
         if strict.valid == "valid":
             return strict
         verdict = _refute_suspects(history, strict, by_intervals) if by_key(model) else None
@@ -164,7 +167,7 @@ def _decide(history: History, model: Model, budget: Budget, algorithm: str, *, e
 def _refute_suspects(
     history: History, strict: Verdict, by_intervals: Callable[[History], Verdict]
 ) -> Verdict | None:
-    """Check only the few keys that fail in the order of the lines; None unless they fail without that order too."""
+    """Recheck the few keys that fail in the recorded order of ties; return None unless they also fail without it."""
     if strict.unknown_keys or len(strict.failing_keys) > _SUSPECTS_SHARE * strict.keys:
         return None
     part = part_with_keys(history, strict.failing_keys)
@@ -176,31 +179,32 @@ def _refute_suspects(
 def _by_intervals(
     history: History, model: Model, budget: Budget, algorithm: str, *, explain: bool
 ) -> Verdict:
+    """Check the history using only the real-time order of its operations."""
     if algorithm == "auto" and type(model) is MultiRegister:
-        found = _of_transactions(history, model, budget, explain=explain)
-        if found is not None:
-            return found
+        verdict = _decide_transactions(history, model, budget, explain=explain)
+        if verdict is not None:
+            return verdict
     return Check(history, model, budget, algorithm, explain=explain).run()
 
 
-def _of_transactions(
+def _decide_transactions(
     history: History, model: MultiRegister, budget: Budget, *, explain: bool
 ) -> Verdict | None:
-    """What a short search finds, or else the dependencies of the transactions, or None."""
-    short = replace(budget, configurations=min(budget.configurations, _TRANSACTIONS_FIRST))
+    """Try a short search, then the dependency graph; return None if neither decides."""
+    short_budget = replace(budget, configurations=min(budget.configurations, _TRANSACTION_SEARCH_STEPS))
     with collector_paused():
-        found = Check(history, model, short, explain=explain).run()
-        if found.valid != "unknown":
-            return found
+        searched = Check(history, model, short_budget, explain=explain).run()
+        if searched.valid != "unknown":
+            return searched
         try:
             with guarded(budget, len(history)):
                 graph = transactions.decide(history, model)
         except OverBudget as error:
-            return replace(found, cause=str(error))
+            return replace(searched, cause=str(error))
     if graph is None:
         return None
     return replace(
-        found,
+        searched,
         valid=graph.valid,
         algorithm=graph.algorithm,
         cause=None,
@@ -215,15 +219,15 @@ def _of_transactions(
 
 
 def _history_of(lines: Any) -> History:
-    kept = list(lines) if isinstance(lines, Iterable) else [lines]
-    if isinstance(lines, str | bytes) or not all(isinstance(op, Op) for op in kept):
+    events = list(lines) if isinstance(lines, Iterable) else [lines]
+    if isinstance(lines, str | bytes) or not all(isinstance(op, Op) for op in events):
         raise TypeError(
             f"{repr(lines)[:60]} is not a history: give its lines (`checkers.Op`), or read_history(path)"
         )
-    return History.of(kept)
+    return History.of(events)
 
 
-def _crashed(history: History, model: Model, error: Exception) -> Verdict:
+def _crash_verdict(history: History, model: Model, error: Exception) -> Verdict:
     return Verdict(
         valid="unknown",
         model=model.name,

@@ -1,7 +1,10 @@
 """One run of the linearizability check: applies the algorithms to each key, and explains the first violation.
 
-Rules of this module
-    1. The verdict stands before anything is explained, even if it cannot be.
+The algorithms run from the cheapest to the most general, and each passes the keys that it cannot decide to the next.
+Cost is counted in *configurations*, the nodes of a search (`checkers.linear.search`).
+
+Rules
+    1. The verdict is fixed before the explanation is built, and stands even if that fails.
     2. Explanations, and algorithms that few histories need, are imported on first use: imports take longer than the
        check of a small file.
 """
@@ -49,19 +52,20 @@ if TYPE_CHECKING:
     from splitbrain.checkers.linear.explain import Explanation
 
 #: The step limit of the interpreted search, before the model's states are tabulated for the compiled one.
-_PLAIN_SHARE = 4_000
-#: The guard leaves `checkers.models.watchdog` the time to name a call of a user's model that does not return.
+_INTERPRETED_STEPS = 4_000
+#: Extra time before the guard interrupts, so that `checkers.models.watchdog` can name a hanging call of a user's model.
 _USER_MODEL_PATIENCE_S = 3.0
-#: The clash of a key with more operations is cut out before it is explained.
+#: For a key with more operations than this, only the clashing operations are decoded for the explanation.
 _EXPLAINED_WHOLE_MAX = 4_000
 
-#: Once a key has failed, the searches of all other keys share so many configurations.
-_AFTER_FAILURE = 10_000
+#: Once a key has failed, the searches of all other keys share this many configurations.
+_STEPS_AFTER_FAILURE = 10_000
 #: Steps beyond one for each operation that `Check._is_straight` may take, on a short key and on a long one.
 _DETOURS_PER_OPERATION, _DETOURS = 4, 8_000
 
+#: The search orders for each value of ``algorithm`` that forces one.
 _ORDERS = {"wgl-dfs": ("dfs",), "jit-bfs": ("bfs",)}
-_BOTH = ("dfs", "bfs")
+_BOTH_ORDERS = ("dfs", "bfs")
 #: The `Outcome.cause` for a key that the requested algorithm cannot decide.
 NOT_THIS = "algorithm"
 #: Up to this many operations are searched even if a violation is known, since that gives a better explanation.
@@ -69,9 +73,9 @@ SHORT = 60
 
 
 class Check:
-    """One run of `check_linearizable`: its objects, its budget and what it has found.
+    """One run of `check_linearizable`: the keys, the budget, and the results so far.
 
-    Where the history has columns, `Operation` objects are made only for the keys that need them (`operations`).
+    If the history has a columnar form, `Operation` objects are created only for the keys that need them.
     """
 
     def __init__(
@@ -82,18 +86,24 @@ class Check:
         self.budget = budget
         self.algorithm = algorithm
         self.explain = explain
-        self.orders = _ORDERS.get(algorithm, _BOTH)
+        self.orders = _ORDERS.get(algorithm, _BOTH_ORDERS)
         self.deadline_s = now_s() + budget.seconds_left()
-        self.spent = 0
+        self.spent = 0  # configurations
+        #: The algorithms that decided a key, as an ordered set.
         self.algorithms: dict[str, None] = {}
+        #: The keys that are not linearizable, with the outcome of the search that refuted them, if one did.
         self.failing: dict[Hashable, Outcome | None] = {}
         self.undecided: dict[Hashable, Outcome] = {}
+        #: The operations by key. With `columns`, this is filled on demand.
         self.groups: dict[Hashable, list[Operation]] = {}
         self.columns: ObjectColumns | None = None
+        #: For each key that the zones algorithm refuted, the two values that clash.
         self.clashes: dict[Hashable, Column] = {}
+        #: The result of the zones algorithm, by key number.
         self.status = full(0, 0)
+        #: The evidence of the interval, container and revision checks, for the keys that each refuted.
         self.stale: dict[Hashable, Stale] = {}
-        self.found: dict[Hashable, containers.Found] = {}
+        self.container_results: dict[Hashable, containers.Found] = {}
         self.misordered: dict[Hashable, revisions.Found] = {}
         #: For each key that the graph checker refuted, the operation whose completion it could not pass.
         self.blocked: dict[Hashable, Operation] = {}
@@ -109,18 +119,18 @@ class Check:
 
     @property
     def keys(self) -> list[Hashable]:
-        """The objects that are checked apart."""
+        """The keys of the objects that are checked separately."""
         return list(self.groups) if self.columns is None else self.columns.keys
 
     @property
     def count(self) -> int:
-        """How many operations there are."""
+        """The number of operations."""
         if self.columns is None:
             return sum(map(len, self.groups.values()))
         return len(self.columns.f)
 
     def run(self) -> Verdict:
-        """The verdict."""
+        """Check all keys and return the verdict."""
         patience_s = _USER_MODEL_PATIENCE_S if isinstance(self.model, UserModel) else 0.0
         try:
             with guarded(self.budget, len(self.history), patience_s):
@@ -131,7 +141,7 @@ class Check:
                 key: Outcome(None, 0, 0, "none") for key in self.keys if key not in self.failing
             }
         look_back(self.model)
-        explanation = self._timely_explanation(patience_s) if self.explain and self.failing else None
+        explanation = self._explain_within_budget(patience_s) if self.explain and self.failing else None
         valid: Validity = (
             "invalid" if self.failing else "unknown" if self.undecided or self.overrun else "valid"
         )
@@ -155,7 +165,7 @@ class Check:
     def _decide(self) -> None:
         """Apply the algorithms from the cheapest on; each leaves the keys that it cannot decide to the next."""
         is_auto = self.algorithm == "auto"
-        # Only registers also get columns from objects.
+        # Registers can also get their columns from `Operation` objects; other models only from events.
         uses_events = prefers_columns(self.history) or type(self.model) is not Register
         if self.algorithm in {"auto", "zones"} and uses_events:
             self.columns = from_events(self.history, self.model)
@@ -165,23 +175,23 @@ class Check:
                 self.columns = columns_of(self.groups, self.model)
         if not self.count:
             self.notes.append("every operation failed, so nothing could contradict the model")
-        left = self.keys
+        remaining = self.keys
         if self.columns is None:
-            left = self._by_containers() if is_auto or self.algorithm == "containers" else left
+            remaining = self._by_containers() if is_auto or self.algorithm == "containers" else remaining
         elif self.columns.kind == REGISTERS and (is_auto or self.algorithm == "zones"):
-            left = self._by_intervals(self._by_zones()) if is_auto else self._by_zones()
+            remaining = self._by_intervals(self._by_zones()) if is_auto else self._by_zones()
         if is_auto or self.algorithm == "revisions":
-            left = self._by_revisions(left)
+            remaining = self._by_revisions(remaining)
         if self.algorithm in {"zones", "containers", "revisions"}:
-            self.undecided.update(dict.fromkeys(left, Outcome(None, 0, 0, "none", cause=NOT_THIS)))
+            self.undecided.update(dict.fromkeys(remaining, Outcome(None, 0, 0, "none", cause=NOT_THIS)))
         elif self.algorithm == "graph":
-            self._by_graph(left)
+            self._by_graph(remaining)
         else:
-            self.search_all(self._by_quick_search(left) if is_auto else left)
+            self.search_all(self._by_quick_search(remaining) if is_auto else remaining)
 
     def search_all(self, keys: Iterable[Hashable]) -> None:
-        """Searches these keys, the hard ones last, and those only while no key has failed."""
-        spare = _AFTER_FAILURE
+        """Give each key a short search, then the undecided ones a full search, unless a key has already failed."""
+        spare = _STEPS_AFTER_FAILURE
         for key in keys:
             if self.failing and self.algorithm == "auto":
                 spare -= self._search_briefly(key, spare)
@@ -192,15 +202,15 @@ class Check:
                 self._search(key, self.budget.configurations, self.compiled)
 
     def _search_briefly(self, key: Hashable, configurations: int) -> int:
-        """Search a key that cannot change the verdict, and return the configurations that this took."""
+        """Search a key that cannot change the verdict, and return the number of configurations used."""
         before = self.spent
         self.undecided[key] = Outcome(None, 0, 0, "none")
         if configurations > (len(self.groups[key]) if self.columns is None else self.columns.size(key)):
-            self._search(key, min(configurations, _PLAIN_SHARE), self._plain)
+            self._search(key, min(configurations, _INTERPRETED_STEPS), self._interpreted_search)
         return self.spent - before
 
     def _is_straight(self, key: Hashable) -> bool:
-        """For a model whose steps run in Python, try to find an order with few of them."""
+        """For a model whose steps run in Python, try to find a linearization with little backtracking."""
         if (
             self.algorithm != "auto"
             or not isinstance(self.model, UserModel | ReportingKv)
@@ -224,7 +234,7 @@ class Check:
         """Verify the order that a heuristic has found, and return whether it found one."""
         self.spent += meter.used
         if order is not None:
-            self._settle(key, Outcome(True, 0, meter.used, "wgl-dfs"))
+            self._record_outcome(key, Outcome(True, 0, meter.used, "wgl-dfs"))
             self._prove(key, order)
         return order is not None
 
@@ -244,7 +254,7 @@ class Check:
         outcome = self.compiled(compile_problem(operations, counting), meter, wants_table=False)
         self.spent += meter.used
         if outcome.valid is False:
-            self._settle(key, outcome)
+            self._record_outcome(key, outcome)
             self._weaker[key] = counting
             return True
         meter = self._meter(key, self.budget.configurations // 4)
@@ -258,7 +268,7 @@ class Check:
         assert columns is not None, "called for registers only"
         solution = solve(columns)
         self.status = solution.status
-        left: list[Hashable] = []
+        remaining: list[Hashable] = []
         for number, (key, status) in enumerate(zip(columns.keys, solution.status, strict=True)):
             if status in (FITS, VIOLATION):
                 self.algorithms.setdefault("zones")
@@ -266,21 +276,21 @@ class Check:
                 self.clashes[key] = solution.clash[3 * number + 1 : 3 * number + 3]
                 self.failing[key] = None
             elif status != FITS:
-                left.append(key)
-        return left
+                remaining.append(key)
+        return remaining
 
-    def _by_intervals(self, left: list[Hashable]) -> list[Hashable]:
+    def _by_intervals(self, remaining: list[Hashable]) -> list[Hashable]:
         """Refute keys with `checkers.linear.intervals`, and return the others."""
-        if not left:
-            return left
+        if not remaining:
+            return remaining
         assert self.columns is not None, "called for registers only"
-        found = refute(self.columns, self.status)
-        for number, stale in found.items():
+        refuted = refute(self.columns, self.status)
+        for number, stale in refuted.items():
             key = self.columns.keys[number]
             self.algorithms.setdefault("intervals")
             self.failing[key] = None
             self.stale[key] = stale
-        return [key for key in left if key not in self.stale]
+        return [key for key in remaining if key not in self.stale]
 
     def operations(self, key: Hashable) -> list[Operation]:
         """Return the operations of a key, which are made on first use."""
@@ -289,63 +299,63 @@ class Check:
             self.groups[key] = self._operations_at(self.columns.operations_of(key))
         return self.groups[key]
 
-    def _operations_at(self, places: Column) -> list[Operation]:
-        """Return the operations at these places of the columns, which are of one key."""
+    def _operations_at(self, rows: Column) -> list[Operation]:
+        """Return the operations at these rows of the columns, which must all belong to one key."""
         columns = self.columns
         assert columns is not None, "the places are from them"
         if columns.pairs is None:
-            every = [operation for group in self.groups.values() for operation in group]
-            return [every[columns.origin[place]] for place in places]
-        part = part_of(self.history, columns.pairs.places(take(columns.origin, places)))
+            operations = [operation for group in self.groups.values() for operation in group]
+            return [operations[columns.origin[row]] for row in rows]
+        part = part_of(self.history, columns.pairs.places(take(columns.origin, rows)))
         return next(iter(groups_of(part, self.model).values()), [])
 
     def _by_containers(self) -> list[Hashable]:
         """Decide keys with `checkers.linear.containers`, and return the others."""
         from splitbrain.checkers.linear import containers  # noqa: PLC0415  (rule 2)
 
-        left: list[Hashable] = []
+        remaining: list[Hashable] = []
         for key, operations in self.groups.items():
-            found = containers.decide(operations, self.model)
-            if found is None:
-                left.append(key)
+            result = containers.decide(operations, self.model)
+            if result is None:
+                remaining.append(key)
                 continue
             self.algorithms.setdefault("containers")
-            if not found.valid:
+            if not result.valid:
                 self.failing[key] = None
-                self.found[key] = found
-        return left
+                self.container_results[key] = result
+        return remaining
 
-    def _by_revisions(self, left: list[Hashable]) -> list[Hashable]:
+    def _by_revisions(self, keys: list[Hashable]) -> list[Hashable]:
         """Decide keys with `checkers.linear.revisions`, and return the others."""
-        if not left or not by_key(self.model) or not self.history.has_revisions():
-            return left
+        if not keys or not by_key(self.model) or not self.history.has_revisions():
+            return keys
         from splitbrain.checkers.linear import revisions  # noqa: PLC0415  (rule 2)
 
-        still: list[Hashable] = []
-        for key in left:
+        remaining: list[Hashable] = []
+        for key in keys:
             operations = self.operations(key)
-            found = revisions.decide(operations, self.model)
-            if found is None or not self._accepts(found, key, operations):
-                still.append(key)
+            result = revisions.decide(operations, self.model)
+            if result is None or not self._accepts(result, key, operations):
+                remaining.append(key)
                 continue
             self.algorithms.setdefault("revisions")
-            if not found.valid:
+            if not result.valid:
                 self.failing[key] = None
-                self.misordered[key] = found
-        return still
+                self.misordered[key] = result
+        return remaining
 
-    def _accepts(self, found: revisions.Found, key: Hashable, operations: Sequence[Operation]) -> bool:
-        """Whether what the revisions say is what the model says."""
-        if found.valid:
+    def _accepts(self, result: revisions.Found, key: Hashable, operations: Sequence[Operation]) -> bool:
+        """Whether the result of the revision check also holds for the model, which may ignore revisions."""
+        if result.valid:
             try:
-                verify(found.order, operations, self.model)
+                verify(result.order, operations, self.model)
             except WitnessError:
                 return False
             return True
         if not uses_revisions(self.model) and not self.notes:
             where = "" if key is None else f"key {show(key, 40)}: "
             self.notes.append(
-                f"{where}the revisions contradict each other: {found.why}. Model {self.model.name} "
+                f"{where}the revisions contradict each other: {result.why}. Model {self.model.name} "
                 "ignores revisions; use --model revision-register to check them"
             )
         return uses_revisions(self.model)
@@ -363,7 +373,7 @@ class Check:
                 deadline_s=self.deadline_s,
             )
             self.spent += result.steps
-            self._settle(
+            self._record_outcome(
                 key,
                 Outcome(
                     result.is_linearizable, result.completions, result.steps, "graph", cause=result.limit
@@ -372,31 +382,36 @@ class Check:
             if result.is_linearizable is False and result.blocked is not None:
                 self.blocked[key] = result.blocked
 
-    def _by_quick_search(self, left: list[Hashable]) -> list[Hashable]:
-        """Return the keys that are not easy: see `checkers.linear.easy_keys`."""
-        if self.columns is None or not left:
-            return left
+    def _by_quick_search(self, keys: list[Hashable]) -> list[Hashable]:
+        """Decide keys with `checkers.linear.easy_keys`, and return the others."""
+        if self.columns is None or not keys:
+            return keys
         meter = Meter(self.budget.configurations // 2, self.budget.bytes_max, self.deadline_s)
-        decided = easy_keys.decide(self.columns, left, meter)
+        decided = easy_keys.decide(self.columns, keys, meter)
         self.spent += meter.used
         for key, is_linearizable in decided.items():
-            self._settle(key, Outcome(is_linearizable, 0, 0, "wgl-dfs"))
-        return [key for key in left if key not in decided]
+            self._record_outcome(key, Outcome(is_linearizable, 0, 0, "wgl-dfs"))
+        return [key for key in keys if key not in decided]
 
     def _first_search(self, key: Hashable) -> tuple[int, Callable[[Problem, Meter], Outcome]]:
-        """Return the configurations and the search of a key's first attempt."""
+        """Return the step limit and the search function for a key's first attempt."""
         count = len(self.operations(key))
-        if isinstance(self.model, UserModel | ReportingKv) or reaches_of(
-            self.model
-        ):  # a table would be too large
-            return _PLAIN_SHARE + 4 * EASY_PER_OPERATION * count, partial(self.compiled, wants_table=False)
-        return (_PLAIN_SHARE, self._plain) if count < _PLAIN_SHARE else (2 * count, self.compiled)
+        # For these models a transition table would be too large.
+        if isinstance(self.model, UserModel | ReportingKv) or reaches_of(self.model):
+            return _INTERPRETED_STEPS + 4 * EASY_PER_OPERATION * count, partial(
+                self.compiled, wants_table=False
+            )
+        return (
+            (_INTERPRETED_STEPS, self._interpreted_search)
+            if count < _INTERPRETED_STEPS
+            else (2 * count, self.compiled)
+        )
 
-    def _plain(self, problem: Problem, meter: Meter) -> Outcome:
+    def _interpreted_search(self, problem: Problem, meter: Meter) -> Outcome:
         return search(problem, meter, self.orders)
 
     def compiled(self, problem: Problem, meter: Meter, *, wants_table: bool = True) -> Outcome:
-        """Use the compiled search, or the plain one without compiled kernels and for what does not fit into it."""
+        """Run the compiled search, or the interpreted one if there are no kernels or the problem does not fit."""
         if not IS_COMPILED or reaches_of(self.model) is not None:
             return search(problem, meter, self.orders)
         from splitbrain.checkers.linear import compiled_search  # noqa: PLC0415 - only for hard keys
@@ -407,7 +422,7 @@ class Check:
             return search(problem, meter, self.orders)
 
     def _meter(self, key: Hashable, configurations: int) -> Meter | None:
-        """Return the budget for a search of the key, or None if it is spent; that is then reported."""
+        """Return the budget for a search of the key. If none is left, mark the key undecided and return None."""
         left = self.budget.configurations - self.spent
         late = now_s() > self.deadline_s
         if late or (left <= 0 and key in self.undecided):
@@ -416,18 +431,21 @@ class Check:
             return None
         return Meter(max(1, min(left, configurations)), self.budget.bytes_max, self.deadline_s)
 
-    def _search(self, key: Hashable, configurations: int, by: Callable[[Problem, Meter], Outcome]) -> None:
+    def _search(
+        self, key: Hashable, configurations: int, run_search: Callable[[Problem, Meter], Outcome]
+    ) -> None:
         meter = self._meter(key, configurations)
         if meter is None:
             return
         problem = self._tried.pop(key, None) or compile_problem(self.operations(key), self.model)
-        outcome = by(problem, meter)
+        outcome = run_search(problem, meter)
         self.spent += meter.used
-        self._settle(key, outcome)
+        self._record_outcome(key, outcome)
         if outcome.valid:
             self._prove(key, replay(problem, Levels(problem), outcome.trail))
 
     def _prove(self, key: Hashable, order: Sequence[Operation]) -> None:
+        """Record a linearization, and raise `WitnessError` if it is wrong."""
         self.proofs[key] = order
         try:
             verify(order, self.operations(key), self.model)
@@ -435,7 +453,7 @@ class Check:
             look_back(self.model)  # the fault may be the model's
             raise
 
-    def _settle(self, key: Hashable, outcome: Outcome) -> None:
+    def _record_outcome(self, key: Hashable, outcome: Outcome) -> None:
         self.undecided.pop(key, None)
         if outcome.valid is None:
             self.undecided[key] = outcome
@@ -446,7 +464,7 @@ class Check:
 
     # -- explanations ------------------------------------------------------------------------------------------------
 
-    def _timely_explanation(self, patience_s: float) -> Explanation:
+    def _explain_within_budget(self, patience_s: float) -> Explanation:
         from splitbrain.checkers.linear.explain import Explanation  # noqa: PLC0415  (rule 2)
 
         try:
@@ -464,33 +482,38 @@ class Check:
             if isinstance(self.model, UserModel):
                 self.groups[key] = [described(operation, self.model) for operation in self.operations(key)]
             if key in self.blocked:
-                return self._blocked(key)
+                return self._explain_blocked(key)
             if key in self.misordered:
-                return self._misordered(key)
+                return self._explain_revisions(key)
             if key in self.stale:
-                return self._stale(key)
-            if key in self.found:
-                return self._wrong_values(key)
+                return self._explain_stale(key)
+            if key in self.container_results:
+                return self._explain_container(key)
             if outcome is None:
-                return self._clash(key)
-            return self._searched(key, outcome)
-        except (ImpureError, NewTraitError, OrderError):  # then the verdict does not stand either
+                return self._explain_clash(key)
+            return self._explain_search(key, outcome)
+        except (ImpureError, NewTraitError, OrderError):  # these invalidate the verdict too
             raise
         except (Exception, ModelTimeout) as error:  # noqa: BLE001  (the verdict stands, even if it cannot be explained)
             return Explanation((f"the counterexample could not be built: {type(error).__name__}: {error}",))
 
-    def _searched(self, key: Hashable, outcome: Outcome) -> Explanation:
-        """Explain the verdict of a search. The quick one does not say where the key fails, so it is searched again."""
+    def _explain_search(self, key: Hashable, outcome: Outcome) -> Explanation:
+        """Explain a key that a search refuted. The quick search gives no location, so its keys are searched again."""
         from splitbrain.checkers.linear.explain import Explanation, explain  # noqa: PLC0415  (rule 2)
 
         operations = self.operations(key)
-        if key in self._weaker:  # whose states the graph checker would not understand
+        if (
+            key in self._weaker
+        ):  # the graph checker would not understand that model's states, so drop the core
             return replace(explain(operations, self._weaker[key], key, outcome), core=None)
         deadline_s = now_s() + self.budget.seconds
-        for configurations, by in (self._first_search(key), (2 * self.budget.configurations, self.compiled)):
+        for configurations, run_search in (
+            self._first_search(key),
+            (2 * self.budget.configurations, self.compiled),
+        ):
             if not outcome.recent:
                 meter = Meter(configurations, self.budget.bytes_max, deadline_s)
-                outcome = by(compile_problem(operations, self.model), meter)
+                outcome = run_search(compile_problem(operations, self.model), meter)
             if outcome.valid:
                 raise OrderError(f"two searches disagree on key {show(key, KEY_CHARS)}")
         if outcome.valid is None:
@@ -501,7 +524,7 @@ class Check:
             )
         return explain(operations, self.model, key, outcome)
 
-    def _blocked(self, key: Hashable) -> Explanation:
+    def _explain_blocked(self, key: Hashable) -> Explanation:
         """Explain a verdict of the graph checker: by a minimal counterexample, else by the completion that fails."""
         from splitbrain.checkers.linear.explain import explain, explain_told, failed_search  # noqa: PLC0415  (rule 2)
 
@@ -515,7 +538,7 @@ class Check:
         )
         return explain_told([blocked], self.model, key, len(operations), [why], summary=why)
 
-    def _clash(self, key: Hashable) -> Explanation:
+    def _explain_clash(self, key: Hashable) -> Explanation:
         """Explain a clash of zones. For a long key, only the clashing operations are decoded."""
         from splitbrain.checkers.linear.explain import explain_clash, explain_part  # noqa: PLC0415  (rule 2)
 
@@ -526,7 +549,7 @@ class Check:
         operations = self._operations_at(columns.operations_on(self.clashes[key]))
         return explain_part(operations, self.model, key, columns.size(key))
 
-    def _stale(self, key: Hashable) -> Explanation:
+    def _explain_stale(self, key: Hashable) -> Explanation:
         """Explain a read that the interval check refuted. A short history is searched, for more detail."""
         from splitbrain.checkers.linear.explain import (  # noqa: PLC0415  (rule 2)
             explain,
@@ -545,54 +568,55 @@ class Check:
             outcome = failed_search(operations, self.model)
             if outcome is not None:
                 return explain(operations, self.model, key, outcome)
-        places = sorted({place for place in stale if place >= 0})
-        part, count = self._operations_at(array("q", places)), columns.size(key)
-        seen, writer, shown = (part[places.index(place)] if place >= 0 else None for place in stale)
+        rows = sorted({row for row in stale if row >= 0})
+        part, count = self._operations_at(array("q", rows)), columns.size(key)
+        seen, writer, intervening = (part[rows.index(row)] if row >= 0 else None for row in stale)
         assert seen is not None, "it is what was found"
         if writer is None and seen_value(seen) != self.model.initial():
-            part, shown = [seen], None  # the value was never written
-        why = stale_words(seen, writer, shown)
-        summary, arrows = stale_summary(seen, shown), stale_arrows(seen, writer, shown)
+            part, intervening = [seen], None  # the value was never written
+        why = stale_words(seen, writer, intervening)
+        summary, arrows = stale_summary(seen, intervening), stale_arrows(seen, writer, intervening)
         explanation = explain_told(part, self.model, key, count, why, summary=summary, arrows=arrows)
         return replace(explanation, failing_index=seen.invoke_index)
 
-    def _wrong_values(self, key: Hashable) -> Explanation:
+    def _explain_container(self, key: Hashable) -> Explanation:
+        """Explain a violation that `checkers.linear.containers` found."""
         from splitbrain.checkers.linear import containers  # noqa: PLC0415  (rule 2)
         from splitbrain.checkers.linear.explain import explain_part, explain_told, failed_search  # noqa: PLC0415  (rule 2)
 
         operations = self.operations(key)
-        if self.found[key].lacks_takes:
-            part, summary = containers.shortage(operations, self.model, self.found[key])
+        if self.container_results[key].lacks_takes:
+            part, summary = containers.shortage(operations, self.model, self.container_results[key])
             return explain_told(part, self.model, key, len(operations), [summary], summary=summary)
-        part, values = containers.smallest(operations, self.model, self.found[key])
+        part, values = containers.smallest(operations, self.model, self.container_results[key])
         # Indeterminate takes belong to the proof, but with many of them the search may not finish.
         wider = containers.with_open_takes(operations, part)
         if len(wider) > len(part) and failed_search(wider, self.model) is not None:
             part = wider
-        told = values if any(operation.f == "read" for operation in part) else ()
-        return explain_part(part, self.model, key, len(operations), values=told, recorded=operations)
+        shown_values = values if any(operation.f == "read" for operation in part) else ()
+        return explain_part(part, self.model, key, len(operations), values=shown_values, recorded=operations)
 
-    def _misordered(self, key: Hashable) -> Explanation:
+    def _explain_revisions(self, key: Hashable) -> Explanation:
         from splitbrain.checkers.linear.explain import explain_told  # noqa: PLC0415  (rule 2)
 
-        found = self.misordered[key]
+        result = self.misordered[key]
         return explain_told(
-            found.clash, self.model, key, len(self.operations(key)), [found.why], summary=found.why
+            result.clash, self.model, key, len(self.operations(key)), [result.why], summary=result.why
         )
 
     def _cause(self) -> str:
-        """Why the first undecided key is unknown."""
+        """Describe why the first undecided key is unknown."""
         key, outcome = next(iter(self.undecided.items()))
         if outcome.cause == NOT_THIS:
             return f"the algorithm {self.algorithm} cannot decide this history: use --algorithm auto"
         problem = compile_problem(self.operations(key), self.model)
-        return _how_far(problem, outcome, key, self.budget)
+        return _describe_limit(problem, outcome, key, self.budget)
 
 
-def _how_far(problem: Problem, outcome: Outcome, key: Hashable, budget: Budget) -> str:
+def _describe_limit(problem: Problem, outcome: Outcome, key: Hashable, budget: Budget) -> str:
     """Describe the limit that a search reached, its progress, and the remedies."""
     levels = Levels(problem)
-    if not levels.rets:  # then the search has not even begun: what never returned may never have happened
+    if not levels.rets:  # no operation returned, so the search would have succeeded as soon as it began
         return (
             f"the time limit of {budget.seconds:g} s was reached before the search began; raise it "
             "with --seconds"
@@ -602,8 +626,8 @@ def _how_far(problem: Problem, outcome: Outcome, key: Hashable, budget: Budget) 
     pending = len(levels.pending[level])
     infos = sum(
         1
-        for place, bit in enumerate(levels.bit)
-        if not bit and problem.call[place] < problem.ret[levels.rets[level]]
+        for index, bit in enumerate(levels.bit)
+        if not bit and problem.call[index] < problem.ret[levels.rets[level]]
     )
     where = "" if key is None else f" on key {show(key, 40)}"
     limit, option = {

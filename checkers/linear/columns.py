@@ -1,7 +1,8 @@
-"""The operations of registers, counters and strings as columns of integers.
+"""The operations of registers, counters and strings as columns (parallel arrays) of integers, for the compiled kernels.
 
-`from_events` makes them without an object for each operation. For an unusual history it gives None; the history is
-then paired as objects, which handles it or says what is wrong, and `columns_of` makes the columns of registers.
+`from_events` builds the columns without creating an object for each operation. For an unusual history it returns None.
+The caller then pairs the events into `Operation` objects, which handles the case or reports the error, and
+`columns_of` builds the columns of registers from those.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from splitbrain.checkers.history.events import decode_scalar, pairs_of
 from splitbrain.checkers.models import Model, Register, StringKv, register_code
 from splitbrain.checkers.models.objects import Counter
 
-#: Longer chains of cas are not cut out for a counterexample.
+#: The most values, connected by cas, whose operations are extracted for a counterexample.
 CHAIN_MAX = 200
 
 _FORMS = {"read": READ, "write": WRITE, "cas": CAS, "differs": DIFFERS}
@@ -36,12 +37,12 @@ class ObjectColumns:
 
     Attributes:
         f, a, b, call, ret, key: see `checkers.compiled.pairing.OperationColumns`.
-        value_key: for registers, the key that each value belongs to; else empty.
-        initial_value: of each key.
-        keys: their names, in the order of first invocations.
-        origin: the number of each operation in `pairs`, or without those its place among all groups.
-        kind: of the objects.
-        pairs: the paired events, if the columns were made from those.
+        value_key: for registers, the key that each value belongs to; otherwise empty.
+        initial_value: the initial value of each key.
+        keys: the names of the keys, in the order of their first invocations.
+        origin: for each operation, its number in `pairs`; without `pairs`, its index in the concatenated groups.
+        kind: the type of the objects: `REGISTERS`, `STRINGS` or `COUNTERS`.
+        pairs: the paired events, if the columns were built from events.
     """
 
     f: Column
@@ -76,16 +77,16 @@ class ObjectColumns:
         return self._starts[number + 1] - self._starts[number]
 
     def operations_of(self, key: Hashable) -> Column:
-        """Return the operations of a key."""
+        """Return the rows of a key's operations."""
         number = self.numbers[key]
         return self._by_key[self._starts[number] : self._starts[number + 1]]
 
     def operations_on(self, values: Iterable[int]) -> Column:
-        """Return the register operations on these values and on those connected by cas; none beyond `CHAIN_MAX`."""
+        """Return the rows of operations on these values or values connected to them by cas; none beyond `CHAIN_MAX`."""
         neighbours: dict[int, list[int]] = {}
-        for place in indexes_of(self.f, CAS):
-            neighbours.setdefault(self.a[place], []).append(self.b[place])
-            neighbours.setdefault(self.b[place], []).append(self.a[place])
+        for row in indexes_of(self.f, CAS):
+            neighbours.setdefault(self.a[row], []).append(self.b[row])
+            neighbours.setdefault(self.b[row], []).append(self.a[row])
         is_marked, todo, count = full(len(self.value_key), 0), [value for value in values if value >= 0], 0
         while todo:
             value = todo.pop()
@@ -99,7 +100,7 @@ class ObjectColumns:
 
 
 def from_events(history: History, model: Model) -> ObjectColumns | None:
-    """Return the columns of a history for a built-in model that has them; None for others, and if it is unusual."""
+    """Return the columns of a history; None if the model has no columnar form, or the history is unusual."""
     mismatches, is_nil_silent = pairing.NO_MISMATCH, False
     if type(model) is Register:
         kind, is_nil_silent = pairing.REGISTERS, not model.strict_nil
@@ -118,28 +119,28 @@ def from_events(history: History, model: Model) -> ObjectColumns | None:
         return None
     table = pairs.table
     forms = array("q", (names.get(table.words.text(word), -1) for word in range(table.words.starts.size - 1)))
-    found = OperationColumns(table, kind)
-    if not found.fill(pairs, forms, table.code(model.initial(), 0), mismatches, is_nil_silent):
+    builder = OperationColumns(table, kind)
+    if not builder.fill(pairs, forms, table.code(model.initial(), 0), mismatches, is_nil_silent):
         return None
     columns = (
-        found.form,
-        found.a,
-        found.b,
-        found.call,
-        found.ret,
-        found.key,
-        found.values.first,
-        found.initial,
+        builder.form,
+        builder.a,
+        builder.b,
+        builder.call,
+        builder.ret,
+        builder.key,
+        builder.values.first,
+        builder.initial,
     )
     f, a, b, call, ret, key, value_key, initial = (column.column() for column in columns)
-    keys = [decode_scalar(table, code) for code in found.keys.second.column()]
+    keys = [decode_scalar(table, code) for code in builder.keys.second.column()]
     return ObjectColumns(
-        f, a, b, call, ret, key, value_key, initial, keys, found.origin.column(), kind, pairs
+        f, a, b, call, ret, key, value_key, initial, keys, builder.origin.column(), kind, pairs
     )
 
 
 def columns_of(groups: Mapping[Hashable, Sequence[Operation]], model: Model) -> ObjectColumns | None:
-    """Return the columns of operations by key, or None if the model is no register."""
+    """Return the columns of operations that are grouped by key, or None if the model is not a register."""
     values: dict[tuple[int, Hashable], int] = {}
     initial = array("q")
     rows: list[tuple[int, int, int, int, int, int, int]] = []
@@ -160,7 +161,7 @@ def columns_of(groups: Mapping[Hashable, Sequence[Operation]], model: Model) -> 
 
 
 def as_register(history: History, model: Model) -> tuple[History, Model]:
-    """Strings that are never appended to are registers, for which there are faster algorithms."""
+    """Recast strings that are never appended to as registers, which have faster algorithms; else change nothing."""
     if type(model) is not StringKv or not model.by_key:
         return history, model
     events = [op for op in history.samples if type(op.process) is int]

@@ -1,26 +1,26 @@
-"""Linearizability bounded by the system's committed log: a second, narrower verdict, which trusts that log.
+"""A second, stricter linearizability verdict, which uses the system's committed log to resolve unknown outcomes.
 
-Rules of this module
+Invariants
     1. This verdict is reported as ``linearizable-with-log``, beside the ordinary one. If it alone is invalid, the
        clients' observations contradict the system's log.
     2. The log must have every entry that was committed up to the end of the history. A system that cannot guarantee
        this exports no log.
-    3. The history is only made narrower, so what is invalid without the log stays invalid.
+    3. The log only adds constraints, so a history that is invalid without it stays invalid.
 
 Theory of operation
-    An ``info`` operation may take effect at any later time or never, and a long run has many. A replicated log settles
-    most of them: it gives the position of each request that an operation made (`LoggedRequest`).
+    An indeterminate (``info``) operation may take effect at any later time or never, and a long run has many. A
+    replicated log resolves most of them: it gives the position of each request of an operation (`LoggedRequest`).
 
-    - *None of them is in the log*: the operation never happened, for only what is committed is applied. It is left out.
-    - *A blind write of a register whose one request is in the log* counts as ``ok`` at the time when its entry was
+    - *No request is in the log*: the operation never happened, since only committed entries are applied. It is dropped.
+    - *A blind write of a register whose only request is in the log* counts as ``ok`` at the time when its entry was
       first known to be committed, since every later request must see it.
     - *Any other operation in the log*, such as a cas or one with several requests, stays ``info``. Knowing that it
       happened adds no constraint, because it could always be the last operation.
-    - *An operation with one request that was answered ``ok``, and whose request is not in the log*: a lost update,
-      whatever the model says. *A blind write that was answered ``fail``, and whose request is in it*: a definite answer
-      that was wrong.
 
-    An operation without requests (a read) is left as it is.
+    Two cases are violations under any model: an ``ok`` operation whose only request is not in the log (a lost update),
+    and a blind write that completed as ``fail`` although its request is in the log.
+
+    An operation without requests, such as a read, is unchanged.
 """
 
 from __future__ import annotations
@@ -39,18 +39,18 @@ from splitbrain.checkers.verdict.words import counted
 
 CHECKER = "linearizable-with-log"
 _BLIND = frozenset({"write", "put"})
-_SHOWN = 8
+_SHOWN = 8  # the most operations or keys that a report lists
 
 
 class LoggedRequest(msgspec.Struct, frozen=True, omit_defaults=True):
-    """A request that needs an entry of the log.
+    """A client request that takes effect only through a log entry.
 
     Attributes:
-        op: `Op.index` of the invocation of the operation that made it.
+        op: the `Op.index` of the invocation of the operation that sent it.
         client: the sender's name in the system.
         seq: the request's sequence number.
-        index: of its first entry in the committed log; None where it is not in it.
-        time_ns: when that entry was first known to be committed, on the clock of the history; None where unknown.
+        index: the index of its first entry in the committed log; None if it has none.
+        time_ns: when that entry was first known to be committed, on the history's clock; None if unknown.
     """
 
     op: int
@@ -69,14 +69,14 @@ def encode_log(requests: Iterable[LoggedRequest]) -> bytes:
 
 
 class Narrowed(NamedTuple):
-    """A history as the log bounds it.
+    """A history whose indeterminate operations were resolved by the log.
 
     Attributes:
-        history: the narrower one.
-        left_out: how many operations never happened.
-        bounded: how many became ``ok`` at their commit times.
-        lost: indexes of the invocations of operations that were answered ``ok`` and are not in the log.
-        denied: of writes that were answered ``fail`` and are in it.
+        history: the resulting history.
+        left_out: the number of operations that never happened.
+        bounded: the number of writes that became ``ok`` at their commit times.
+        lost: the invocation indexes of ``ok`` operations that are not in the log.
+        denied: the invocation indexes of ``fail`` writes that are in the log.
     """
 
     history: History
@@ -87,38 +87,41 @@ class Narrowed(NamedTuple):
 
 
 def narrowed(history: History, requests: Iterable[LoggedRequest], *, bounds_writes: bool = True) -> Narrowed:
-    """Settle the indeterminate operations of a history by the committed log.
+    """Resolve the indeterminate operations of a history by the committed log.
 
     Args:
-        history: of which every operation that needs the log has its requests in `requests`.
-        requests: of the whole run.
-        bounds_writes: whether ``write`` and ``put`` have an effect whenever they are applied.
+        history: the history of the run.
+        requests: all requests of the run's operations that need a log entry.
+        bounds_writes: whether ``write`` and ``put`` are blind writes, which take effect whenever they are applied.
 
     Raises:
-        HistoryError: a request belongs to no invocation of the history, so the log is not of this run.
+        HistoryError: a request belongs to no invocation of the history, so the log is from another run.
     """
     by_op: dict[int, list[LoggedRequest]] = {}
     for request in requests:
         by_op.setdefault(request.op, []).append(request)
-    ends = _completions(history, by_op)
-    found: dict[str, list[int]] = {"left out": [], "lost": [], "denied": []}
+    positions = _completions(history, by_op)
+    ops_by_fate: dict[str, list[int]] = {"left out": [], "lost": [], "denied": []}
     drop: set[int] = set()
-    happened: list[Op] = []
-    for op, mine in by_op.items():
-        call_place, end_place = ends[op]
-        call, end = history.lines[call_place], None if end_place is None else history.lines[end_place]
-        is_blind = bounds_writes and call.f in _BLIND and len(mine) == 1
-        what = _classify(end, mine, is_blind=is_blind)
-        if what in found:
-            found[what].append(op)
-        if what == "left out":
-            drop |= {call_place} if end_place is None else {call_place, end_place}
-        elif what == "bounded" and history.timed and mine[0].time_ns is not None:
-            drop |= set() if end_place is None else {end_place}
-            happened.append(_completion_at(call, end, max(mine[0].time_ns, call.time_ns)))
-    kept = [line for place, line in enumerate(history.lines) if place not in drop]
+    completions: list[Op] = []
+    for op, op_requests in by_op.items():
+        call_position, end_position = positions[op]
+        call, end = (
+            history.lines[call_position],
+            None if end_position is None else history.lines[end_position],
+        )
+        is_blind = bounds_writes and call.f in _BLIND and len(op_requests) == 1
+        fate = _classify(end, op_requests, is_blind=is_blind)
+        if fate in ops_by_fate:
+            ops_by_fate[fate].append(op)
+        if fate == "left out":
+            drop |= {call_position} if end_position is None else {call_position, end_position}
+        elif fate == "bounded" and history.timed and op_requests[0].time_ns is not None:
+            drop |= set() if end_position is None else {end_position}
+            completions.append(_completion_at(call, end, max(op_requests[0].time_ns, call.time_ns)))
+    kept = [line for position, line in enumerate(history.lines) if position not in drop]
     narrower = History(
-        sorted(kept + happened, key=lambda line: line.time_ns) if happened else kept,
+        sorted(kept + completions, key=lambda line: line.time_ns) if completions else kept,
         source=history.source,
         timed=history.timed,
         bare_mismatch=history.bare_mismatch,
@@ -127,8 +130,8 @@ def narrowed(history: History, requests: Iterable[LoggedRequest], *, bounds_writ
         notes=history.notes,
         truncated=history.truncated,
     )
-    lost, denied = (tuple(sorted(found[name])) for name in ("lost", "denied"))
-    return Narrowed(narrower, len(found["left out"]), len(happened), lost, denied)
+    lost, denied = (tuple(sorted(ops_by_fate[name])) for name in ("lost", "denied"))
+    return Narrowed(narrower, len(ops_by_fate["left out"]), len(completions), lost, denied)
 
 
 def _classify(end: Op | None, requests: Sequence[LoggedRequest], *, is_blind: bool) -> str:
@@ -149,7 +152,7 @@ def check_with_log(
     budget: Budget | None = None,
     confirm: ConfirmationScope = "counterexample",
 ) -> Verdict:
-    """Whether the history is linearizable if the system's log is believed; see the module.
+    """Decide whether the history is linearizable, assuming that the system's log is correct.
 
     Raises:
         HistoryError: see `narrowed` and `check_linearizable`.
@@ -166,10 +169,10 @@ def check_with_log(
         from splitbrain.checkers.linear import anomalies  # noqa: PLC0415 - only for invalid histories
 
         keys = verdict.failing_keys[:_SHOWN] if verdict.keys > 1 else None
-        found = anomalies.find_anomalies(
+        named_anomalies = anomalies.find_anomalies(
             narrower.history, model, configurations=anomalies.CONFIGURATIONS_MAX, keys=keys
         )
-        verdict = anomalies.with_names(verdict, found)
+        verdict = anomalies.with_names(verdict, named_anomalies)
     mismatches = (
         ("acknowledged request not in the log", narrower.lost),
         ("failed write in the log", narrower.denied),
@@ -193,37 +196,41 @@ def check_with_log(
     )
 
 
-def _contradiction(ops: Sequence[int], what: str) -> tuple[str, ...]:
+def _contradiction(ops: Sequence[int], description: str) -> tuple[str, ...]:
     if not ops:
         return ()
     shown = ", ".join(map(str, ops[:_SHOWN])) + (", ..." if len(ops) > _SHOWN else "")
-    return (f"operations that {what}: {len(ops)} (invoked at history index {shown})",)
+    return (f"operations that {description}: {len(ops)} (invoked at history index {shown})",)
 
 
 def _completion_at(call: Op, end: Op | None, at_ns: int) -> Op:
-    """The completion of a write that is in the log."""
+    """Return an ``ok`` completion, at this time, for a write that is in the log."""
     index = call.index if end is None else end.index
     return Op(index, at_ns, call.process, "ok", call.f, call.key, call.value)
 
 
 def _completions(history: History, wanted: Mapping[int, object]) -> dict[int, tuple[int, int | None]]:
-    """Places of the invocation and of the completion, by the index of the invocation."""
-    found: dict[int, tuple[int, int | None]] = {}
+    """Map each invocation's `Op.index` to the positions of the invocation and its completion in the history.
+
+    Raises:
+        HistoryError: an index in `wanted` is not that of an invocation.
+    """
+    positions: dict[int, tuple[int, int | None]] = {}
     open_calls: dict[int | str, tuple[int, int]] = {}
-    for place, line in enumerate(history.lines):
+    for position, line in enumerate(history.lines):
         if type(line.process) is not int:
             continue
         if line.type == "invoke":
-            open_calls[line.process] = (line.index, place)
-            found[line.index] = (place, None)
+            open_calls[line.process] = (line.index, position)
+            positions[line.index] = (position, None)
         elif line.process in open_calls:
-            index, call_place = open_calls.pop(line.process)
-            found[index] = (call_place, place)
+            index, call_position = open_calls.pop(line.process)
+            positions[index] = (call_position, position)
     for op in wanted:
-        if op not in found:
+        if op not in positions:
             raise HistoryError(
                 f"the committed log refers to an operation invoked at index {op}, but "
                 f"{history.source or 'the history'} has no invocation at that index; use the log and "
                 "the history of the same run"
             )
-    return found
+    return positions

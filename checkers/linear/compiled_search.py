@@ -1,20 +1,23 @@
-"""The general search on compiled code (`checkers.compiled.level_search`): a `Problem` in, an `Outcome` out.
+"""Runs the general search on the compiled kernel `checkers.compiled.level_search`: from a `Problem` to an `Outcome`.
 
-Rules of this module
-    1. A register needs no table, whatever the number of its values. Any other model is explored once into a table of
-       states by kinds, up to `CELLS_MAX` cells; with more states, or if the caller wants no table, the search calls
+The terms are those of `checkers.linear.search`: a *level* is a return, a *configuration* a node of the search, and a
+*kind* a class of operations that the model cannot tell apart.
+
+Strategy
+    1. A register needs no transition table, however many values it has. Any other model is explored once into a table
+       of states by kinds, up to `CELLS_MAX` cells. With more states, or if the caller wants no table, the search calls
        the model for each transition that it meets.
-    2. Depth first and breadth first take turns with growing shares, and each goes on where it was.
-    3. Where depth first is stuck, the *window* of the last levels is searched breadth first from all possible states.
-       If the window is not linearizable, neither is the history.
+    2. Depth-first and breadth-first search take turns with growing budgets, and each resumes where it stopped.
+    3. When depth-first search is stuck, the *window* of the last few levels is searched breadth-first from all possible
+       states. If the window is not linearizable, neither is the history.
 
-Theory of operation
-    Whatever the operations before a level did, they left one of the model's states, and some pending operations
-    linearized. So each configuration that can reach the level is covered by one of these: any state, every pure pending
-    operation linearized, all other pending ones optional, and no indeterminate one used. If none of these passes a
-    later level, nothing does. Most violations lie within a few completions, so a window costs little even where the
-    frontier of the whole history is large. The window must fail at the very level that depth first did not pass: then
-    that is the first one that cannot be passed.
+Why a window suffices
+    The operations before a level leave one of the model's states, with some pending operations linearized. So each
+    configuration that can reach the level is covered by one of these: any state, every pure pending operation
+    linearized, all other pending ones optional, and no indeterminate one used. If none of these passes a later level,
+    nothing does. Most violations lie within a few completions, so a window is cheap even if the frontier of the whole
+    history is large. The window must fail at exactly the level where depth-first search is stuck: that level is then
+    the first that cannot be passed.
 """
 
 from __future__ import annotations
@@ -36,12 +39,13 @@ from splitbrain.checkers.linear.problem import GENERAL, NEVER, OVERWRITE, PURE, 
 from splitbrain.checkers.linear.search import EASY_PER_OPERATION, Outcome, Trail
 
 CELLS_MAX = 1_000_000
-#: The part of the remaining time that may go into the table.
+#: The fraction of the remaining time that may go into building the table.
 _EXPLORE_PART = 0.25
+#: The configurations of the first turn and of the longest turn.
 _FIRST_SHARE, _SHARE_MAX = 20_000, 200_000
-#: Breadth first gets longer turns: what depth first does not find soon is mostly not there.
+#: Breadth-first search gets longer turns: if depth-first search finds no linearization early, there usually is none.
 _BREADTH_FIRST_FACTOR = 3
-_NO_VALUE = -2
+_NO_VALUE = -2  # an unused operand, which equals no state
 _FORMS = {"read": pairing.READ, "write": pairing.WRITE, "cas": pairing.CAS, "differs": pairing.DIFFERS}
 _CAUSES = {
     level_search.OUT_OF_CONFIGURATIONS: "configurations",
@@ -49,6 +53,7 @@ _CAUSES = {
     level_search.OUT_OF_SECONDS: "seconds",
 }
 _NAMES = {"dfs": "wgl-dfs", "bfs": "jit-bfs"}
+#: The window sizes to try, the budget for each window, and the most states for which windows are tried.
 _WINDOW_LEVELS, _WINDOW_CONFIGURATIONS, _WINDOW_STATES_MAX = (16, 128), 4_000, 256
 
 
@@ -61,18 +66,18 @@ def explore(
 ) -> list[list[int]] | None:
     """Return the next state for each kind and state (-1: illegal); None if that is too large, or not done in time."""
     kinds = len(problem.memo)
-    at = 0
-    while at < len(problem.states):
+    explored = 0
+    while explored < len(problem.states):
         if len(problem.states) * kinds > cells_max or now_s() > until_s:
             return None
         for kind in range(kinds):
-            problem.next(kind, at)
-        at += 1
-    return [[known[state] for state in range(at)] for known in problem.memo]
+            problem.next(kind, explored)
+        explored += 1
+    return [[transitions[state] for state in range(explored)] for transitions in problem.memo]
 
 
 def settle_effects(problem: Problem, table: Sequence[Sequence[int]]) -> None:
-    """Read the effects that the model left open off the table, into `Problem.effect`."""
+    """Refine `Problem.effect`: mark each `GENERAL` kind that the table shows to be pure or an overwrite."""
     for kind, row in enumerate(table):
         if problem.effect[kind] != GENERAL:
             continue
@@ -88,7 +93,7 @@ def _transitions(problem: Problem, until_s: float) -> tuple[Column, Column] | No
     if problem.forms:
         for form in problem.forms:
             values = [*map(problem.number, form[1:]), _NO_VALUE, _NO_VALUE]
-            # A read that says nothing is possible in every state: it differs from what is no state.
+            # A read without a result is legal in every state, so it is encoded as "differs from `_NO_VALUE`".
             codes.extend((_FORMS[str(form[0])] if len(form) > 1 else pairing.DIFFERS, *values[:2]))
         return codes, cells
     table = explore(problem, until_s=until_s)
@@ -104,9 +109,9 @@ def _task_of(problem: Problem, until_s: float) -> SearchTask:
     transitions = _transitions(problem, until_s)
     ret = array("q", problem.ret)
     indeterminate: dict[int, list[int]] = {}
-    for place in indexes_of(ret, NEVER):
-        indeterminate.setdefault(problem.kind[place], []).append(place)
-    if any(len(places) > COUNT_MAX for places in indeterminate.values()):
+    for index in indexes_of(ret, NEVER):
+        indeterminate.setdefault(problem.kind[index], []).append(index)
+    if any(len(indexes) > COUNT_MAX for indexes in indeterminate.values()):
         raise TooLarge(f"more than {COUNT_MAX} equal info operations")
     task = SearchTask(array("q", problem.call), ret, array("q", problem.kind), array("q", problem.effect))
     if transitions is None:
@@ -116,20 +121,20 @@ def _task_of(problem: Problem, until_s: float) -> SearchTask:
     task.set_indeterminate(
         array("q", indeterminate),
         array("q", accumulate(map(len, indeterminate.values()), initial=0)),
-        array("q", (place for places in indeterminate.values() for place in places)),
+        array("q", (index for indexes in indeterminate.values() for index in indexes)),
     )
     return task
 
 
 class CompiledSearcher:
-    """Both orders of search over one problem.
+    """The depth-first and breadth-first searches of one problem.
 
     Args:
-        problem: what to search.
-        until_s: the `now_s` until which its states may be explored.
+        problem: the problem to search.
+        until_s: the deadline, by `now_s`, for building the transition table.
 
     Raises:
-        TooLarge: too many info operations are equal.
+        TooLarge: too many indeterminate operations are of one kind.
     """
 
     def __init__(self, problem: Problem, until_s: float = math.inf) -> None:
@@ -138,19 +143,19 @@ class CompiledSearcher:
         self.searches: dict[str, LevelSearch] = {}
 
     def run(self, order: str, meter: Meter, configurations: int) -> Outcome:
-        """Give one turn of so many configurations to ``dfs`` or ``bfs``."""
+        """Continue the search ``dfs`` or ``bfs`` for at most this many configurations."""
         if order not in self.searches:
             self.searches[order] = LevelSearch(self.task, order == "dfs", meter.bytes_max // 2, meter.is_late)
         return self._turn(self.searches[order], _NAMES[order], meter, configurations, self.task.levels)
 
     def search(self, meter: Meter, orders: Sequence[str] = ("dfs", "bfs")) -> Outcome:
-        """Give turns to the orders until one decides, or the meter runs out."""
-        share, stuck, going = _FIRST_SHARE, -1, list(orders)
+        """Alternate between the orders until one decides or the meter runs out."""
+        share, stuck, active_orders = _FIRST_SHARE, -1, list(orders)
         if self.task.calls_model:  # steps are slow, so an easy search should not be done in both orders
             share = max(share, EASY_PER_OPERATION * len(self.problem.operations))
         farthest = Outcome(None, 0, 0, _NAMES[orders[0]])
         while True:
-            for order in tuple(going):
+            for order in tuple(active_orders):
                 outcome = self.run(order, meter, share * (_BREADTH_FIRST_FACTOR if order == "bfs" else 1))
                 if outcome.valid is None and order == "dfs" and len(orders) > 1 and outcome.level != stuck:
                     stuck = outcome.level
@@ -160,14 +165,14 @@ class CompiledSearcher:
                 if outcome.level >= farthest.level:
                     farthest = outcome
                 if outcome.cause == "bytes":
-                    going.remove(order)
+                    active_orders.remove(order)
                 cause = "seconds" if meter.is_late() else outcome.cause
-                if cause == "seconds" or meter.left <= 0 or not going:
+                if cause == "seconds" or meter.left <= 0 or not active_orders:
                     return Outcome(None, farthest.level, meter.used, farthest.algorithm, cause=cause)
             share = min(2 * share, _SHARE_MAX)
 
     def refute_window(self, level: int, meter: Meter) -> Outcome | None:
-        """Return the outcome if the levels just before this one show that nothing passes it (rule 3)."""
+        """Return a negative outcome if a window that ends at this level shows that it cannot be passed, else None."""
         for size in _WINDOW_LEVELS if self.task.states <= _WINDOW_STATES_MAX else ():
             if level - size <= 0 or meter.left <= 0:
                 break
@@ -196,11 +201,12 @@ class CompiledSearcher:
         return Outcome(None, search.deepest, meter.used, name, cause=_CAUSES[answer])
 
     def _recent(self, search: LevelSearch) -> dict[int, tuple[Hashable, ...]]:
-        found: dict[int, dict[Hashable, None]] = {}
+        """Return the states in which the search reached its last levels, by level."""
+        by_level: dict[int, dict[Hashable, None]] = {}
         pairs = search.recent_states()
         for level, state in zip(pairs[::2], pairs[1::2], strict=True):
-            found.setdefault(level, {}).setdefault(self.problem.states[state])
-        return {level: tuple(states) for level, states in found.items()}
+            by_level.setdefault(level, {}).setdefault(self.problem.states[state])
+        return {level: tuple(states) for level, states in by_level.items()}
 
 
 def search(
@@ -223,4 +229,4 @@ def straight_order(problem: Problem, meter: Meter) -> list[Operation] | None:
     straight = StraightSearch(call, ret, kind, is_pure, problem.next)
     is_found = straight.run(min(meter.left, meter.held_max), meter.is_late)
     meter.count(straight.configurations)
-    return [problem.operations[place] for place in straight.order.column()] if is_found else None
+    return [problem.operations[index] for index in straight.order.column()] if is_found else None

@@ -3,7 +3,7 @@
 Invariants
     1. The bounds count steps and estimated bytes, so the same history gives the same text unless the check's time
        limit is reached.
-    2. Where a bound is reached the fast verdict stands, and the `Confirmation` says how much was confirmed.
+    2. If a bound is reached, the fast verdict stands, and the `Confirmation` records how much was confirmed.
     3. A disagreement makes the verdict ``unknown``: one of the checkers has a bug, and neither result can be used.
 
 Theory of operation
@@ -40,22 +40,22 @@ from splitbrain.checkers.verdict import Confirmation, ConfirmationScope, Verdict
 
 #: Steps of the model that each key may take for each of its operations.
 STEPS_PER_OPERATION = 20
-#: Further steps that all keys share, and that the key of the counterexample has for itself.
+#: Further steps that all keys share, and further steps for the key of the counterexample alone.
 SHARED_STEPS, COUNTEREXAMPLE_STEPS = 200_000, 1_000_000
-#: Where only invalid keys are confirmed, a user waits for a verdict that is known. Each stage then has so many steps.
+#: The step limit of each stage if only invalid keys are confirmed: the user is waiting for a verdict that is known.
 BRIEF_STEPS = 10_000
 BYTES_MAX = 1 << 28
-#: In a long history, the first windows are looked for among so many operations before the counterexample.
+#: A long history is first tried on an excerpt of this many operations before the counterexample, with this many steps.
 EXCERPT_OPERATIONS, EXCERPT_STEPS = 1_000, 20_000
 
 
 def confirmed(
     verdict: Verdict, history: History, model: Model, scope: ConfirmationScope, budget: Budget | None = None
 ) -> Verdict:
-    """The verdict with its `Verdict.confirmation`; ``unknown`` if the graph checker contradicts it.
+    """Return the verdict with its `Verdict.confirmation`; it becomes ``unknown`` if the graph checker contradicts it.
 
     Raises:
-        ImpureError: a user's model is not deterministic, so that no verdict stands.
+        ImpureError: a user's model is not deterministic, so no verdict is reliable.
     """
     if budget is None or scope == "all":
         return _confirmed(verdict, history, model, scope)
@@ -68,15 +68,15 @@ def confirmed(
 
 
 def _confirmed(verdict: Verdict, history: History, model: Model, scope: ConfirmationScope) -> Verdict:
-    shown = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
+    example_indexes = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
     if scope == "counterexample" and by_key(model):
-        if _is_refuted_by_an_excerpt(verdict, history, model, shown):
+        if _is_refuted_by_an_excerpt(verdict, history, model, example_indexes):
             return replace(verdict, confirmation=Confirmation(1, 1, scope=scope, counterexample=True))
         history = part_with_keys(history, verdict.failing_keys)
     objects = operations_by_object(history, model)
     names = {key: show(key, KEY_CHARS) for key in objects}
     failing, undecided = set(verdict.failing_keys), set(verdict.unknown_keys)
-    # A verdict that names no key says that some key is invalid.
+    # If an invalid verdict names no key, any key may be the failing one.
     suspects = {
         key for key in objects if verdict.valid == "invalid" and (not failing or names[key] in failing)
     }
@@ -84,14 +84,14 @@ def _confirmed(verdict: Verdict, history: History, model: Model, scope: Confirma
         objects = {key: objects[key] for key in objects if key in suspects or names[key] not in undecided}
     else:
         objects = {key: objects[key] for key in objects if key in suspects}
-    example_keys = [key for key in objects if any(op.invoke_index in shown for op in objects[key])]
+    example_keys = [key for key in objects if any(op.invoke_index in example_indexes for op in objects[key])]
     try:
-        results = _decide(objects, model, example_keys[:1], shown, is_brief=scope != "all")
+        results = _decide(objects, model, example_keys[:1], example_indexes, is_brief=scope != "all")
         is_refuted = any(results[key] is False for key in example_keys or suspects)
         is_refuted = is_refuted or _is_core_refuted(verdict, model)
     except (ImpureError, NewTraitError):
         raise
-    except Exception as error:  # noqa: BLE001 - as where a bound is reached
+    except Exception as error:  # noqa: BLE001 - the fast verdict stands, as when a bound is reached
         reason = f"it failed with {type(error).__name__}: {error}"
         return replace(verdict, confirmation=Confirmation(len(objects), 0, scope=scope, reason=reason))
     if disagreement := _disagreement(results, suspects, names, failing):
@@ -113,7 +113,7 @@ def _confirmed(verdict: Verdict, history: History, model: Model, scope: Confirma
 
 
 def operations_by_object(history: History, model: Model) -> dict[Hashable, list[Operation]]:
-    """The operations that the model constrains, for each object that is checked separately."""
+    """Group the operations that the model constrains by the objects that are checked separately."""
     object_of, keeps_mismatches = partition_of(model), uses_mismatch(model)
     objects: dict[Hashable, list[Operation]] = {}
     for operation in history.operations:
@@ -126,50 +126,51 @@ def _decide(
     objects: Mapping[Hashable, Sequence[Operation]],
     model: Model,
     example_keys: Collection[Hashable],
-    shown: Collection[int],
+    example_indexes: Collection[int],
     *,
     is_brief: bool,
 ) -> dict[Hashable, bool | None]:
-    """Whether each object is linearizable; None where the bound was reached."""
+    """Return whether each object is linearizable, or None for it if its bound was reached."""
     results: dict[Hashable, bool | None] = {}
     cap = BRIEF_STEPS if is_brief else sys.maxsize
     shared, extra = min(SHARED_STEPS, cap), min(COUNTEREXAMPLE_STEPS, cap)
     for key, operations in objects.items():
-        own = min(STEPS_PER_OPERATION * len(operations), cap // len(objects))
+        key_steps = min(STEPS_PER_OPERATION * len(operations), cap // len(objects))
         if key in example_keys:
-            if _is_refuted_by_a_window(operations, model, shown, extra):
+            if _is_refuted_by_a_window(operations, model, example_indexes, extra):
                 results[key] = False
                 continue
-            own += extra
+            key_steps += extra
         # One hard key leaves half of the shared steps to the keys after it.
-        steps = min(own + shared // 2, cap)
+        steps = min(key_steps + shared // 2, cap)
         result = search(Window.whole(operations, model), model, steps_max=steps, bytes_max=BYTES_MAX)
-        shared -= max(0, result.steps - own)
+        shared -= max(0, result.steps - key_steps)
         results[key] = result.is_linearizable
     return results
 
 
 def _is_core_refuted(verdict: Verdict, model: Model) -> bool:
+    """Whether the counterexample alone has no linearization from any of the states that may precede it."""
     if verdict.core is None:
         return False
     starts, operations = verdict.core
     whole, steps = Window.whole(operations, model), min(BRIEF_STEPS, COUNTEREXAMPLE_STEPS)
     results = (
-        search(replace(whole, start=one), model, steps_max=steps, bytes_max=BYTES_MAX) for one in starts
+        search(replace(whole, start=state), model, steps_max=steps, bytes_max=BYTES_MAX) for state in starts
     )
     return all(result.is_linearizable is False for result in results)
 
 
 def _is_refuted_by_an_excerpt(
-    verdict: Verdict, history: History, model: Model, shown: Collection[int]
+    verdict: Verdict, history: History, model: Model, example_indexes: Collection[int]
 ) -> bool:
     """Try the windows of a long history's only invalid key without making objects of all its operations."""
     is_worth_it = (
         len(verdict.failing_keys) == 1 and len(history) >= PART_FROM and not isinstance(model, UserModel)
     )
-    excerpt = part_before(history, shown, EXCERPT_OPERATIONS) if is_worth_it else None
+    excerpt = part_before(history, example_indexes, EXCERPT_OPERATIONS) if is_worth_it else None
     return excerpt is not None and any(
-        _is_refuted_by_a_window(operations, model, shown, EXCERPT_STEPS, excerpt[1])
+        _is_refuted_by_a_window(operations, model, example_indexes, EXCERPT_STEPS, excerpt[1])
         for key, operations in operations_by_object(excerpt[0], model).items()
         if show(key, KEY_CHARS) in verdict.failing_keys
     )
@@ -178,11 +179,11 @@ def _is_refuted_by_an_excerpt(
 def _is_refuted_by_a_window(
     operations: Sequence[Operation],
     model: Model,
-    shown: Collection[int],
+    example_indexes: Collection[int],
     steps_left: int,
     first_index: float = -math.inf,
 ) -> bool:
-    for window in _windows(operations, model, shown, first_index):
+    for window in _windows(operations, model, example_indexes, first_index):
         result = search(window, model, steps_max=steps_left, bytes_max=BYTES_MAX)
         if not result.is_linearizable:
             return result.is_linearizable is False
@@ -191,11 +192,17 @@ def _is_refuted_by_a_window(
 
 
 def _windows(
-    operations: Sequence[Operation], model: Model, shown: Collection[int], first_index: float = -math.inf
+    operations: Sequence[Operation],
+    model: Model,
+    example_indexes: Collection[int],
+    first_index: float = -math.inf,
 ) -> Iterator[Window]:
-    """Windows that end with the counterexample, from the 1st, 2nd, 4th, ... anchor invoked from `first_index` on."""
+    """Yield windows that end with the counterexample, and start at the 1st, 2nd, 4th, ... anchor before its end.
+
+    The counterexample's operations were invoked at `example_indexes`. Anchors invoked before `first_index` are ignored.
+    """
     completed = [(op.ret, op) for op in operations if op.ret is not None]
-    end = max((ret for ret, op in completed if op.invoke_index in shown), default=-1)
+    end = max((ret for ret, op in completed if op.invoke_index in example_indexes), default=-1)
     anchors = [op for ret, op in completed if ret < end and effect_of(model, op) is Effect.OVERWRITE]
     anchors = [op for op in anchors if op.invoke_index >= first_index]
     distance = 1
@@ -221,7 +228,7 @@ def _disagreement(
     names: Mapping[Hashable, str],
     failing: Collection[str],
 ) -> str:
-    """How the fast verdict contradicts the graph checker's results, as a clause; "" if it does not."""
+    """Return a clause that says how the fast verdict contradicts the graph checker, or "" if they agree."""
     accused: dict[str, list[bool | None]] = {name: [] for name in failing}  # long keys can share a name
     for key, result in results.items():
         if key in suspects:

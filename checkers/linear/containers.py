@@ -1,56 +1,57 @@
-"""Queues, stacks, priority queues and sets whose values are put in once: linearizability in polynomial time.
+"""Decides linearizability in polynomial time for queues, stacks, priority queues and sets with unique values.
 
-Rules of this module
-    1. Input: the operations of one object, where no value is put in twice and the object starts empty. Whatever does
-       not fit is None (undecided), for the general search.
-    2. A no names the values that are enough for it (`Found.values`), which `smallest` makes few.
-    3. There is no order to verify a yes with: it rests on the arguments below, and on the comparison with brute force
-       in the tests.
+Contract
+    1. The input is the operations of one object that starts empty and receives no value twice. Any other input gives
+       None (undecided), and is left to the general search.
+    2. A violation names values whose operations suffice to show it (`Found.values`); `smallest` minimizes that set.
+    3. A positive result has no linearization to verify. It rests on the arguments below, and on tests that compare it
+       with brute force.
 
 Theory of operation
-    A value that came out has a *put* and a *take*; its *gap* is the open interval from the return of the put to the
-    call of the take (to infinity where it was never taken): then it is certainly inside. Moments in no gap are
-    *free*. Two facts carry everything:
+    A value has a *put* (enqueue, push) and, if it was removed, a *take* (dequeue, pop). Its *gap* is the open interval
+    from the return of the put to the call of the take, or to infinity if it was never taken. During its gap the value
+    is certainly in the container. A moment in no gap is *free*. Everything follows from two facts:
 
-    *Projection.* Leaving a value out, put and take, of a correct sequence leaves a correct one. So a part is
-    linearizable if the whole is.
+    *Projection.* Removing a value's put and take from a legal sequence leaves a legal sequence. So if a history is
+    linearizable, so is its restriction to any set of values.
 
-    *Clamping.* Let t be free for a set of values and let these be linearizable. Each value can have both operations
-    at t or before (both were called by then), or both at t or later (neither returned before): otherwise t is in its
-    gap, or the take returned before the put was called. Move the points of the first ones that are later to t, those
-    of the others that are earlier to t. The order among each is what it was, the first ones are complete, so the two
-    sequences one after the other are correct, and in between the object is empty.
+    *Clamping.* Take a linearizable set of values, and a moment t that is free for them. Each value is *early* (both
+    operations were called by t) or *late* (neither returned before t): otherwise t is in its gap, or its take returned
+    before its put was called. Move the linearization points of early values that lie after t, and those of late values
+    that lie before t, to t. Each group keeps its order and the early values are all taken, so the early sequence
+    followed by the late one is legal, and the container is empty in between.
 
-    For all: a take must not return before its put is called, nobody takes what was not put in or was taken already.
-    A take that found nothing needs a free moment in its interval; by clamping that is enough.
+    *All containers.* A take must not return before its put is called, and must not return a value that was never put
+    or was already taken. A take that found the container empty needs a free moment in its interval; by clamping, that
+    is sufficient.
 
-    *Unordered queue.* That is all.
+    *Unordered queue.* There is no further condition.
 
-    *Priority queue.* By induction from the smallest value on: x can be taken iff at a moment of its take, after the
-    call of its put, none of the smaller ones is inside: iff that moment is free for the smaller ones (clamping). Larger
-    ones do not matter to it.
+    *Priority queue.* By induction from the smallest value: x can be taken iff no smaller value is in the queue at some
+    moment of its take after the call of its put, that is, iff such a moment is free for the smaller values (clamping).
+    Larger values are irrelevant to x.
 
-    *Fifo queue.* Besides: never was x put in before y (in real time) and y taken before x. (Henzinger, Sezgin and
-    Vafeiadis 2013: these are all the ways in which a queue goes wrong.)
+    *FIFO queue.* In addition, there must be no x and y such that, in real time, x was put before y and y was taken
+    before x. Henzinger, Sezgin and Vafeiadis (2013) show that a queue has no other violations.
 
-    *Stack.* A value without a gap can be put in and taken at one moment, wherever the others are: leave it out. The
-    others fall into components, by overlapping gaps; between components there are free moments, so each is
-    linearizable by itself or not at all. Throughout a component the stack is not empty, so one value x lies at its
-    bottom: put in before all others of the component and taken after them. Any x for which real time allows that
-    will do: from an order with another bottom move the put of x to the front and its take to the end. Take x away and
-    look at the rest.
+    *Stack.* A value without a gap can be pushed and popped at one moment, regardless of the others, so it is dropped.
+    The others form components of overlapping gaps. There are free moments between components, so each is checked alone.
+    The stack is never empty within a component, so one value x lies at its bottom: pushed before all others of the
+    component and popped after them. Any x for which real time allows this will do: in an order with another bottom,
+    move the put of x to the front and its take to the end. Remove x and check the rest in the same way.
 
-    *Set*, where nothing is removed: reads must be ordered by inclusion, and an element is added just before the first
-    read that has it. Everything between two different reads commutes. So the order is forced but for that, and is
-    one iff nothing returns before what stands earlier than it is called.
+    *Set without removes.* The reads must be ordered by inclusion, and each element is added just before the first read
+    that contains it. The operations between two different reads commute. Apart from that the order is forced, and it is
+    a linearization iff no operation returns before an earlier one in that order is called.
 
-    *Info operations.* A put whose value nobody took is dropped (leave the value out, with the info take that got
-    it, if one did). A put whose value was taken happened; it returns at infinity. Takes whose answer is unknown: if
-    the history is right without them it is right. If it is wrong even without all values that nobody is known to
-    have taken, it is wrong (projection). In between, the *untaken* values get the indeterminate takes: the value whose
-    put returned first gets the take that was called first, and so on. If that history is right, so is the original.
-    For fifo and unordered queues no other assignment is better: this one minimizes the union of the gaps, and a value
-    whose put returned earlier must leave before at least the same values. For the others the search decides.
+    *Indeterminate operations.* An indeterminate put is dropped if no take returned its value (by projection, along with
+    any indeterminate take that removed it). Otherwise it happened, and returns at infinity. A history that is valid
+    without its indeterminate takes is valid. One that is invalid even without the *untaken* values, which no take is
+    known to have returned, is invalid (projection). In the remaining case, the indeterminate takes are assigned to the
+    untaken values: the value whose put returned first gets the take that was called first, and so on. If that history
+    is valid, so is the original. For FIFO and unordered queues no other assignment is better: this one minimizes the
+    union of the gaps, and a value whose put returned earlier must leave before at least the same values. For the other
+    containers the search decides.
 
     Sets with other operations go to `checkers.linear.sets`.
 """
@@ -80,11 +81,11 @@ _Interval = tuple[int, int]
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """What was found of an object.
+    """The result for one object.
 
     Attributes:
         valid: whether it is linearizable.
-        values: for a no, values whose operations alone are impossible; those that found nothing belong to all.
+        values: for a violation, values whose operations are impossible, together with the takes that found nothing.
         lacks_takes: whether the cause is that more values vanished than indeterminate takes can have removed.
     """
 
@@ -95,6 +96,8 @@ class Found:
 
 @dataclass(frozen=True, slots=True)
 class _Value:
+    """A value with the intervals of its put and its take. The take of an untaken value is at `NEVER`."""
+
     value: Hashable
     put: _Interval
     take: _Interval
@@ -105,33 +108,38 @@ class _Value:
 
 
 @dataclass(frozen=True, slots=True)
-class _Object:
+class _Container:
+    """The history of one container, arranged by value."""
+
     values: dict[Hashable, _Value]
-    empties: list[_Interval]
+    empties: list[_Interval]  # the intervals of the takes that found the container empty
     open_takes: list[int]  # the calls of the indeterminate takes
 
 
+#: The ordering condition of one type of container. It returns values that violate it, or the empty set.
 _Rule = Callable[[Sequence[_Value]], set[Hashable]]
 
 
 def decide(operations: Sequence[Operation], model: Model) -> Found | None:
-    """Whether the operations of one object that starts empty are linearizable; None where this module cannot tell."""
+    """Decide whether the operations of one initially empty object are linearizable; None if this module cannot."""
     if not isinstance(model, Machine) or model.start not in _EMPTY:
         return None
-    others = [one for one in operations if one.f not in _OBSERVERS]
-    if len(others) < len(operations):  # a violation without them is one with them
+    others = [op for op in operations if op.f not in _OBSERVERS]
+    if len(others) < len(operations):  # a violation without the observers is also one with them
         found = decide(others, model)
         return None if found is None or found.valid else found
     if model.name == "set":
         return _decide_set(operations) or _search_set(operations)
     rule = _RULES.get(model.name)
-    read = None if rule is None else _read(operations)
+    container = None if rule is None else _pair_by_value(operations)
     return (
-        _by_rule(read, rule) if isinstance(read, _Object) and rule is not None else cast("Found | None", read)
+        _by_rule(container, rule)
+        if isinstance(container, _Container) and rule is not None
+        else cast("Found | None", container)
     )
 
 
-def _by_rule(read: _Object, rule: _Rule) -> Found | None:
+def _by_rule(read: _Container, rule: _Rule) -> Found | None:
     wrong = _violation(read, list(read.values.values()), rule)
     if wrong and read.open_takes:
         taken = [value for value in read.values.values() if value.take[0] < NEVER]
@@ -141,17 +149,21 @@ def _by_rule(read: _Object, rule: _Rule) -> Found | None:
     return Found(valid=not wrong, values=frozenset(wrong))
 
 
-def _assign_open_takes(read: _Object, taken: Sequence[_Value], rule: _Rule) -> Found | None:
+def _assign_open_takes(container: _Container, taken: Sequence[_Value], rule: _Rule) -> Found | None:
     """Decide the history in which the earliest indeterminate takes removed the earliest untaken values."""
-    untaken = sorted((one for one in read.values.values() if one.take[0] == NEVER), key=lambda one: one.gap)
-    pairs = zip(untaken, sorted(read.open_takes), strict=False)
-    assigned = [_Value(one.value, one.put, (call, NEVER)) for one, call in pairs]
-    wrong = _violation(read, [*taken, *assigned, *untaken[len(assigned) :]], rule)
+    untaken = sorted(
+        (value for value in container.values.values() if value.take[0] == NEVER), key=lambda value: value.gap
+    )
+    pairs = zip(untaken, sorted(container.open_takes), strict=False)
+    assigned = [_Value(value.value, value.put, (call, NEVER)) for value, call in pairs]
+    wrong = _violation(container, [*taken, *assigned, *untaken[len(assigned) :]], rule)
     if not wrong:
         return Found(valid=True)
     if rule not in (_fifo, _unordered):
         return None
-    return Found(valid=False, values=frozenset(wrong).union(one.value for one in untaken), lacks_takes=True)
+    return Found(
+        valid=False, values=frozenset(wrong).union(value.value for value in untaken), lacks_takes=True
+    )
 
 
 def _search_set(operations: Sequence[Operation]) -> Found | None:
@@ -161,52 +173,52 @@ def _search_set(operations: Sequence[Operation]) -> Found | None:
 
 def shortage(operations: Sequence[Operation], model: Model, found: Found) -> tuple[list[Operation], str]:
     """Return a counterexample and its summary, for a violation with `Found.lacks_takes`."""
-    part, values = smallest(with_open_takes(operations, _of(operations, found.values)), model, found)
-    # Of the takes that found nothing, the first impossible one is enough.
-    empties = [one for one in part if one.f in _TAKES and one.result is None]
-    others = with_open_takes(operations, [one for one in part if one.f in _PUTS or one.result is not None])
+    part, values = smallest(with_open_takes(operations, _project(operations, found.values)), model, found)
+    # Of the takes that found the container empty, the first impossible one is enough.
+    empties = [op for op in part if op.f in _TAKES and op.result is None]
+    others = with_open_takes(operations, [op for op in part if op.f in _PUTS or op.result is not None])
     count = bisect_left(
         range(len(empties)), 1, key=lambda n: decide(others + empties[:n], model) != Found(valid=True)
     )
-    part = sorted(others + empties[:count][-1:], key=lambda one: one.call)
-    end = max(one.ret for one in part if one.ret is not None)
-    missing = len(set(values) - {one.result for one in part if one.f in _TAKES})
+    part = sorted(others + empties[:count][-1:], key=lambda op: op.call)
+    end = max(op.ret for op in part if op.ret is not None)
+    missing = len(set(values) - {op.result for op in part if op.f in _TAKES})
     summary = (
         f"{counted(missing, 'value')} vanished from the queue, and too few dequeues with an unknown outcome "
         "began in time to explain that"
     )
-    return [one for one in part if one.call < end], summary
+    return [op for op in part if op.call < end], summary
 
 
 def smallest(
     operations: Sequence[Operation], model: Model, found: Found
 ) -> tuple[list[Operation], list[Hashable]]:
-    """The operations on few values, and those that found nothing, that are impossible by themselves; and the values.
-
-    Of what a set read only these values are left (projection).
-    """
+    """Minimize the values of a violation, and return their operations (see `_project`) and the values."""
     kept = sorted(found.values, key=repr)
     size = max(1, len(kept) // 2)
     while True:
         at = 0
         while at < len(kept):
             rest = kept[:at] + kept[at + size :]
-            candidate = _of(operations, rest)
+            candidate = _project(operations, rest)
             part = decide(with_open_takes(operations, candidate) if found.lacks_takes else candidate, model)
             if part is not None and not part.valid:
                 kept = rest
             else:
                 at += size
         if size == 1:
-            return _of(operations, kept), kept
+            return _project(operations, kept), kept
         size = max(1, size // 2)
 
 
-def _of(operations: Sequence[Operation], values: Iterable[Hashable]) -> list[Operation]:
-    """The operations on these values, and those that found nothing; of what was read, these values."""
+def _project(operations: Sequence[Operation], values: Iterable[Hashable]) -> list[Operation]:
+    """Project the operations onto these values.
+
+    Takes that found the container empty are kept, and the results of a set's reads are restricted to the values.
+    """
     chosen = set(values)
     kept: list[Operation] = []
-    for operation in (one for one in operations if one.f not in _OBSERVERS):
+    for operation in (op for op in operations if op.f not in _OBSERVERS):
         if operation.f == "read":
             seen = operation.result
             if isinstance(seen, tuple):
@@ -214,24 +226,24 @@ def _of(operations: Sequence[Operation], values: Iterable[Hashable]) -> list[Ope
             kept.append(msgspec.structs.replace(operation, result=seen))
             continue
         if operation.f in _PUTS or operation.f in {"add", "remove", "contains"}:
-            there = operation.argument in chosen
+            is_included = operation.argument in chosen
         else:
             found_nothing = operation.f in _TAKES and operation.result is None
-            there = operation.status == "ok" and (found_nothing or operation.result in chosen)
-        if there:
+            is_included = operation.status == "ok" and (found_nothing or operation.result in chosen)
+        if is_included:
             kept.append(operation)
     return kept
 
 
 def with_open_takes(operations: Sequence[Operation], part: Sequence[Operation]) -> list[Operation]:
-    """A part of the operations, and the takes that never returned: each may have got a value that nobody else took."""
-    kept = {operation.invoke_index for operation in part}
-    takes = [o for o in operations if o.f in _TAKES and o.ret is None and o.invoke_index not in kept]
+    """Add the indeterminate takes to a part of the operations: each may have removed an untaken value."""
+    included = {operation.invoke_index for operation in part}
+    takes = [op for op in operations if op.f in _TAKES and op.ret is None and op.invoke_index not in included]
     return sorted([*takes, *part], key=lambda operation: operation.call)
 
 
-def _read(operations: Sequence[Operation]) -> _Object | Found | None:
-    """The object, or at once what is wrong with it."""
+def _pair_by_value(operations: Sequence[Operation]) -> _Container | Found | None:
+    """Pair puts with takes. Return a violation if the pairing shows one, and None if the input is unsupported."""
     puts: dict[Hashable, Operation] = {}
     takes: dict[Hashable, Operation] = {}
     twice: set[Hashable] = set()
@@ -249,7 +261,7 @@ def _read(operations: Sequence[Operation]) -> _Object | Found | None:
         elif operation.result is None:
             empties.append((operation.call, operation.ret))
         else:
-            # Only once all puts were seen is it known that nothing was put in twice.
+            # This is a violation only if no value was put twice, which is known after the loop.
             twice |= takes.keys() & {operation.result}
             takes[operation.result] = operation
     if twice:
@@ -257,8 +269,8 @@ def _read(operations: Sequence[Operation]) -> _Object | Found | None:
     wrong = [value for value, take in takes.items() if value not in puts or _ret(take) < puts[value].call]
     if wrong:
         return Found(valid=False, values=frozenset(wrong[:1]))
-    made = (_value(value, put, takes.get(value)) for value, put in puts.items())
-    return _Object({value.value: value for value in made if value is not None}, empties, open_takes)
+    paired = (_value(value, put, takes.get(value)) for value, put in puts.items())
+    return _Container({value.value: value for value in paired if value is not None}, empties, open_takes)
 
 
 def _ret(operation: Operation) -> int:
@@ -266,21 +278,22 @@ def _ret(operation: Operation) -> int:
 
 
 def _value(value: Hashable, put: Operation, take: Operation | None) -> _Value | None:
+    """Return None for an indeterminate put whose value was never taken, since it can be dropped."""
     if take is None and put.ret is None:
         return None
     taken = (NEVER, NEVER) if take is None else (take.call, _ret(take))
     return _Value(value, (put.call, _ret(put)), taken)
 
 
-def _violation(read: _Object, values: Sequence[_Value], rule: _Rule) -> set[Hashable]:
-    """Values that are enough to be impossible; none where the object is linearizable."""
+def _violation(container: _Container, values: Sequence[_Value], rule: _Rule) -> set[Hashable]:
+    """Return values that suffice to show a violation, or the empty set if there is none."""
     wrong = rule(values)
-    if wrong or not read.empties:
+    if wrong or not container.empties:
         return wrong
     gaps = _Gaps()
     for value in values:
         gaps.add(*value.gap)
-    for start, end in read.empties:
+    for start, end in container.empties:
         covering = gaps.covering(start, end)
         if covering is not None:
             return {
@@ -290,14 +303,14 @@ def _violation(read: _Object, values: Sequence[_Value], rule: _Rule) -> set[Hash
 
 
 class _Gaps:
-    """A union of open intervals, as disjoint ones in order."""
+    """A union of open intervals, stored as sorted disjoint intervals."""
 
     def __init__(self) -> None:
         self.starts: list[int] = []
         self.ends: list[int] = []
 
     def add(self, start: int, end: int) -> None:
-        """Adds an interval; an empty one adds nothing."""
+        """Add an interval, merging it with those that it overlaps."""
         if start >= end:
             return
         first = bisect_right(self.ends, start)
@@ -308,7 +321,7 @@ class _Gaps:
         self.ends[first:last] = [end]
 
     def covering(self, start: int, end: int) -> _Interval | None:
-        """The interval in which all moments from start to end lie, None where one of them is free."""
+        """Return the interval that contains every moment from `start` to `end`, or None if one of them is free."""
         at = bisect_left(self.starts, start) - 1
         if at >= 0 and end < self.ends[at]:
             return self.starts[at], self.ends[at]
@@ -320,7 +333,7 @@ def _unordered(_values: Sequence[_Value]) -> set[Hashable]:
 
 
 def _fifo(values: Sequence[_Value]) -> set[Hashable]:
-    """For each y, among the x put in before it, the one taken latest."""
+    """Find two values that left out of order: compare each y with the last taken of the values put before it."""
     by_return = sorted(values, key=lambda value: value.put[1])
     at = 0
     latest: _Value | None = None
@@ -335,19 +348,21 @@ def _fifo(values: Sequence[_Value]) -> set[Hashable]:
 
 
 def _priority(values: Sequence[_Value]) -> set[Hashable]:
+    """Find a value that was taken while smaller ones were in the queue, and return it with those."""
     gaps = _Gaps()
     ordered = sorted(values, key=lambda value: value.value)  # type: ignore[arg-type,return-value]  # numbers
-    for place, x in enumerate(ordered):
+    for rank, x in enumerate(ordered):
         if x.take[0] < NEVER:
             covering = gaps.covering(max(x.put[0], x.take[0]), x.take[1])
             if covering is not None:
-                inside = (y for y in ordered[:place] if y.gap[0] < covering[1] and y.gap[1] > covering[0])
+                inside = (y for y in ordered[:rank] if y.gap[0] < covering[1] and y.gap[1] > covering[0])
                 return {x.value, *(y.value for y in inside)}
         gaps.add(*x.gap)
     return set()
 
 
 def _stack(values: Sequence[_Value]) -> set[Hashable]:
+    """Find a component in which no value can be the bottom, and return its values."""
     todo = [[value for value in values if value.gap[0] < value.gap[1]]]
     while todo:
         part = todo.pop()
@@ -370,8 +385,8 @@ def _stack(values: Sequence[_Value]) -> set[Hashable]:
 
 
 def _bottom(component: Sequence[_Value]) -> _Value | None:
-    """One that can be put in before all others and taken after them."""
-    # The two extremes, so that for each value there is that of the others.
+    """Return a value that can be pushed before all others and popped after them, or None."""
+    # Keep the two most extreme times, so that each value can be compared with the extreme of the others.
     rets = sorted(value.put[1] for value in component)[:2]
     calls = sorted((value.take[0] for value in component), reverse=True)[:2]
     if len(component) == 1:
@@ -393,6 +408,7 @@ _RULES: dict[str, _Rule] = {
 
 
 def _decide_set(operations: Sequence[Operation]) -> Found | None:
+    """Decide a set that has only reads and adds of distinct elements; None for any other set."""
     adds: dict[Hashable, Operation] = {}
     reads: list[tuple[frozenset[Hashable], Operation]] = []
     for operation in operations:
@@ -419,7 +435,7 @@ def _decide_set(operations: Sequence[Operation]) -> Found | None:
 def _groups_by_reads(
     adds: dict[Hashable, Operation], reads: list[tuple[frozenset[Hashable], Operation]]
 ) -> list[list[Operation]] | None:
-    """The forced order, in groups that commute; None where the reads are not ordered by inclusion."""
+    """Return the forced order as groups of commuting operations; None if the reads are not ordered by inclusion."""
     groups: list[list[Operation]] = [[]]
     before: frozenset[Hashable] = frozenset()
     for there, operation in sorted(reads, key=lambda read: (len(read[0]), read[1].call)):

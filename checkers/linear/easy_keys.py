@@ -1,4 +1,7 @@
-"""Decides the easy keys of registers, counters and strings on columns, with `checkers.compiled.quick_search`."""
+"""Decides the easy keys of registers, counters and strings, directly on their columns.
+
+A key is *easy* if the depth-first search of `checkers.compiled.quick_search` decides it within a small step limit.
+"""
 
 from __future__ import annotations
 
@@ -19,17 +22,17 @@ from splitbrain.checkers.linear.columns import ObjectColumns
 from splitbrain.checkers.linear.problem import Meter
 from splitbrain.checkers.linear.registers import expect_no_misfit, verify_order
 
-#: The configurations of a key that is still easy. A counter gets more: it has too many states for the compiled search.
+#: The step limit: a base, plus steps for each operation. Counters, with too many states for a table, get a larger base.
 EASY, EASY_COUNTER, EASY_PER_OPERATION = 2_000, 300_000, 8
 #: A key with more operations is searched in segments of this length.
 SEGMENT = 8_192
 
 
 def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> dict[Hashable, bool]:
-    """Return whether each of these keys is linearizable; those that are not easy are missing.
+    """Return whether each easy key is linearizable; the other keys are missing from the result.
 
     Raises:
-        OrderError: an order that was found does not hold.
+        OrderError: a linearization from the search fails verification.
     """
     operands, strings = columns.a, None
     if columns.kind == pairing.STRINGS and columns.pairs is not None:
@@ -39,7 +42,7 @@ def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> di
             return {}
         operands = strings.operands(columns.f, columns.a)
     search = QuickSearch(columns, operands, SEGMENT, strings, meter.is_late)
-    easy = EASY_COUNTER if columns.kind == pairing.COUNTERS else EASY
+    base_limit = EASY_COUNTER if columns.kind == pairing.COUNTERS else EASY
     status = full(len(columns.keys), UNPLACED)
     decided: dict[Hashable, bool] = {}
     next_clock_read = 0
@@ -53,7 +56,9 @@ def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> di
         number, operations = columns.numbers[key], columns.operations_of(key)
         initial = columns.initial_value[number]
         limit = min(
-            easy + EASY_PER_OPERATION * len(operations), meter.left, meter.bytes_max // CONFIGURATION_BYTES
+            base_limit + EASY_PER_OPERATION * len(operations),
+            meter.left,
+            meter.bytes_max // CONFIGURATION_BYTES,
         )
         answer = search.decide(operations, initial if strings is None else strings.state_of(initial), limit)
         meter.count(search.configurations)
@@ -63,7 +68,7 @@ def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> di
     order = search.order.column()
     if strings is None or columns.pairs is None:
         verify_order(columns, order, status)
-    else:  # the order of time as for writes, and the results on the texts themselves
+    else:  # check real-time order as if all operations were writes, then check the results on the actual strings
         verify_order(columns, order, status, full(len(columns.f), pairing.WRITE))
         texts = columns.pairs.table.texts
         expect_no_misfit(

@@ -23,18 +23,18 @@ def first_violations(
 ) -> dict[Hashable, int]:
     """Return, for each failing key, the `Op.index` of the completion that made its history impossible.
 
-    An object that cannot be decided within so many configurations is left out. With `keys`, written as in
-    `Verdict.failing_keys`, only these are searched.
+    A key that cannot be decided within `configurations` search steps is omitted. If `keys` is given, in the notation of
+    `Verdict.failing_keys`, only those keys are searched.
     """
     history, model = as_register(history, validate_model(model))
 
     def by_intervals(ordered: History) -> dict[Hashable, int]:
-        found = {
+        indexes = {
             key: retrying(_fails_at, operations, model, configurations)
             for key, operations in groups_of(ordered, model).items()
             if keys is None or show(key, KEY_CHARS) in keys
         }
-        return {key: index for key, index in found.items() if index is not None}
+        return {key: index for key, index in indexes.items() if index is not None}
 
     return with_client_order(history, by_intervals, bool)
 

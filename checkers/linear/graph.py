@@ -43,7 +43,7 @@ Limit = Literal["configurations", "bytes", "seconds"]
 
 #: Estimated memory of a node with its edge, of a cached step, and of one element of a state.
 _NODE_BYTES, _TRANSITION_BYTES, _ELEMENT_BYTES = 1_000, 130, 16
-#: A new node is compared with at most so many nodes that differ from it only in their optional operations.
+#: A new node is compared with at most this many nodes that differ from it only in their optional operations.
 _SUBSETS_MAX = 64
 _STEPS_BETWEEN_CLOCK_READS = 256
 
@@ -83,7 +83,7 @@ class Window:
 
     @classmethod
     def whole(cls, operations: Sequence[Operation], model: Model) -> Window:
-        """The complete history of an object."""
+        """Return the window that holds the complete history of an object."""
         required = [operation for operation in operations if operation.ret is not None]
         return cls(
             model.initial(), required, [operation for operation in operations if operation.ret is None]
@@ -234,7 +234,7 @@ class _Graph:
         self.digraph.add_edge(source, target)
 
     def _step(self, node: Configuration, operation: Operation) -> int | None:
-        """The index of the state after the operation; None if the model rejects it."""
+        """Return the index of the state after the operation, or None if the model rejects it."""
         if self.steps >= self._steps_max:
             raise _LimitReached("configurations")
         if self.steps % _STEPS_BETWEEN_CLOCK_READS == 0 and time.process_time() > self._deadline_s:
@@ -274,7 +274,7 @@ def _after_required(node: Configuration, index: int, state: int) -> Configuratio
 
 
 def _pending_at_each_return(required: Sequence[Operation]) -> Iterator[list[int]]:
-    """For each return in turn, the indexes of the operations that are in flight just before it, in order."""
+    """Yield, for each return in turn, the sorted indexes of the operations that are in flight just before it."""
     uncalled = sorted(range(len(required)), key=lambda index: required[index].call, reverse=True)
     pending: list[int] = []
     for operation in required:
@@ -286,7 +286,7 @@ def _pending_at_each_return(required: Sequence[Operation]) -> Iterator[list[int]
 
 
 def _interchangeable(optional: Sequence[Operation], model: Model) -> list[list[int]]:
-    """Indexes of optional operations that differ only in process and time. Some models read those too."""
+    """Group the indexes of optional operations that differ only in process and time, unless the model reads those."""
     if isinstance(model, UserModel) or getattr(model, "uses_process", False):
         return [[index] for index in range(len(optional))]
     groups: dict[Hashable, list[int]] = {}
@@ -296,7 +296,7 @@ def _interchangeable(optional: Sequence[Operation], model: Model) -> list[list[i
 
 
 def _elements(state: State) -> int:
-    """An estimate of the size of a state; the members of a short tuple count as its fields."""
+    """Estimate the number of elements in a state. A short tuple is taken for a record, and its fields are summed."""
     if isinstance(state, tuple) and len(state) <= 4:
         return sum(len(field) if isinstance(field, Sized) else 1 for field in state)
     return len(state) if isinstance(state, Sized) else 1

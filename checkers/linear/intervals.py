@@ -1,4 +1,7 @@
-"""Refutes registers whose values repeat before any search; `checkers.compiled.intervals` has the argument."""
+"""Refutes register histories without a search, by finding a response that is impossible by itself.
+
+This works even if values are written more than once. `checkers.compiled.intervals` has the kernels and the proof.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +13,12 @@ from splitbrain.checkers.linear.columns import ObjectColumns
 
 
 class Stale(NamedTuple):
-    """Why a key is impossible; numbers of operations.
+    """The evidence that a key is not linearizable. Each field is the row of an operation in the columns.
 
     Attributes:
-        seen: the operation that read or expected a value that was not there.
-        writer: of those that wrote it and were called before that returned, the one that returned last; -1 for none.
-        shown: the operation between the two that showed another value; -1 where nobody wrote the value.
+        seen: the operation that read or expected a value that the register cannot have held.
+        writer: the last to return among the writes of that value that were called before `seen` returned; else -1.
+        shown: an operation between those two that showed another value; -1 if the value was never written.
     """
 
     seen: int
@@ -24,7 +27,7 @@ class Stale(NamedTuple):
 
 
 def refute(columns: ObjectColumns, status: Column) -> dict[int, Stale]:
-    """The keys, by number, that are impossible, among those that have neither `FITS` nor `VIOLATION`."""
+    """Return the evidence for each refuted key, by key number. Keys with `status` `FITS` or `VIOLATION` are skipped."""
     c = columns
     keys, values = len(c.keys), len(c.value_key)
     by_ret = sort_order(c.ret)
@@ -34,10 +37,12 @@ def refute(columns: ObjectColumns, status: Column) -> dict[int, Stale]:
     best = (full(2 * keys, -2), full(2 * keys, -2), full(2 * keys, -2))
     operations = (c.f, c.a, c.b, c.call, c.ret, c.key)
     shown_before(*operations, by_ret, *best, other)
-    settled, found = status[:], full(3 * keys, -1)
-    refuted = unseen(*operations, by_ret, other, latest, writer, settled, found)
+    settled, evidence = status[:], full(3 * keys, -1)
+    refuted = unseen(*operations, by_ret, other, latest, writer, settled, evidence)
     if not refuted:
         return {}
     return {
-        number: Stale(*found[3 * number : 3 * number + 3]) for number in range(keys) if found[3 * number] >= 0
+        number: Stale(*evidence[3 * number : 3 * number + 3])
+        for number in range(keys)
+        if evidence[3 * number] >= 0
     }

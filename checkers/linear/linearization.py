@@ -1,8 +1,7 @@
-"""The order that proves a history linearizable, as a plain value: for whoever wants to see or to check it.
+"""Returns the linearization of each object as a plain value, for callers that want to display or check it.
 
-Rules of this module
-    1. Every order that it gives was verified against the model (`checkers.linear.witness.verify`), whoever found it.
-    2. It decides nothing: where no order is found the verdict of `check_linearizable` stands.
+Every order is verified against the model (`checkers.linear.witness.verify`), whichever algorithm found it. A missing
+order is not a verdict: only `check_linearizable` gives those.
 """
 
 from __future__ import annotations
@@ -28,20 +27,20 @@ from splitbrain.checkers.models.validation import as_recorded, look_back, retryi
 def linearizations(
     history: History | Iterable[Op], model: Model | str, *, budget: Budget | None = None
 ) -> dict[Hashable, tuple[Operation, ...]]:
-    """For each object an order in which one correct object could have done its operations, one at a time.
+    """Return, for each object, a sequential order of its operations that the model allows.
 
     Args:
-        history: a history, or its lines.
+        history: a history, or its events.
         model: see `check_linearizable`.
-        budget: what the search for an order may use, over all objects.
+        budget: the limits of the search, for all objects together.
 
     Returns:
-        Verified orders by key, in the order of first calls; the key is None for a model that has only one object.
-        Operations of unknown outcome that nobody noticed are left out. An object that is not linearizable, or of which
-        no order was found within the budget, is missing.
+        Verified orders by key, in the order of first calls; the key is None if the model has only one object.
+        Indeterminate operations whose effect was never observed are omitted. An object is missing if it is not
+        linearizable, or if no order was found within the budget.
 
     Raises:
-        HistoryError: where the lines do not pair, or hold operations that the model does not know.
+        HistoryError: the events cannot be paired, or the model does not know one of the operations.
 
     >>> lines = [
     ...     Op(0, 10, 0, "invoke", "write", value=1), Op(1, 20, 1, "invoke", "read"),
@@ -62,20 +61,20 @@ def _linearizations(history: History, model: Model, budget: Budget) -> dict[Hash
     with collector_paused(), returning(model, budget.seconds):
         is_tied = has_ties(history)
         groups = groups_of(in_line_order(history) if is_tied else history, model)
-        found = _by_intervals(history, groups, model, budget)
-        left = (
-            {key: ops for key, ops in groups_of(history, model).items() if key not in found}
+        orders = _by_intervals(history, groups, model, budget)
+        remaining = (
+            {key: ops for key, ops in groups_of(history, model).items() if key not in orders}
             if is_tied
             else {}
         )
-        hints = likely_orders(history, left, model, budget) if left else {}
+        hints = likely_orders(history, remaining, model, budget) if remaining else {}
         meter = Meter(budget.configurations, budget.bytes_max, now_s() + budget.seconds_left())
-        for key, operations in left.items():
+        for key, operations in remaining.items():
             with suppress(Exhausted):
                 if order := OrderSearch({key: operations}, model, meter, real_time=True, hints=hints).run():
-                    found[key] = tuple(operation for _, operation in order)
+                    orders[key] = tuple(operation for _, operation in order)
         look_back(model)
-    return {key: found[key] for key in groups if key in found}
+    return {key: orders[key] for key in groups if key in orders}
 
 
 def likely_orders(
@@ -90,53 +89,59 @@ def likely_orders(
 def _by_intervals(
     history: History, groups: dict[Hashable, list[Operation]], model: Model, budget: Budget
 ) -> dict[Hashable, tuple[Operation, ...]]:
-    found = _of_registers(groups, model) if by_key(model) else {}
+    """Return linearizations that respect only the real-time order of intervals: by zones, revisions, then search."""
+    orders = _register_orders(groups, model) if by_key(model) else {}
     for key, operations in groups.items():
-        told = revisions.decide(operations, model) if key not in found else None
-        if told is not None and told.valid and _holds(told.order, operations, model):
-            found[key] = told.order
+        result = revisions.decide(operations, model) if key not in orders else None
+        if result is not None and result.valid and _is_linearization(result.order, operations, model):
+            orders[key] = result.order
     check = Check(history, model, budget, "search", explain=False)
     check.groups = groups
-    check.search_all(key for key in groups if key not in found)
-    return found | {key: tuple(order) for key, order in check.proofs.items()}
+    check.search_all(key for key in groups if key not in orders)
+    return orders | {key: tuple(order) for key, order in check.proofs.items()}
 
 
-def _of_registers(
+def _register_orders(
     groups: Mapping[Hashable, Sequence[Operation]], model: Model
 ) -> dict[Hashable, tuple[Operation, ...]]:
-    """Of the keys that `checkers.compiled.zones` decides."""
+    """Return the linearizations of the keys that `checkers.compiled.zones` decides."""
     columns = columns_of(groups, model)
     if columns is None:
         return {}
     solution = solve(columns)
-    every = [operation for operations in groups.values() for operation in operations]
+    all_operations = [operation for operations in groups.values() for operation in operations]
     orders: dict[Hashable, list[Operation]] = {
         key: [] for key, status in zip(columns.keys, solution.status, strict=True) if status == FITS
     }
-    for place in solution.order:
-        key = columns.keys[columns.key[place]]
+    for row in solution.order:
+        key = columns.keys[columns.key[row]]
         if key in orders:
-            orders[key].append(every[columns.origin[place]])
-    whole = {key: _with_silent(order, groups[key]) for key, order in orders.items()}
-    return {key: order for key, order in whole.items() if _holds(order, groups[key], model)}
+            orders[key].append(all_operations[columns.origin[row]])
+    complete_orders = {key: _with_silent_reads(order, groups[key]) for key, order in orders.items()}
+    return {
+        key: order for key, order in complete_orders.items() if _is_linearization(order, groups[key], model)
+    }
 
 
-def _with_silent(order: Sequence[Operation], operations: Sequence[Operation]) -> tuple[Operation, ...]:
-    """The order with the reads put in that say nothing: each right after the last one that returned before its call."""
-    there = {operation.invoke_index for operation in order}
-    silent = [o for o in operations if o.ret is not None and o.invoke_index not in there]
-    by_ret = sorted((o.ret, place + 1) for place, o in enumerate(order) if o.ret is not None)
-    spots = [(place, 1, 0, operation) for place, operation in enumerate(order)]
-    at = spot = 0
+def _with_silent_reads(order: Sequence[Operation], operations: Sequence[Operation]) -> tuple[Operation, ...]:
+    """Insert the reads that the order omits because they constrain nothing.
+
+    Each goes right after the last operation that returned before its call.
+    """
+    included = {operation.invoke_index for operation in order}
+    silent = [op for op in operations if op.ret is not None and op.invoke_index not in included]
+    by_ret = sorted((op.ret, position + 1) for position, op in enumerate(order) if op.ret is not None)
+    entries = [(position, 1, 0, operation) for position, operation in enumerate(order)]
+    at = insert_at = 0
     for number, operation in enumerate(silent):
         while at < len(by_ret) and by_ret[at][0] < operation.call:
-            spot = max(spot, by_ret[at][1])
+            insert_at = max(insert_at, by_ret[at][1])
             at += 1
-        spots.append((spot, 0, number, operation))
-    return tuple(operation for *_, operation in sorted(spots, key=lambda found: found[:3]))
+        entries.append((insert_at, 0, number, operation))
+    return tuple(operation for *_, operation in sorted(entries, key=lambda entry: entry[:3]))
 
 
-def _holds(order: Sequence[Operation], operations: Sequence[Operation], model: Model) -> bool:
+def _is_linearization(order: Sequence[Operation], operations: Sequence[Operation], model: Model) -> bool:
     try:
         verify(order, operations, model)
     except WitnessError:

@@ -20,20 +20,21 @@ from splitbrain.checkers.models.objects import Machine
 
 
 def applies(model: Machine, operations: Sequence[Operation]) -> bool:
-    """Whether the object is an ordered container that is observed, and in which null only means that it is empty."""
+    """Whether the object is an ordered container with a ``size`` or ``peek``, and null is never an element."""
     if "peek" not in model.steps or model.start != ():
         return False
     put = _names(model)[0]
-    has_null = any(one.f == put and one.argument is None for one in operations)
-    return not has_null and any(one.f in {"size", "peek"} for one in operations)
+    has_null = any(op.f == put and op.argument is None for op in operations)
+    return not has_null and any(op.f in {"size", "peek"} for op in operations)
 
 
 def _names(model: Machine) -> tuple[str, str]:
+    """Return the names of the model's put and take operations."""
     return ("push", "pop") if "push" in model.steps else ("enqueue", "dequeue")
 
 
 class _Configuration(NamedTuple):
-    """The elements, the number of operations that were called, and the places of those not yet in the order."""
+    """A node of the search: the elements, the number of called operations, and the indexes of the pending ones."""
 
     state: Any
     called: int
@@ -68,20 +69,19 @@ class _Guide:
     def __init__(self, model: Machine, operations: Sequence[Operation]) -> None:
         self._model = model
         self._put, take = _names(model)
-        self._operations = [one for one in operations if one.ret is not None or one.f in {self._put, take}]
-        self._rets = [NEVER if one.ret is None else one.ret for one in self._operations]
-        takes = [one for one in operations if one.f == take]
-        untaken = min((one.call for one in takes if one.ret is None), default=NEVER)
+        self._operations = [op for op in operations if op.ret is not None or op.f in {self._put, take}]
+        self._rets = [NEVER if op.ret is None else op.ret for op in self._operations]
+        # For each element, the earliest and the latest time at which it can leave.
+        takes = [op for op in operations if op.f == take]
+        untaken = min((op.call for op in takes if op.ret is None), default=NEVER)
         self._earliest = defaultdict(
-            lambda: untaken, {one.result: one.call for one in takes if one.ret is not None}
+            lambda: untaken, {op.result: op.call for op in takes if op.ret is not None}
         )
-        self._latest = defaultdict(
-            lambda: NEVER, {one.result: one.ret for one in takes if one.ret is not None}
-        )
+        self._latest = defaultdict(lambda: NEVER, {op.result: op.ret for op in takes if op.ret is not None})
 
     def with_calls(self, state: Any, called: int, pending: list[int]) -> _Configuration:
         """Add the operations that are called before the first pending one returns."""
-        deadline = min((self._rets[place] for place in pending), default=NEVER)
+        deadline = min((self._rets[index] for index in pending), default=NEVER)
         while called < len(self._operations) and self._operations[called].call < deadline:
             pending.append(called)
             deadline, called = min(deadline, self._rets[called]), called + 1
@@ -89,24 +89,24 @@ class _Guide:
 
     def is_complete(self, configuration: _Configuration) -> bool:
         """Whether only indeterminate operations are left."""
-        return all(self._rets[place] == NEVER for place in configuration.pending)
+        return all(self._rets[index] == NEVER for index in configuration.pending)
 
     def moves(self, configuration: _Configuration) -> Iterator[tuple[Operation, _Configuration]]:
         """Yield each operation that may come next, with the configuration after it."""
         state, called, pending = configuration
-        puts = (self._rets[place] for place in pending if self._operations[place].f == self._put)
-        for place in sorted(pending, key=partial(self._rank, put_deadline=min(puts, default=NEVER))):
-            operation = self._operations[place]
+        puts = (self._rets[index] for index in pending if self._operations[index].f == self._put)
+        for index in sorted(pending, key=partial(self._rank, put_deadline=min(puts, default=NEVER))):
+            operation = self._operations[index]
             after = self._step(state, operation)
             if after is None or (after is state and operation.ret is None):
                 continue
-            yield operation, self.with_calls(after, called, [other for other in pending if other != place])
+            yield operation, self.with_calls(after, called, [other for other in pending if other != index])
             if after is state:  # an observation that is possible now never has to wait
                 return
 
-    def _rank(self, place: int, put_deadline: int) -> tuple[int, int]:
-        """Observations come first, and then the earliest deadline. Puts share theirs, and follow their takes."""
-        operation, ret = self._operations[place], self._rets[place]
+    def _rank(self, index: int, put_deadline: int) -> tuple[int, int]:
+        """Return a move's sort key: observations first, then by deadline. Puts share one, and follow their takes."""
+        operation, ret = self._operations[index], self._rets[index]
         if operation.f != self._put:
             is_observation = operation.f in {"size", "peek"} or (ret < NEVER and operation.result is None)
             return -1 if is_observation else ret, 0

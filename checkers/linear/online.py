@@ -1,6 +1,6 @@
-r"""Registers checked while they are recorded, in memory that does not grow with the history.
+r"""An online linearizability check of registers, whose memory does not grow with the history.
 
-Rules of this module
+Contract
     1. The input is reads and writes. The generator guarantees that each value is written once per key, and that the
        initial value is never written. Any other operation makes the verdict ``unknown``.
     2. A violation is final. It is reported once the timestamp of the deciding completion has passed, since calls with
@@ -9,18 +9,18 @@ Rules of this module
        that have not been observed.
 
 Theory of operation
-    The zones of `checkers.compiled.zones` (Gibbons and Korach 1997): a value's block is its write and its reads, f its
-    first return and s its last call. Two blocks clash iff f_A < s_B and f_B < s_A. Completions come in order, so f is
-    fixed by the first one and s only grows; a clash is found when a zone changes.
+    This uses the zones of `checkers.compiled.zones` (Gibbons and Korach 1997). A value's *block* is its write and its
+    reads; f is the block's first return and s its last call. Two blocks *clash* iff f_A < s_B and f_B < s_A.
+    Completions arrive in order, so the first one fixes f, and s only grows. Each change is tested for a clash.
 
-    *Forgetting.* Let T be the earliest call that is still open: whatever completes from now on was called at T or
-    later. Let f_A < T and s_A < T, and let there be a block B with f_B < T and f_A < s_B. Then one more read of A's
-    value would have s_A >= T > f_B: a clash. So A may be forgotten if reading a value that is not held is a
-    violation, as it is anyway if it was never written. No other block C will need A: if C has completions, and
-    f_C < s_A, then A closes C (f_A < T, f_C < s_A), so C is forgotten too, or clashes with A already; if f_C > s_A, or
-    C has no completion yet and f_C is still to come, C never clashes with A.
+    *Forgetting.* Let T be the earliest call that is still pending, so every future completion was called at T or later.
+    Suppose that f_A < T and s_A < T, and that a block B has f_B < T and f_A < s_B; we say that B *closes* A. One more
+    read of A's value would give s_A >= T > f_B, a clash. So A may be forgotten, provided that reading a value without
+    a block is a violation, as it is for a value that was never written. No other block C needs A. If f_C < s_A, then A
+    closes C (f_A < T), so C is forgotten too, or already clashes with A. If f_C > s_A, or C has no completion yet, C
+    never clashes with A.
 
-    Events are numbered by their times so that calls come before returns of the same time (see `checkers.history`).
+    An event's *moment* is twice its time, plus one for a return, so that calls precede returns of the same time.
 
     *Ties.* If a client's operations on a key touch (`checkers.history.ties`), the block of the first precedes that of
     the second. With such edges a cycle may have more than two blocks, so the ancestors of a block are searched. They
@@ -55,11 +55,13 @@ from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.verdict import Verdict
 
-_SHOWN = 48
+_SHOWN = 48  # the most characters of a value in a message
 
 
 @dataclass(slots=True)
 class _Block:
+    """The write of a value and its reads, reduced to their first return and their last call."""
+
     first_ret: int
     last_call: int
     value: Hashable
@@ -72,14 +74,14 @@ class _Key:
 
 
 @dataclass(frozen=True, slots=True)
-class _Ended:
-    """A completion, the invocation that it answers, and their moments."""
+class _Completion:
+    """A completion that waits for its timestamp to pass, with its invocation."""
 
     op: Op
-    asked: Op
-    name: Hashable
-    call: int
-    moment: int
+    invocation: Op
+    name: Hashable  # the key
+    call: int  # the moment of the invocation
+    moment: int  # the moment of the completion, before one is added
     follows: tuple[Hashable, ...]
 
 
@@ -89,9 +91,11 @@ class Online:
 
     Attributes:
         initial: the initial value of every key.
-        silent_nil: whether an ok read of null says nothing (see docs/models.md).
-        model: name of the model, for the verdict.
-        timed: whether lines of one time are concurrent; else the order of lines counts alone.
+        silent_nil: whether an ok read of null is compatible with any state (see docs/models.md).
+        model: the name of the model, for the verdict.
+        timed: whether events with equal times are concurrent; otherwise only the order of events counts.
+        operations: the number of invocations so far.
+        answers: the number of ``ok`` completions so far.
         evidence: the description of the violation, once there is one.
         unfit: the reason why the history cannot be checked online, once there is one.
     """
@@ -106,14 +110,15 @@ class Online:
     _anomaly: str = field(default="", init=False)
     unfit: str | None = None
     _keys: dict[Hashable, _Key] = field(default_factory=dict)
+    #: For each process with a pending operation: the moment of the call, the invocation, the key, and `_Block.follows`.
     _open: dict[int, tuple[int, Op, Hashable, tuple[Hashable, ...]]] = field(default_factory=dict)
-    _ended: list[_Ended] = field(default_factory=list)
+    _ended: list[_Completion] = field(default_factory=list)
     _lines: int = 0
     #: For a process and a key, the value that it has last read or written at the current moment.
     _latest: dict[tuple[int, Hashable], tuple[Hashable]] = field(default_factory=dict, init=False)
 
     def add(self, op: Op) -> None:
-        """Take the next event; it is ignored once the verdict is final."""
+        """Process the next event; it is ignored once the verdict is final."""
         moment = 2 * (op.time_ns if self.timed else self._lines)
         self._lines += 1
         if type(op.process) is not int or self.evidence or self.unfit:
@@ -128,7 +133,7 @@ class Online:
 
     @property
     def held(self) -> int:
-        """How many values are held, of all keys."""
+        """The number of values in memory, over all keys."""
         return sum(len(key.blocks) for key in self._keys.values())
 
     def verdict(self) -> Verdict:
@@ -181,13 +186,15 @@ class Online:
                 f"index {op.index}: process {process} completes {op.f!r} but has no pending invocation"
             )
             return
-        call, asked, name, follows = self._open.pop(process)
-        if op.f != asked.f:
-            self.unfit = f"index {op.index}: process {process} completes {op.f!r} but had invoked {asked.f!r}"
+        call, invocation, name, follows = self._open.pop(process)
+        if op.f != invocation.f:
+            self.unfit = (
+                f"index {op.index}: process {process} completes {op.f!r} but had invoked {invocation.f!r}"
+            )
             return
-        self._ended.append(_Ended(op, asked, name, call, moment, follows))
+        self._ended.append(_Completion(op, invocation, name, call, moment, follows))
         if op.type == "ok" and not self._is_silent(op):
-            self._latest[process, name] = (freeze(op.value if op.f in READS else asked.value),)
+            self._latest[process, name] = (freeze(op.value if op.f in READS else invocation.value),)
 
     def _is_silent(self, op: Op) -> bool:
         return op.f in READS and op.value is None and self.silent_nil
@@ -199,15 +206,16 @@ class Online:
             earliest = min(earliest, self._ended[0].moment, *(one.call for one in self._ended[1:]))
             self._end(self._ended.pop(0), earliest)
 
-    def _end(self, ended: _Ended, earliest: int) -> None:
-        op, asked = ended.op, ended.asked
+    def _end(self, ended: _Completion, earliest: int) -> None:
+        """Apply one completion; `earliest` is the time T of the module docstring."""
+        op, invocation = ended.op, ended.invocation
         blocks = self._key(ended.name).blocks
         if op.type == "ok":
             self.answers += 1
             if not self._is_silent(op):
-                self._extend(ended, blocks, freeze(op.value if asked.f in READS else asked.value))
-        elif op.type == "fail" and asked.f in WRITES:
-            block = blocks.pop(freeze(asked.value), None)
+                self._extend(ended, blocks, freeze(op.value if invocation.f in READS else invocation.value))
+        elif op.type == "fail" and invocation.f in WRITES:
+            block = blocks.pop(freeze(invocation.value), None)
             if block is not None and block.first_ret < NEVER:
                 self.evidence = (
                     f"the write at index {op.index} failed, but a client read its value "
@@ -216,7 +224,8 @@ class Online:
                 self._anomaly = "read of a failed write"
         _forget(blocks, earliest)
 
-    def _extend(self, ended: _Ended, blocks: dict[Hashable, _Block], value: Hashable) -> None:
+    def _extend(self, ended: _Completion, blocks: dict[Hashable, _Block], value: Hashable) -> None:
+        """Add a successful operation to the block of its value, and record any violation that results."""
         op, block = ended.op, blocks.get(value)
         if block is None:
             if op.f in READS:
@@ -251,20 +260,20 @@ def _ancestors(block: _Block, blocks: dict[Hashable, _Block]) -> list[_Block]:
     if not any(one.follows for one in blocks.values()):
         return [one for one in blocks.values() if one.first_ret < block.last_call]
     by_return = sorted(blocks.values(), key=lambda one: one.first_ret, reverse=True)
-    found: dict[Hashable, _Block] = {}
+    ancestors: dict[Hashable, _Block] = {}
     todo = [block]
     while todo:
         one = todo.pop()
-        if one.value not in found:
-            found[one.value] = one
+        if one.value not in ancestors:
+            ancestors[one.value] = one
             todo += (blocks[value] for value in one.follows if value in blocks)
             while by_return and by_return[-1].first_ret < one.last_call:
                 todo.append(by_return.pop())
-    return list(found.values())
+    return list(ancestors.values())
 
 
 def _forget(blocks: dict[Hashable, _Block], earliest: int) -> None:
-    """Drops the blocks that no later completion can touch; see the theory of operation."""
+    """Drop the blocks that no later completion can legally extend; see *Forgetting* in the module docstring."""
     settled = [block for block in blocks.values() if block.first_ret < earliest]
     if len(settled) < 2:
         return

@@ -1,8 +1,7 @@
-"""The slow, obvious reference for linearizability: tests hold the fast checkers against it.
+"""A slow and obviously correct linearizability checker, against which tests compare the fast ones.
 
-Rules of this module
-    1. No reduction, no cleverness, nothing shared with the fast path but the model.
-    2. For small histories only: it refuses more than `OPERATIONS_MAX` operations of one object.
+It uses no reductions, and shares only the model with the fast checkers. It rejects an object with more than
+`OPERATIONS_MAX` operations.
 """
 
 from __future__ import annotations
@@ -19,16 +18,15 @@ OPERATIONS_MAX = 24
 
 
 def is_linearizable(operations: Sequence[Operation], model: Model) -> bool:
-    """Whether some order of the operations is allowed by the model and keeps real-time and process order.
+    """Whether the model allows some order of the operations that respects real-time order and process order.
 
-    Every ``ok`` (and ``mismatch``) operation must be in the order, an ``info`` operation may be; one that
-    returned before another was called comes before it. (Herlihy and Wing 1990; the search is Wing and
-    Gong's, with memory.)
+    The order must contain every ``ok`` and ``mismatch`` operation, and may contain ``info`` operations (Herlihy and
+    Wing 1990). The search is Wing and Gong's, with memoization.
 
     Raises:
-        ValueError: for more than `OPERATIONS_MAX` operations of one object.
+        ValueError: an object has more than `OPERATIONS_MAX` operations.
     """
-    return all(_one_object(group, model) for group in _by_object(operations, model))
+    return all(_is_object_linearizable(group, model) for group in _by_object(operations, model))
 
 
 def _by_object(operations: Sequence[Operation], model: Model) -> list[list[Operation]]:
@@ -39,12 +37,12 @@ def _by_object(operations: Sequence[Operation], model: Model) -> list[list[Opera
     return list(groups.values())
 
 
-def _one_object(operations: Sequence[Operation], model: Model) -> bool:
+def _is_object_linearizable(operations: Sequence[Operation], model: Model) -> bool:
     if len(operations) > OPERATIONS_MAX:
         raise ValueError(
             f"{len(operations)} operations are too many for the oracle: it takes {OPERATIONS_MAX}"
         )
-    required = sum(1 << place for place, operation in enumerate(operations) if operation.ret is not None)
+    required = sum(1 << index for index, operation in enumerate(operations) if operation.ret is not None)
     seen: set[tuple[int, Hashable]] = set()
     todo: list[tuple[int, Hashable]] = [(0, model.initial())]
     while todo:
@@ -54,21 +52,25 @@ def _one_object(operations: Sequence[Operation], model: Model) -> bool:
         seen.add((done, state))
         if done & required == required:
             return True
-        waiting = [place for place in range(len(operations)) if not done >> place & 1]
-        returns = [ret for ret in (operations[place].ret for place in waiting) if ret is not None]
+        waiting = [index for index in range(len(operations)) if not done >> index & 1]
+        returns = [ret for ret in (operations[index].ret for index in waiting) if ret is not None]
         first_return = min(returns)
-        for place in waiting:
-            one = operations[place]
-            own = (operations[other] for other in waiting if operations[other].process == one.process)
-            if one.call < first_return and not any(o.ret is not None and o.call < one.call for o in own):
-                after = model.step(state, operations[place])
+        for index in waiting:
+            candidate = operations[index]
+            same_process = (
+                operations[other] for other in waiting if operations[other].process == candidate.process
+            )
+            if candidate.call < first_return and not any(
+                o.ret is not None and o.call < candidate.call for o in same_process
+            ):
+                after = model.step(state, operations[index])
                 if not isinstance(after, Inconsistent):
-                    todo.append((done | 1 << place, after))
+                    todo.append((done | 1 << index, after))
     return False
 
 
 def is_linearizable_by_graph(operations: Sequence[Operation], model: Model) -> bool:
-    """The same question, answered by `checkers.linear.graph` without a bound."""
+    """Like `is_linearizable`, but decided by `checkers.linear.graph`, without a limit on size."""
     return all(
         search(
             Window.whole(group, model), model, steps_max=sys.maxsize, bytes_max=sys.maxsize

@@ -1,4 +1,7 @@
-"""The verdict and the counterexample of a search with `checkers.linear.process_order`."""
+"""Turns a search with `checkers.linear.process_order` into a verdict and a shrunk counterexample.
+
+A counterexample is shrunk by *weakening* operations (`give_up`), which discards their results.
+"""
 
 from __future__ import annotations
 
@@ -89,29 +92,31 @@ class OrderCheck:
 
     def _shrunk(self, core: Groups, deadline_s: float) -> Groups:
         """Weaken ever smaller chunks of operations, reads and late ones first, while the rest has no order."""
-        firm = [op for operations in core.values() for op in operations if op.ret is not None]
-        firm.sort(key=lambda op: (effect_of(self._model, op) is Effect.PURE, op.call))
-        size, steps_left = len(firm), _SHRINK_STEPS
+        completed = [op for operations in core.values() for op in operations if op.ret is not None]
+        completed.sort(key=lambda op: (effect_of(self._model, op) is Effect.PURE, op.call))
+        size, steps_left = len(completed), _SHRINK_STEPS
         while size > 1:
             size = (size + 1) // 2
-            for start in reversed(range(0, len(firm), size)):
+            for start in reversed(range(0, len(completed), size)):
                 if steps_left <= 0 or now_s() > deadline_s:
                     return core
-                chunk = {op.invoke_index for op in firm[start : start + size]}
+                chunk = {op.invoke_index for op in completed[start : start + size]}
                 candidate = {key: give_up(operations, chunk, self._model) for key, operations in core.items()}
                 count = sum(map(len, candidate.values()))
                 meter = Meter(_CANDIDATE_STEPS + 4 * count, Budget().bytes_max, deadline_s)
                 if self._has_no_order(candidate, meter):
                     core = candidate
-                    del firm[start : start + size]
+                    del completed[start : start + size]
                 steps_left -= count + meter.used
         return core
 
     def _one_process(self, core: Groups, deadline_s: float) -> Groups:
         """Weaken all processes but one, if that one contradicts itself. Such a search is short."""
-        every = [op for operations in core.values() for op in operations]
-        for process in list(dict.fromkeys(op.process for op in every))[: _SHRINK_STEPS // len(every) // 4]:
-            others = {op.invoke_index for op in every if op.process != process}
+        all_operations = [op for operations in core.values() for op in operations]
+        for process in list(dict.fromkeys(op.process for op in all_operations))[
+            : _SHRINK_STEPS // len(all_operations) // 4
+        ]:
+            others = {op.invoke_index for op in all_operations if op.process != process}
             candidate = {key: give_up(operations, others, self._model) for key, operations in core.items()}
             if self._has_no_order(candidate, Meter(_CANDIDATE_STEPS, Budget().bytes_max, deadline_s)):
                 return candidate

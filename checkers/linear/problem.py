@@ -1,24 +1,23 @@
-"""One object's operations as small integers: what the searches work on.
+"""The input of the searches: one object's operations and states, encoded as small integers.
 
-Rules of this module
-    1. A *kind* is a transition: operations with equal f, argument, result and status have one kind, unless
-       the model looks at more, such as their process or times.
-       States and kinds are interned, and ``step`` of the model is asked once for each pair of them.
-    2. What is left out here is left out soundly: `compile_problem` never changes the verdict.
+Terms
+    A *kind* is a class of operations with the same transition: equal f, argument, result and status, and equal
+    process or times if the model reads those. States and kinds are interned, and the model's ``step`` is called once
+    for each pair. An operation is identified by its *index* in `Problem.operations`. An *info* operation is one whose
+    outcome is unknown.
 
-Theory of operation
-    *Pure info operations are dropped.* A read that was never answered has no effect and says nothing.
+Simplifications, none of which changes the verdict
+    *Pure info operations are dropped.* A read without a response has no effect and constrains nothing.
 
-    *Registers: values that nobody asks for are one value.* Call a value asked for if an ok read returned
-    it, a compare-and-set expects it, or it is the initial one. No operation can tell two other values
-    apart, so all of them become one (`_OTHER`). The states shrink, and operations become equal.
+    *Registers: irrelevant values are merged.* A value is relevant if an ok read returned it, a compare-and-set expects
+    it, or it is the initial value. No operation can distinguish two other values, so they all become `_OTHER`. This
+    leaves fewer states and fewer kinds.
 
-    *Registers without refused cas: unobserved info operations are dropped.* Call a value observed if an ok
-    read returned it, an ok cas expects it, or an info cas that expects it writes an observed value. Take a
-    linearization and delete from it every info write and info cas whose new value is not observed: until
-    the next overwrite nobody read that value nor took a cas from it, except deleted ones, so every
-    remaining answer stays what it was. Hence they are never needed. (A refused cas says "the value
-    differs from x", which an unobserved write may well bring about: then they must stay.)
+    *Registers without a failed cas: unobserved info operations are dropped.* A value is observed if an ok read returned
+    it, an ok cas expects it, or an info cas that expects it writes an observed value. Take a linearization, and delete
+    every info write and info cas whose new value is not observed. Until the next overwrite, only deleted operations
+    read or expected that value, so every remaining result is unchanged. Hence such operations are never needed. A
+    failed cas, however, shows that the value differs from x, which an unobserved write may cause; then they must stay.
 """
 
 from __future__ import annotations
@@ -54,21 +53,25 @@ _EFFECTS = {
 #: `Problem.ret` of an operation that never returns.
 NEVER = 1 << 62
 
+#: The result of `Problem.next` for a step that the model rejects.
 ILLEGAL = -1
 
 _OTHER = Words("a value that no operation saw")
 
 
 class Problem:
-    """Operations of one object in the order of their calls.
+    """The operations of one object in the order of their calls, with a memoized transition function.
 
     Attributes:
-        operations: those that matter; the rest of the attributes are parallel to it.
-        call: order numbers of the invocations.
-        ret: order numbers of the completions, `NEVER` for info operations.
-        kind: the kind of each.
-        effect: PURE, OVERWRITE or GENERAL, by kind.
-        initial: number of the initial state.
+        operations: the operations that remain after simplification; `call`, `ret` and `kind` are parallel to it.
+        call: the positions of the invocations in the order of events.
+        ret: the positions of the completions; `NEVER` for info operations.
+        kind: the kind of each operation.
+        sample: for each kind, the index of its first operation.
+        effect: for each kind, `PURE`, `OVERWRITE` or `GENERAL`.
+        states: the model's states that were seen so far, by number.
+        memo: for each kind, the known transitions between state numbers.
+        initial: the number of the initial state.
     """
 
     def __init__(
@@ -86,23 +89,23 @@ class Problem:
         self.kind = [kinds.setdefault(key, len(kinds)) for key in keys]
         self.sample = [0] * len(kinds)
         self.effect = [GENERAL] * len(kinds)
-        for place in range(len(operations) - 1, -1, -1):
-            self.sample[self.kind[place]] = place
-            self.effect[self.kind[place]] = effects[place]
+        for index in range(len(operations) - 1, -1, -1):
+            self.sample[self.kind[index]] = index
+            self.effect[self.kind[index]] = effects[index]
         self.states: list[Hashable] = [initial]
         self._numbers: dict[Hashable, int] = {initial: 0}
         self._step = step
-        #: What each kind does to a register; None where the object is none.
+        #: For a register, the code of each kind; otherwise None.
         self.forms: list[RegisterCode] | None = None
-        #: Of an object that only grows, whether a state can be grown into one that an operation fits; else None.
-        #: Then all operations that are GENERAL here are blind (`checkers.models.effects`).
+        #: For an append-only object, whether appends can extend a state to one that an operation accepts; else None.
+        #: If it is set, all `GENERAL` operations are blind (`checkers.models.effects`).
         self.grows: Callable[[Any, int], bool] | None = None
         self.memo: list[dict[int, int]] = [{} for _ in kinds]
         self._reached: list[dict[int, bool]] = [{} for _ in kinds]
         self.initial = 0
 
     def next(self, kind: int, state: int) -> int:
-        """The state after an operation of that kind, or `ILLEGAL`."""
+        """Return the state after an operation of this kind, or `ILLEGAL`."""
         known = self.memo[kind].get(state)
         if known is not None:
             return known
@@ -113,11 +116,11 @@ class Problem:
 
     @property
     def unseen(self) -> tuple[int, ...]:
-        """Effects of what nobody sees if it goes in just before an overwrite."""
+        """The effects of operations that are unobservable if they come just before an overwrite."""
         return (OVERWRITE,) if self.grows is None else (OVERWRITE, GENERAL)
 
     def reaches(self, kind: int, state: int) -> bool:
-        """False where no operation but an overwrite leads from the state to one that the kind fits."""
+        """Whether the state may lead, without an overwrite, to one that accepts this kind. False is definite."""
         assert self.grows is not None, "asked of objects that only grow"
         known = self._reached[kind].get(state)
         if known is None:
@@ -125,7 +128,7 @@ class Problem:
         return known
 
     def number(self, state: Hashable) -> int:
-        """The number of a state, a new one where it is new."""
+        """Intern a state, and return its number."""
         number = self._numbers.setdefault(state, len(self.states))
         if number == len(self.states):
             self.states.append(state)
@@ -133,7 +136,7 @@ class Problem:
 
 
 def compile_problem(operations: Sequence[Operation], model: Model) -> Problem:
-    """The problem whether the operations (of one object, in the order of calls) are linearizable."""
+    """Encode and simplify the operations of one object, which must be in the order of their calls."""
     kept, effects = _without_pure_infos(operations, model)
     codes = [register_code(model, operation) for operation in kept] if hasattr(model, "register_code") else []
     if codes and None not in codes:
@@ -146,7 +149,7 @@ def compile_problem(operations: Sequence[Operation], model: Model) -> Problem:
 
 
 def compile_exact(operations: Sequence[Operation], model: Model) -> Problem:
-    """The same without the reductions for registers: its states are those of the model, and `grows` is None."""
+    """Like `compile_problem`, but keep the model's own states: no register simplifications, and `grows` is None."""
     return _compile_any(*_without_pure_infos(operations, model), model)
 
 
@@ -166,14 +169,16 @@ def _compile_register(
     operations: Sequence[Operation], codes: Sequence[RegisterCode], effects: Sequence[int], model: Model
 ) -> Problem:
     needed = _needed(codes, [operation.status == "info" for operation in operations])
-    places = [place for place, need in enumerate(needed) if need]
-    asked = {model.initial()}
-    asked.update(codes[place][1] for place in places if codes[place][0] != "write" and len(codes[place]) > 1)
-    merged = [_merge_unasked(codes[place], asked) for place in places]
+    indexes = [index for index, need in enumerate(needed) if need]
+    relevant = {model.initial()}
+    relevant.update(
+        codes[index][1] for index in indexes if codes[index][0] != "write" and len(codes[index]) > 1
+    )
+    merged = [_merge_irrelevant(codes[index], relevant) for index in indexes]
     problem = Problem(
-        [operations[place] for place in places],
+        [operations[index] for index in indexes],
         merged,
-        [effects[place] for place in places],
+        [effects[index] for index in indexes],
         model.initial(),
         lambda state, at: _register_step(state, merged[at]),
     )
@@ -182,7 +187,7 @@ def _compile_register(
 
 
 def _needed(codes: Sequence[RegisterCode], infos: Sequence[bool]) -> list[bool]:
-    """Which operations must stay; see the theory of operation."""
+    """Return, for each operation, False if it is an unobserved info operation that can be dropped."""
     if any(code[0] == "differs" for code in codes):
         return [True] * len(codes)
     observed: set[Hashable] = set()
@@ -201,10 +206,10 @@ def _needed(codes: Sequence[RegisterCode], infos: Sequence[bool]) -> list[bool]:
     return [not info or code[-1] in observed for code, info in zip(codes, infos, strict=True)]
 
 
-def _merge_unasked(code: RegisterCode, asked: set[Hashable]) -> RegisterCode:
-    if code[0] == "write" and code[1] not in asked:
+def _merge_irrelevant(code: RegisterCode, relevant: set[Hashable]) -> RegisterCode:
+    if code[0] == "write" and code[1] not in relevant:
         return ("write", _OTHER)
-    if code[0] == "cas" and code[2] not in asked:
+    if code[0] == "cas" and code[2] not in relevant:
         return ("cas", code[1], _OTHER)
     return code
 
@@ -214,17 +219,21 @@ def _register_step(state: Hashable, code: RegisterCode) -> Hashable:
     if kind == "write":
         return code[1]
     if kind == "cas":
-        return code[2] if state == code[1] else _NO
+        return code[2] if state == code[1] else _REJECTED
     if kind == "differs":
-        return state if state != code[1] else _NO
-    return state if len(code) == 1 or state == code[1] else _NO
+        return state if state != code[1] else _REJECTED
+    return state if len(code) == 1 or state == code[1] else _REJECTED
 
 
-_NO = Inconsistent("see the model")
+_REJECTED = Inconsistent("see the model")
 
 
 def groups_of(history: History, model: Model) -> dict[Hashable, list[Operation]]:
-    """Operations that count for the model, by object, in the order of first calls."""
+    """Group the operations that the model constrains by object, in the order of first calls.
+
+    Raises:
+        HistoryError: an operation does not fit the model.
+    """
     object_of, keep_mismatch = partition_of(model), uses_mismatch(model)
     groups: dict[Hashable, list[Operation]] = {}
     for operation in history.operations:
@@ -238,31 +247,34 @@ def groups_of(history: History, model: Model) -> dict[Hashable, list[Operation]]
 
 
 class Levels:
-    """The problem's returns in order, with what is pending at each.
+    """The returns of a problem in order, with the operations that are pending at each. The j-th return is *level* j.
+
+    Each pending operation holds a *slot*, a bit that is reused after its return.
 
     Attributes:
-        rets: place of the returning operation, by level.
-        pending: places of the operations that have a slot at that level, in the order of their calls.
-        bit: mask of each operation's slot; 0 for info operations.
-        info_kinds: the kinds that info operations have, in the order of first calls.
-        info_places: for each of them the places of its operations, in the order of calls.
+        rets: for each level, the index of the returning operation.
+        pending: for each level, the indexes of the operations that hold a slot, in the order of their calls.
+        bit: for each operation, the mask of its slot; 0 for info operations.
+        info_kinds: the kinds of the info operations, in the order of first calls.
+        info_places: for each of these kinds, the indexes of its info operations, in the order of calls.
+        info_calls: the calls of those operations.
     """
 
     def __init__(self, problem: Problem) -> None:
         self.problem = problem
         ret, call, kind = problem.ret, problem.call, problem.kind
-        places = range(len(problem.operations))
-        self.rets = sorted((place for place in places if ret[place] != NEVER), key=lambda place: ret[place])
+        indexes = range(len(problem.operations))
+        self.rets = sorted((index for index in indexes if ret[index] != NEVER), key=lambda index: ret[index])
         self.bit = [0] * len(problem.operations)
         self.pending: list[tuple[int, ...]] = []
         self._assign_slots()
         by_kind: dict[int, list[int]] = {}
-        for place in places:
-            if ret[place] == NEVER:
-                by_kind.setdefault(kind[place], []).append(place)
+        for index in indexes:
+            if ret[index] == NEVER:
+                by_kind.setdefault(kind[index], []).append(index)
         self.info_kinds = list(by_kind)
         self.info_places = list(by_kind.values())
-        self.info_calls = [[call[place] for place in group] for group in self.info_places]
+        self.info_calls = [[call[index] for index in group] for group in self.info_places]
 
     def _assign_slots(self) -> None:
         ret, call = self.problem.ret, self.problem.call
@@ -286,24 +298,24 @@ class Levels:
             free.append(self.bit[returning].bit_length() - 1)
 
 
-# -- what a search may use --------------------------------------------------------------------------------------
+# -- the budget of a search -------------------------------------------------------------------------------------
 
 #: Estimated bytes that a remembered configuration takes in this implementation.
 CONFIG_BYTES = 320
-_CLOCK_EVERY = 64
+_CLOCK_EVERY = 64  # configurations between two reads of the clock
 
 
 class Exhausted(Exception):
-    """A meter ran out; ``args[0]`` is what: ``configurations``, ``bytes`` or ``seconds``."""
+    """A `Meter` ran out. ``args[0]`` names the limit: ``configurations``, ``bytes`` or ``seconds``."""
 
 
 class Meter:
-    """Counts what a search uses up.
+    """The budget of one search, and the amount that it has used.
 
     Args:
-        configurations: how many configurations may be expanded.
-        bytes_max: how many bytes remembered configurations may take, by estimate.
-        deadline_s: `now_s` at which to stop.
+        configurations: how many configurations (search nodes) may be expanded.
+        bytes_max: the limit on the estimated memory of stored configurations.
+        deadline_s: the `now_s` at which to stop.
     """
 
     def __init__(self, configurations: int, bytes_max: int, deadline_s: float) -> None:
@@ -323,7 +335,7 @@ class Meter:
         self.used += configurations
 
     def spend(self, held: int) -> None:
-        """Takes one configuration, while ``held`` are remembered."""
+        """Count one configuration while `held` are in memory; raise `Exhausted` if a limit is reached."""
         if self.left <= 0:
             raise Exhausted("configurations")
         self.left -= 1

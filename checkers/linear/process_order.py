@@ -1,8 +1,8 @@
 """A search for a legal order of operations that keeps each process's order, with or without real time.
 
-`checkers.linear.search` needs an order that intervals express. Sequential consistency has none, and neither has a
-history with ties (`checkers.history.ties`). Locality is lost too: each key of this history has an order, but the whole
-has not.
+`checkers.linear.search` needs a partial order that intervals can express. That excludes sequential consistency, and
+histories with ties (`checkers.history.ties`). Locality is lost too: in this history each key has a legal order, but
+the two together have none.
 
     p0  |-- write x 1 --|-- read y -> null --|
     p1  |-- write y 1 --|-- read x -> null --|
@@ -35,7 +35,7 @@ from splitbrain.checkers.linear.witness import verify_interleaving
 from splitbrain.checkers.models import Model
 
 _NONE = -1
-#: Trying so many indeterminate operations counts as one step of the search.
+#: Trying this many indeterminate operations counts as one step of the search.
 _INFOS_PER_STEP = 16
 
 
@@ -145,6 +145,7 @@ _Nodes = dict[tuple[_Cut, int], list[int]]
 
 
 def _covers(nodes: _Nodes, node: _Node) -> bool:
+    """Whether one of `nodes` has all the moves of `node`."""
     known = nodes.get(node[:2])
     return known is not None and any(not infos & ~node.infos for infos in known)
 
@@ -186,12 +187,13 @@ class _Object:
         self._rank = [len(hint) + ret for ret in problem.ret]
         self._hinted_infos: dict[int, list[int]] = {}
         self._follow(hint)
-        #: Whether a step that keeps the state is tried first, as a read that the model may not have declared.
+        #: Whether steps that keep the state are tried first: they may be reads that the model did not declare pure.
         self._guesses_reads = not hint and PURE not in problem.effect
         self._values: dict[int, _Value] = {}
         self._index_values()
 
     def _follow(self, hint: Sequence[Operation]) -> None:
+        """Rank the operations by the hint, and attach its indeterminate operations to the next completed one."""
         numbers = {operation.invoke_index: n for n, operation in enumerate(self.problem.operations)}
         infos: list[int] = []
         for rank, operation in enumerate(hint):
@@ -355,7 +357,7 @@ class OrderSearch:
             _Object(operations, model, (hints or {}).get(key, ()), meter, real_time=real_time)
             for key, operations in groups.items()
         ]
-        owned = [(op, owner) for owner, one in enumerate(self._objects) for op in one.problem.operations]
+        owned = [(op, owner) for owner, obj in enumerate(self._objects) for op in obj.problem.operations]
         owned.sort(key=lambda pair: pair[0].call)
         self._order = _Precedence([operation for operation, _ in owned], real_time=real_time)
         self._owners = [owner for _, owner in owned]
@@ -363,7 +365,7 @@ class OrderSearch:
         self._positions: list[list[int]] = [[] for _ in groups]
         for position, owner in enumerate(self._owners):
             self._positions[owner].append(position)
-        self._nodes = [one.start for one in self._objects]
+        self._nodes = [obj.start for obj in self._objects]
 
     def run(self) -> list[tuple[Hashable, Operation]] | None:
         """Return a verified order of the operations, each with its key; None if there is none.
@@ -371,13 +373,13 @@ class OrderSearch:
         Raises:
             Exhausted: the budget is spent.
         """
-        for key, one in zip(self._keys, self._objects, strict=True):
+        for key, obj in zip(self._keys, self._objects, strict=True):
             try:
-                if not one.is_viable(one.start):
+                if not obj.is_viable(obj.start):
                     self.conflict = [key]
                     return None
             finally:
-                self.stuck = None if one.furthest == _NONE else one.problem.operations[one.furthest]
+                self.stuck = None if obj.furthest == _NONE else obj.problem.operations[obj.furthest]
         self.stuck = None
         path = self._interleave() if self._order.start.heads else []
         if path is None:
@@ -399,7 +401,11 @@ class OrderSearch:
                 cut, causes = self._order.after(frame.cut, self._positions[owner][number]), set()
                 path.append(_Frame(owner, number, nodes[owner], cut, causes, self._moves(cut, causes)))
                 nodes[owner] = node
-                known = (one for one in dead.get(cut, ()) if all(nodes[n] == one[n] for n in one))
+                known = (
+                    dead_end
+                    for dead_end in dead.get(cut, ())
+                    if all(nodes[n] == dead_end[n] for n in dead_end)
+                )
                 causes = set(next(known, ()))
                 if not causes:
                     continue
@@ -427,14 +433,14 @@ class OrderSearch:
         tried, stubborn = (owner, known), [owner]
         for owner in stubborn:  # grows while it is iterated
             causes.add(owner)
-            one = self._objects[owner]
-            for move in one.moves(self._nodes[owner]):
-                if (owner, move) == tried or not one.is_viable(move[1]):
+            obj = self._objects[owner]
+            for move in obj.moves(self._nodes[owner]):
+                if (owner, move) == tried or not obj.is_viable(move[1]):
                     continue
                 blocker = self._order.blocker(cut, self._positions[owner][move[0]])
                 if blocker == _NONE:
                     yield owner, move
-                    if one.is_pure(move[0]):
+                    if obj.is_pure(move[0]):
                         return
                 elif self._owners[blocker] not in stubborn:
                     stubborn.append(self._owners[blocker])
@@ -444,11 +450,11 @@ class OrderSearch:
         owner, visited = self._owners[cut.heads[0]], set()
         while owner not in visited:
             visited.add(owner)
-            one, node = self._objects[owner], self._nodes[owner]
-            number = one.known_move(node)
+            obj, node = self._objects[owner], self._nodes[owner]
+            number = obj.known_move(node)
             blocker = self._order.blocker(cut, self._positions[owner][number])
             if blocker == _NONE:
-                after = one.after(node, number)
+                after = obj.after(node, number)
                 assert after is not None, "the move is known to be legal"
                 return owner, (number, after)
             owner = self._owners[blocker]

@@ -1,4 +1,8 @@
-"""Decides registers whose values are written once, by the steps of `checkers.compiled.zones`."""
+"""Decides registers in which each value is written once, in O(n log n), by the zones algorithm of Gibbons and Korach.
+
+This module allocates the columns and calls the kernels in sequence. `checkers.compiled.zones` explains the algorithm
+and its terms: a value's *block* is its write and its reads, and a *zone* is the time span that a block must cover.
+"""
 
 from __future__ import annotations
 
@@ -35,23 +39,23 @@ class Solution(msgspec.Struct):
 
 
 class OrderError(Exception):
-    """An order that does not hold: a bug of splitbrain, never a fault of the history."""
+    """A linearization failed verification. This is a bug in splitbrain, not a violation in the history."""
 
 
 def solve(columns: ObjectColumns) -> Solution:
-    """Check all keys, and verify the order of each that fits.
+    """Check all keys, and verify the linearization of each valid one.
 
     Raises:
-        OrderError: the order does not hold.
+        OrderError: the verification fails.
     """
     return _Solver(columns).run()
 
 
 def verify_order(columns: ObjectColumns, order: Column, status: Column, forms: Column | None = None) -> None:
-    """Verify that the order linearizes each key whose status is `FITS`, with other `forms` if those are given.
+    """Verify that the order linearizes each key whose status is `FITS`. If given, `forms` replaces `columns.f`.
 
     Raises:
-        OrderError: it does not.
+        OrderError: the verification fails.
     """
     c = columns
     state = (c.initial_value[:], full(len(c.keys), -1), full(len(c.f), 0))
@@ -65,6 +69,8 @@ def expect_no_misfit(result: int) -> None:
 
 
 class _Solver:
+    """The columns that the kernels share: `status` and `clash` by key, and `initial`, `writer` and `reads` by value."""
+
     def __init__(self, columns: ObjectColumns) -> None:
         self.c = columns
         keys, values = len(columns.keys), len(columns.value_key)
@@ -74,10 +80,10 @@ class _Solver:
             self.initial[value] = 1
 
     def run(self) -> Solution:
-        found = self._zones()
+        zone_columns = self._zones()
         if FITS not in self.status:
             return Solution(self.status, self.clash)
-        order = self._order_blocks(*found)
+        order = self._order_blocks(*zone_columns)
         mismatches = indexes_of(self.c.f, DIFFERS)
         if mismatches:
             order = self._with_mismatches(order, mismatches)
@@ -85,16 +91,17 @@ class _Solver:
         return Solution(self.status, self.clash, order)
 
     def _zones(self) -> tuple[Column, Column, Column]:
+        """Compute the zones and record clashes. Return the zones' order, their first values, and the cas successors."""
         c, values = self.c, len(self.c.value_key)
         first_ret, last_call, observed = full(values, NEVER), full(values, -1), full(values, 0)
         successor, seen = full(values, -1), full(values, 0)
         zone_f, zone_s, zone_root = full(values, 0), full(values, 0), full(values, 0)
-        known = (c.value_key, self.initial, self.status)
+        inputs = (c.value_key, self.initial, self.status)
         per_value = (self.writer, self.reads, first_ret, last_call, observed)
-        zones.gather(c.f, c.a, c.b, c.call, c.ret, *known, *per_value)
-        zones.chain(c.f, c.a, c.b, c.ret, *known, self.writer, observed, successor, self.clash)
-        found = (successor, seen, zone_f, zone_s, zone_root, self.clash)
-        count = zones.blocks(c.f, c.b, c.call, c.ret, *known, *per_value, *found)
+        zones.gather(c.f, c.a, c.b, c.call, c.ret, *inputs, *per_value)
+        zones.chain(c.f, c.a, c.b, c.ret, *inputs, self.writer, observed, successor, self.clash)
+        outputs = (successor, seen, zone_f, zone_s, zone_root, self.clash)
+        count = zones.blocks(c.f, c.b, c.call, c.ret, *inputs, *per_value, *outputs)
         order = sort_order(smaller_of_each(zone_f, zone_s, count))
         zones.sweep(
             order, zone_f, zone_s, zone_root, c.value_key, self.status, full(len(c.keys), -1), self.clash
@@ -102,16 +109,17 @@ class _Solver:
         return order, zone_root, successor
 
     def _order_blocks(self, order: Column, zone_root: Column, successor: Column) -> Column:
+        """Return the operations block by block, in the order of the zones, without the failed cas operations."""
         c = self.c
         read_start = running_sums(self.reads)
         read_list, out = full(read_start[-1], 0), full(len(c.f), 0)
         zones.index_reads(c.f, c.a, c.ret, read_start[:], read_list)
-        made = (self.writer, successor, read_start, read_list, out)
-        del out[zones.order_blocks(order, zone_root, c.b, c.value_key, self.status, *made) :]
+        buffers = (self.writer, successor, read_start, read_list, out)
+        del out[zones.order_blocks(order, zone_root, c.b, c.value_key, self.status, *buffers) :]
         return out
 
     def _with_mismatches(self, out: Column, refused: Column) -> Column:
-        """Insert each failed cas into the order, and mark the keys in which one finds no place."""
+        """Insert each failed cas into the order, and mark the keys in which one fits nowhere."""
         c, keys = self.c, len(self.c.keys)
         out = take(out, sort_order(take(c.key, out)))
         key_start = group_starts(take(c.key, out), keys)

@@ -1,6 +1,6 @@
 """Checks registers whose responses carry revisions, in nearly linear time: the revisions give the order.
 
-Rules of this module
+Contract
     1. The input is the operations of one key, in which each acknowledged change has an `Op.revision`. Other histories
        give None, and go to the general search.
     2. A positive result has a linearization, which the caller verifies. So a wrong guess, such as which indeterminate
@@ -13,7 +13,7 @@ Theory of operation
     linearization passes through the slots in the order of revisions, and reads within a slot commute. So the *fixed*
     operations, those with a revision, are linearizable iff
         no two acknowledged changes have one revision,
-        reads saw the value of their slot, refused cas did not, and a cas expected the value of the slot before,
+        reads saw the value of their slot, failed cas did not, and a cas expected the value of the previous slot,
         none returned before one of an earlier slot was called, or a read before the change that it saw.
 
     *A slot without a writer* was made by an indeterminate write of the observed value, called before any operation of
@@ -47,7 +47,7 @@ from splitbrain.checkers.models import Model, Register, RegisterCode
 from splitbrain.checkers.models.revisions import RevisionRegister
 from splitbrain.checkers.verdict.words import counted
 
-_SHOWN = 48
+_SHOWN = 48  # the most characters of a value in a message
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,14 +100,10 @@ def tells(operations: Sequence[Operation]) -> bool:
 
 
 def decide(operations: Sequence[Operation], model: Model) -> Found | None:
-    """Whether the operations of one key are linearizable in the order of their revisions.
-
-    Args:
-        operations: all that count for the model.
-        model: a `Register` or a `RevisionRegister`; for another the answer is None.
+    """Decide whether the operations of one key are linearizable in the order of their revisions.
 
     Returns:
-        None where this module cannot tell.
+        None if this module cannot decide, which includes every model but `Register` and `RevisionRegister`.
     """
     if not isinstance(model, Register | RevisionRegister) or not tells(operations):
         return None
@@ -134,27 +130,27 @@ def _call(operation: Operation) -> int:
 
 
 def _text(operation: Operation, code: RegisterCode) -> str:
-    """For example ``write 3 [4..7] of process 2``."""
+    """Describe an operation, for example ``write 3 [4..7] of process 2``."""
     values = " to ".join(show(value, _SHOWN) for value in code[1:])
     end = "" if operation.complete_index is None else operation.complete_index
-    what = "failed cas from" if code[0] == "differs" else operation.f
-    return f"{what} {values} [{operation.invoke_index}..{end}] of process {operation.process}"
+    action = "failed cas from" if code[0] == "differs" else operation.f
+    return f"{action} {values} [{operation.invoke_index}..{end}] of process {operation.process}"
 
 
 class _Check:
-    """One run of `decide`, step by step; each raises `_Clash` or `_UndecidedError`."""
+    """One run of `decide`. Its methods are the phases, and each may raise `_Clash` or `_UndecidedError`."""
 
     def __init__(self, model: Register | RevisionRegister) -> None:
         self.model = model
         #: Whether nothing was guessed, so that a conflict proves a violation.
         self.is_exact = True
-        self.codes: dict[int, RegisterCode] = {}
-        self.writers: dict[int, Operation] = {}
-        self.reads: dict[int, list[Operation]] = {}
+        self.codes: dict[int, RegisterCode] = {}  # by invocation index
+        self.writers: dict[int, Operation] = {}  # by revision
+        self.reads: dict[int, list[Operation]] = {}  # by revision
         self.loose: list[Operation] = []
-        self.infos: dict[Hashable, list[Operation]] = {}
-        self.given: dict[int, int] = {}  # the revisions assigned to indeterminate writes
-        self.spare: Counter[Hashable] = Counter()
+        self.infos: dict[Hashable, list[Operation]] = {}  # indeterminate writes, by the value that they write
+        self.assigned_revisions: dict[int, int] = {}  # the revisions assigned to indeterminate writes
+        self.spare: Counter[Hashable] = Counter()  # the number of unassigned indeterminate writes, by value
         start = model.start
         self.slots = [_Slot(0, start)]
 
@@ -208,7 +204,7 @@ class _Check:
             if revision == first.revision and writer is None:
                 first.reads = reads
                 continue
-            value = self.code(writer)[-1] if writer is not None else self._seen(reads)
+            value = self.code(writer)[-1] if writer is not None else self._observed_value(reads)
             self.slots.append(_Slot(revision, value, writer, reads))
 
     def _find_start(self, first: _Slot) -> None:
@@ -216,11 +212,11 @@ class _Check:
         lowest = min(self.reads)
         if lowest in self.writers or lowest > min(self.writers, default=NEVER):
             return
-        if self._seen(self.reads[lowest]) == first.value:
+        if self._observed_value(self.reads[lowest]) == first.value:
             first.revision = lowest
             self.is_exact = first.value not in self.infos and self.is_exact
 
-    def _seen(self, reads: Sequence[Operation]) -> Hashable:
+    def _observed_value(self, reads: Sequence[Operation]) -> Hashable:
         """Return the value that reads saw at a revision without an acknowledged change."""
         for read in reads:
             code = self.code(read)
@@ -230,14 +226,14 @@ class _Check:
 
     def assign_writers(self) -> None:
         """Assign indeterminate writes to the slots without a writer."""
-        wanted: dict[Hashable, list[int]] = {}
+        slots_by_value: dict[Hashable, list[int]] = {}
         for at, slot in enumerate(self.slots):
             if at and slot.writer is None:
-                wanted.setdefault(slot.value, []).append(at)
-        for value, places in wanted.items():
+                slots_by_value.setdefault(slot.value, []).append(at)
+        for value, indexes in slots_by_value.items():
             infos = sorted(self.infos.get(value, []), key=lambda operation: operation.call)
-            if len(infos) < len(places):
-                read = self.slots[places[len(infos)]].reads[0]
+            if len(infos) < len(indexes):
+                read = self.slots[indexes[len(infos)]].reads[0]
                 times = (
                     f" (only {counted(len(infos), 'write')} of that value had an unknown outcome)"
                     if infos
@@ -248,10 +244,10 @@ class _Check:
                     f"could have stored that value at that revision{times}"
                 )
                 raise _Clash(why, read)
-            self.spare[value] = len(infos) - len(places)
+            self.spare[value] = len(infos) - len(indexes)
             if any(self.code(info)[0] == "cas" for info in infos):
                 self.is_exact = False
-            for at in places:
+            for at in indexes:
                 self._assign(self.slots[at], self.slots[at - 1].value, infos)
 
     def _assign(self, slot: _Slot, before: Hashable, infos: list[Operation]) -> None:
@@ -261,14 +257,14 @@ class _Check:
         if slot.writer is None:
             raise _UndecidedError
         infos.remove(slot.writer)
-        self.given[slot.writer.invoke_index] = slot.revision
+        self.assigned_revisions[slot.writer.invoke_index] = slot.revision
 
     def _first_returns(self) -> list[Operation | None]:
         """For each slot, return the fixed operation that returns first in it or in any later slot."""
         firsts: list[Operation | None] = [None] * (len(self.slots) + 1)
         for at in range(len(self.slots) - 1, -1, -1):
-            here = [*self.slots[at].fixed, *(one for one in [firsts[at + 1]] if one is not None)]
-            firsts[at] = min(here, key=_ret, default=None)
+            candidates = [*self.slots[at].fixed, *(first for first in [firsts[at + 1]] if first is not None)]
+            firsts[at] = min(candidates, key=_ret, default=None)
         return firsts
 
     def check_values(self) -> None:
@@ -284,10 +280,10 @@ class _Check:
                 why = (
                     f"{self.text(slot.writer)} created revision {slot.revision}, but the value before it was "
                 )
-                why += f"{show(before.value, _SHOWN)} ({self._made(before)})"
+                why += f"{show(before.value, _SHOWN)} ({self._describe_origin(before)})"
                 raise _Clash(why, *(op for op in (before.writer, slot.writer) if op is not None))
 
-    def _made(self, slot: _Slot) -> str:
+    def _describe_origin(self, slot: _Slot) -> str:
         return (
             "the initial value"
             if slot.writer is None
@@ -317,9 +313,9 @@ class _Check:
 
     def _backwards(self, operation: Operation, revision: int, later: Operation) -> _Clash:
         first = f"{self.text(operation)} returned revision {revision}"
-        told = self.given.get(later.invoke_index, later.revision)
+        later_revision = self.assigned_revisions.get(later.invoke_index, later.revision)
         return _Clash(
-            f"{first}, but {self.text(later)}, which was called later, has revision {told}",
+            f"{first}, but {self.text(later)}, which was called later, has revision {later_revision}",
             operation,
             later,
         )
@@ -327,7 +323,7 @@ class _Check:
     def place_loose(self) -> tuple[Operation, ...]:
         """Place the loose operations into slots, and return the whole linearization."""
         slots = self.slots
-        places = _Places(slots)
+        slot_index = _SlotIndex(slots)
         latest_calls: list[int] = []
         latest = -1
         for slot in slots:
@@ -336,25 +332,26 @@ class _Check:
             latest = max([latest, *(read.call for read in slot.reads)])
         firsts = self._first_returns()[1:]
         returns = [NEVER if first is None else _ret(first) for first in firsts]
-        put: list[list[Operation]] = [[] for _ in slots]
+        loose_by_slot: list[list[Operation]] = [[] for _ in slots]
         returning: list[tuple[int, int, int]] = []
         floor = 0
         for operation in sorted(self.loose, key=lambda operation: operation.call):
             while returning and returning[0][0] < operation.call:
                 floor = max(floor, heappop(returning)[2])
             start = max(floor, bisect_left(returns, operation.call))
-            at = places.next(self.code(operation), start)
+            at = slot_index.next(self.code(operation), start)
             if at is None or latest_calls[at] > _ret(operation):
                 raise self._no_place(operation, start, at)
             heappush(returning, (_ret(operation), operation.invoke_index, at))
-            put[at].append(operation)
+            loose_by_slot[at].append(operation)
         order: list[Operation] = []
-        for slot, more in zip(slots, put, strict=True):
+        for slot, loose in zip(slots, loose_by_slot, strict=True):
             order += [] if slot.writer is None else [slot.writer]
-            order += sorted([*slot.reads, *more], key=lambda operation: operation.call)
+            order += sorted([*slot.reads, *loose], key=lambda operation: operation.call)
         return tuple(order)
 
     def _no_place(self, operation: Operation, start: int, at: int | None) -> Exception:
+        """Return the exception for a loose operation that fits no slot."""
         if self.spare.total():
             return _UndecidedError()
         after = self.slots[start]
@@ -374,8 +371,8 @@ class _Check:
         return _Clash(why, operation, *upcoming.fixed[:1])
 
 
-class _Places:
-    """Finds the slots whose values fit a loose operation."""
+class _SlotIndex:
+    """An index that finds the slots whose values fit a loose operation."""
 
     def __init__(self, slots: Sequence[_Slot]) -> None:
         self._count = len(slots)
@@ -390,12 +387,12 @@ class _Places:
         self._values = [slot.value for slot in slots]
 
     def next(self, code: RegisterCode, start: int) -> int | None:
-        """The first possible slot from ``start`` on."""
+        """Return the first slot from `start` on whose value fits the code, or None."""
         if start >= self._count or len(code) == 1:
             return start if start < self._count else None
         if code[0] == "differs":
             at = self._other[start] if self._values[start] == code[1] else start
             return at if at < self._count else None
-        there = self._by_value.get(code[1], [])
-        at = bisect_left(there, start)
-        return there[at] if at < len(there) else None
+        matching = self._by_value.get(code[1], [])
+        at = bisect_left(matching, start)
+        return matching[at] if at < len(matching) else None

@@ -1,51 +1,50 @@
-"""The general search: just-in-time linearization with reductions, depth first and level by level.
+"""The general linearizability search: just-in-time linearization with reductions, depth-first and breadth-first.
 
-Rules of this module
-    1. A search is exact: its yes and its no are proofs. It is bounded by a `Meter`; when that runs out it
-       says how far it got.
-    2. Every reduction below has its argument beside it. A new one needs an argument and the oracle's word.
+Invariants
+    1. A search is exact: both verdicts are proofs. If its `Meter` runs out, it reports how far it got.
+    2. Every reduction is justified below. A new one needs a justification, and tests against the oracle.
 
 Theory of operation
-    Returns are taken in order; the j-th is *level* j. A configuration at level j stands for all ways to
-    order operations such that everything that returned before is in: the state, which pending operations
-    are in (``used``), and how many ``info`` operations of each kind are in (``infos``). Pending operations
-    are held in *slots*, the lowest free one each, so a configuration is as large as the concurrency,
-    not as the history. To pass level j the returning operation must be in; only what must be put before
-    it is put (Lowe: just in time). The history is linearizable iff a configuration passes the last level:
-    what is pending then never returned and may be left out.
+    Returns are processed in order; the j-th is *level* j. A configuration (`Config`) at level j stands for orders that
+    contain every operation that returned earlier. It records the state, the pending operations that are linearized,
+    and how many indeterminate (``info``) operations of each kind are linearized. A *kind* is a class of operations that
+    the model cannot tell apart. Each pending operation holds a *slot*, a bit that is reused after its return, so the
+    size of a configuration depends on the concurrency and not on the length of the history.
+
+    To pass a level, its returning operation must be linearized, and only the operations that must precede it are
+    linearized with it (Lowe's just-in-time linearization). The history is linearizable iff a configuration passes the
+    last level: any remaining operation never returned, and may be omitted.
 
     Reductions:
 
-    R1  A pure operation that is possible now goes in at once: it changes nothing for the others.
-    R2  Of pending operations of one kind the one that returns first goes first (swap the two); of ``info``
-        operations of one kind the one called first, so that a count says which are in.
-    R3  When an overwrite goes in, every other pending overwrite could have gone in just before it,
-        unseen. It becomes *optional* (``opt``): it may return as if it were in, or still go in later.
-    R4  A pending operation without effect in the current state could go in here: it becomes optional.
+    R1  A pure operation that is legal now is linearized at once, since it changes nothing for the others.
+    R2  Among pending operations of one kind, the first to return goes first (otherwise swap the two). Among ``info``
+        operations of one kind, the first called goes first, so a count identifies those that are linearized.
+    R3  When an overwrite is linearized, every other pending overwrite could have gone just before it, unobserved. Each
+        becomes *optional*: it may return as if it were linearized, or still be linearized later.
+    R4  A pending operation that has no effect in the current state could be linearized here, so it becomes optional.
         It is then not tried as a move until it returns, so reads cost little even if the model does not declare them.
-        (An overwrite without effect may still be worth putting in, for what it absorbs by R3.)
-    R5  An overwrite goes in only if it is the returning operation or if something pending that is no
-        overwrite is possible right after it; and then such a thing must come next. Otherwise R3 would
-        have it unseen anyway. The same holds for any ``info`` operation, which nobody waits for.
-    R6  Of configurations equal but for ``infos`` only the minimal ones are kept; more generally one is
-        dropped if another one in the same state can do all that it can.
+        (An overwrite without effect may still be worth linearizing, for the overwrites that it absorbs by R3.)
+    R5  An overwrite is linearized only if it is the returning operation, or if a pending non-overwrite is legal right
+        after it; such an operation must then come next. Otherwise R3 already covers it as unobserved. The same holds
+        for every ``info`` operation, since no return forces it.
+    R6  Among configurations that differ only in ``infos``, only the minimal ones are kept. More generally, one is
+        dropped if another in the same state has all of its moves.
 
-    Objects that only grow (`Problem.grows`) have two more, in `Lookahead`, and R3 holds for what is blind as for
-    overwrites:
+    Append-only objects (`Problem.grows`) have two more, in `Lookahead`. For them R3 also covers blind operations.
 
-    R7  A configuration is dropped if something pure that is still to come cannot be reached from its state: not
-        by growing, nor by growing after an overwrite that may come before it returns. It could have passed
-        some levels yet, so that the level of a no may be too low (`checkers.linear.explain` finds the right one).
-    R8  What is blind, or an overwrite, goes in before it returns only if something pure that is still to come
-        is reached from the state after it. Else nobody sees it before the next overwrite, and it could have
-        gone in just before that, or when it returns, whatever is first.
+    R7  A configuration is dropped if a remaining pure operation cannot be satisfied from its state, neither by appends
+        nor by appends after an overwrite that may precede its return. The configuration might have passed some more
+        levels, so the level of a violation may be too low (`checkers.linear.explain` finds the right one).
+    R8  A blind operation or an overwrite is linearized before its return only if the resulting state can lead to a
+        remaining pure operation. Otherwise it is unobserved until the next overwrite, and can go just before that
+        overwrite or at its own return, whichever is first.
 
-    R2 and R3 interact: of two pending operations of one kind, one optional and one not, neither choice
-    dominates unless the kind is an overwrite (where the second becomes optional again by R4), so both
-    are tried.
+    R2 and R3 interact. Of two pending operations of one kind, one optional and one not, neither choice dominates unless
+    the kind is an overwrite (where the second becomes optional again by R4), so both are tried.
 
-    Neither order of search is safe alone: depth first is quick to a yes and slow to a no, level by level
-    the other way round. `search` alternates between them with growing budgets.
+    Depth-first search is quick to find a linearization and slow to refute one, and breadth-first search is the reverse.
+    `search` therefore alternates between them with growing budgets.
 """
 
 from __future__ import annotations
@@ -58,16 +57,19 @@ from typing import NamedTuple
 from splitbrain.checkers.linear.lookahead import Lookahead
 from splitbrain.checkers.linear.problem import OVERWRITE, PURE, Exhausted, Levels, Meter, Problem
 
+#: The least number of configurations in the first turn.
 _FIRST_SHARE = 2_000
-#: The first turn has so many configurations for each operation, so that an easy search need not start over.
+#: The first turn has this many configurations for each operation, so that an easy search need not start over.
 EASY_PER_OPERATION = 16
+#: Larger groups of configurations skip the quadratic comparison in `_undominated`.
 _DOMINANCE_GROUP_MAX = 48
+#: The limits on `Outcome.frontier` and `Outcome.recent`.
 _FRONTIER_MAX = 64
 _RECENT_LEVELS = 256
 
 
 class Trail(NamedTuple):
-    """The operations put in by choice, last first: what `checkers.linear.witness` replays."""
+    """A linked list of the operations that the search chose, latest first. `checkers.linear.witness` replays it."""
 
     before: Trail | None
     level: int
@@ -75,7 +77,15 @@ class Trail(NamedTuple):
 
 
 class Config(NamedTuple):
-    """See the theory of operation; ``trail`` is no part of its identity."""
+    """A configuration: one node of the search.
+
+    Attributes:
+        state: the number of the model's state.
+        used: the slots of the pending operations that are linearized.
+        opt: the slots of the pending operations that are optional (R3, R4); disjoint from `used`.
+        infos: for each of `Levels.info_kinds`, how many of its info operations are linearized.
+        trail: the choices that led here. Comparisons of configurations must ignore it.
+    """
 
     state: int
     used: int
@@ -86,17 +96,17 @@ class Config(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What a search found.
+    """The result of a search.
 
     Attributes:
-        valid: True, False, or None where the meter ran out.
-        level: how many returns were passed by some configuration.
-        configurations: how many were expanded.
-        trail: for a yes, the choices that led there.
+        valid: whether the problem is linearizable; None if the meter ran out.
+        level: the most returns that any configuration passed.
+        configurations: the number of configurations that were expanded.
+        algorithm: the search that gave this result, such as ``wgl-dfs`` or ``jit-bfs``.
+        trail: if valid, the choices that led to the linearization.
         frontier: some configurations at the deepest level.
-        recent: for a no, the states in which the last levels could be reached, by level.
-        cause: for None, what ran out.
-        algorithm: ``wgl-dfs`` or ``jit-bfs``, whichever decided.
+        recent: if invalid, the states in which each of the last levels was reached.
+        cause: if undecided, the limit that was reached.
     """
 
     valid: bool | None
@@ -110,7 +120,7 @@ class Outcome:
 
 
 class Searcher:
-    """Both searches over one problem."""
+    """The depth-first and breadth-first searches of one problem."""
 
     def __init__(self, problem: Problem, meter: Meter) -> None:
         self.problem = problem
@@ -123,23 +133,28 @@ class Searcher:
     # -- one level ---------------------------------------------------------------------------------------
 
     def expand(self, configs: Sequence[Config], level: int) -> list[Config]:
-        """The configurations at the next level that those at this one lead to."""
+        """Return the configurations at the next level that follow from these configurations."""
         bit = self.levels.bit[self.levels.rets[level]]
         passed = _Antichain()
         self._explore(configs, level, bit, passed)
         return passed.configs()
 
     def reachable(self, configs: Sequence[Config], level: int) -> list[Config]:
-        """One for each state that can be reached at a level before its return, in the order they are found."""
+        """Return one configuration for each state that is reachable at this level, in the order of discovery."""
         bit = self.levels.bit[self.levels.rets[level]]
-        found: dict[int, Config] = {}
+        by_state: dict[int, Config] = {}
         for config in self._explore(configs, level, bit, _Antichain()):
-            found.setdefault(config.state, config)
-        return list(found.values())
+            by_state.setdefault(config.state, config)
+        return list(by_state.values())
 
     def _explore(self, configs: Sequence[Config], level: int, bit: int, passed: _Antichain) -> list[Config]:
+        """Return the configurations reachable within the level, and add those that pass it to `passed`.
+
+        `bit` is the slot of the returning operation.
+        """
         returning = self.levels.rets[level]
         seen = _Antichain()
+        # Each item: a configuration, whether it is one of `configs`, and whether it ends in an unobserved overwrite.
         work: list[tuple[Config, bool, bool]] = []
         for config in configs:
             if config.used & bit:
@@ -158,26 +173,26 @@ class Searcher:
             if is_root and config.opt & bit:
                 passed.add(_without(config, bit))
             self.meter.spend(self.held + len(work))
-            for place, after in self._moves(config, level, unseen):
-                if place == returning:
+            for index, after in self._moves(config, level, unseen):
+                if index == returning:
                     passed.add(_without(after, bit))
                     continue
                 settled, observed = self._settle(after, level)
                 if seen.add(settled):
-                    wrote = self.problem.effect[self.problem.kind[place]] == OVERWRITE
+                    wrote = self.problem.effect[self.problem.kind[index]] == OVERWRITE
                     work.append((settled, False, wrote and not observed))
         return [config for config, _, _ in work]
 
     def _settle(self, config: Config, level: int) -> tuple[Config, bool]:
-        """R1 and R4; also whether an operation other than an overwrite went in or became optional."""
+        """Apply R1 and R4. Also return whether a non-overwrite was linearized or became optional."""
         problem, bits = self.problem, self.levels.bit
         state, used, opt = config.state, config.used, config.opt
         observed = False
-        for place in self.levels.pending[level]:
-            bit = bits[place]
+        for index in self.levels.pending[level]:
+            bit = bits[index]
             if used & bit:
                 continue
-            kind = problem.kind[place]
+            kind = problem.kind[index]
             if problem.next(kind, state) != state:
                 continue
             if problem.effect[kind] == PURE:
@@ -191,31 +206,35 @@ class Searcher:
         return Config(state, used, opt & ~used, config.infos, config.trail), observed
 
     def _moves(self, config: Config, level: int, unseen: bool) -> list[tuple[int, Config]]:  # noqa: FBT001
-        """The operations that may go in next (R2, R5), each with the configuration after it."""
+        """Return the operations that may be linearized next (R2, R5), each with the resulting configuration.
+
+        `unseen` means that the last move was an overwrite that nothing has observed, so no overwrite may follow.
+        """
         problem, levels = self.problem, self.levels
         returning = levels.rets[level]
         moves: list[tuple[int, Config]] = []
         candidates, kinds = self._candidates(config, level)
         infos = self._available_infos(config, problem.ret[returning])
+        # The kinds of the operations that could observe an overwrite or an info operation (R5).
         watchers = [problem.kind[p] for p in levels.pending[level] if not config.used & levels.bit[p]]
         watchers = [k for k in watchers if problem.effect[k] != OVERWRITE]
         watchers += [levels.info_kinds[n] for n in infos if problem.effect[levels.info_kinds[n]] != OVERWRITE]
-        for place in candidates:
-            kind = problem.kind[place]
+        for index in candidates:
+            kind = problem.kind[index]
             wrote = problem.effect[kind] == OVERWRITE
             if wrote and unseen:
                 continue
             state = problem.next(kind, config.state)
-            if state < 0 or (state == config.state and not wrote and place != returning):
+            if state < 0 or (state == config.state and not wrote and index != returning):
                 continue
-            bit = levels.bit[place]
+            bit = levels.bit[index]
             opt = self._absorbed(config, level) if wrote else config.opt
-            if wrote and place != returning:
+            if wrote and index != returning:
                 idle = state == config.state and opt & ~bit == config.opt & ~bit
                 if idle or not self._wanted(state, watchers):
                     continue
-            trail = Trail(config.trail, level, place)
-            moves.append((place, Config(state, config.used | bit, opt & ~bit, config.infos, trail)))
+            trail = Trail(config.trail, level, index)
+            moves.append((index, Config(state, config.used | bit, opt & ~bit, config.infos, trail)))
         for number in infos:
             kind = levels.info_kinds[number]
             wrote = problem.effect[kind] == OVERWRITE
@@ -227,34 +246,35 @@ class Searcher:
             if state < 0 or idle or not self._wanted(state, watchers):
                 continue
             counts = config.infos
-            place = levels.info_places[number][counts[number]]
+            index = levels.info_places[number][counts[number]]
             counts = (*counts[:number], counts[number] + 1, *counts[number + 1 :])
-            moves.append((place, Config(state, config.used, opt, counts, Trail(config.trail, level, place))))
+            moves.append((index, Config(state, config.used, opt, counts, Trail(config.trail, level, index))))
         return moves if self.ahead is None else self._worthwhile(self.ahead, moves, level)
 
     def _candidates(self, config: Config, level: int) -> tuple[list[int], set[int]]:
-        """Pending operations by R2, in the order of their calls, and their kinds."""
+        """Return the pending operations that R2 allows next, and their kinds."""
         problem, levels = self.problem, self.levels
         best: dict[tuple[int, bool], int] = {}
-        for place in levels.pending[level]:
-            if config.used & levels.bit[place]:
+        for index in levels.pending[level]:
+            if config.used & levels.bit[index]:
                 continue
-            kind = problem.kind[place]
+            kind = problem.kind[index]
             if problem.effect[kind] == PURE:
                 continue
-            optional = problem.effect[kind] != OVERWRITE and bool(config.opt & levels.bit[place])
+            optional = problem.effect[kind] != OVERWRITE and bool(config.opt & levels.bit[index])
             other = best.get((kind, optional))
-            if other is None or problem.ret[place] < problem.ret[other]:
-                best[kind, optional] = place
+            if other is None or problem.ret[index] < problem.ret[other]:
+                best[kind, optional] = index
         chosen = [
-            place
-            for (kind, optional), place in best.items()
-            # An optional one only if it returns before the best one that is not.
-            if not optional or problem.ret[place] <= problem.ret[best.get((kind, False), place)]
+            index
+            for (kind, optional), index in best.items()
+            # An optional operation is tried only if it returns before the best non-optional one of its kind.
+            if not optional or problem.ret[index] <= problem.ret[best.get((kind, False), index)]
         ]
         return chosen, {kind for kind, _ in best}
 
     def _available_infos(self, config: Config, horizon: int) -> list[int]:
+        """Return the positions in `Levels.info_kinds` whose next unused operation was called before `horizon`."""
         return [
             number
             for number, calls in enumerate(self.levels.info_calls)
@@ -262,33 +282,34 @@ class Searcher:
         ]
 
     def _wanted(self, state: int, watchers: Sequence[int]) -> bool:
+        """R5: whether an operation of one of these kinds is legal in the state."""
         return any(self.problem.next(kind, state) >= 0 for kind in watchers)
 
     def _worthwhile(
         self, ahead: Lookahead, moves: Sequence[tuple[int, Config]], level: int
     ) -> list[tuple[int, Config]]:
-        """Those that R7 and R8 leave."""
+        """Filter the moves by R7 and R8."""
         returning = self.levels.rets[level]
         return [
-            (place, after)
-            for place, after in moves
-            if (place == returning or ahead.seen(after.state, after.used, level))
+            (index, after)
+            for index, after in moves
+            if (index == returning or ahead.seen(after.state, after.used, level))
             and not ahead.hopeless(after.state, after.used, level)
         ]
 
     def _absorbed(self, config: Config, level: int) -> int:
-        """R3: the optional ones once an overwrite goes in."""
+        """R3: return the mask of optional operations after an overwrite is linearized."""
         problem, bits = self.problem, self.levels.bit
         unseen, opt = problem.unseen, config.opt
-        for place in self.levels.pending[level]:
-            if problem.effect[problem.kind[place]] in unseen and not config.used & bits[place]:
-                opt |= bits[place]
+        for index in self.levels.pending[level]:
+            if problem.effect[problem.kind[index]] in unseen and not config.used & bits[index]:
+                opt |= bits[index]
         return opt
 
     # -- the two orders ----------------------------------------------------------------------------------
 
     def bfs(self) -> Outcome:
-        """Level by level; holds one level."""
+        """Search breadth-first, keeping only one level in memory."""
         configs = [self.start]
         level = 0
         recent: deque[tuple[int, tuple[int, ...]]] = deque(maxlen=_RECENT_LEVELS)
@@ -305,7 +326,7 @@ class Searcher:
         return self._outcome(len(self.levels.rets), configs, "jit-bfs", valid=True)
 
     def dfs(self) -> Outcome:
-        """Depth first, most promising first; remembers every configuration that it has been in."""
+        """Search depth-first, trying first the states that the next observer accepts, and remembering every visit."""
         levels = len(self.levels.rets)
         stack: list[list[Config]] = [[self.start]]
         visited: list[_Antichain] = [_Antichain() for _ in range(levels + 1)]
@@ -342,7 +363,7 @@ class Searcher:
         return self._outcome(deepest, frontier, "wgl-dfs", valid=False, recent=recent)
 
     def _next_observers(self) -> list[int]:
-        """By level, the kind of the next returning operation that is no overwrite; -1 for none."""
+        """Return, for each level, the kind of the next returning operation that is not an overwrite, or -1."""
         wanted = [-1] * (len(self.levels.rets) + 1)
         for level in range(len(self.levels.rets) - 1, -1, -1):
             kind = self.problem.kind[self.levels.rets[level]]
@@ -366,16 +387,16 @@ class Searcher:
             algorithm=algorithm,
             trail=configs[0].trail if valid else None,
             frontier=tuple(configs[:_FRONTIER_MAX]),
-            recent={n: tuple(self.problem.states[s] for s in found) for n, found in (recent or {}).items()},
+            recent={n: tuple(self.problem.states[s] for s in states) for n, states in (recent or {}).items()},
             cause=cause,
         )
 
 
 def search(problem: Problem, meter: Meter, orders: Sequence[str] = ("dfs", "bfs")) -> Outcome:
-    """Depth first and level by level in turns, each turn with four times the budget of the last.
+    """Alternate between the search orders, restarting each round with four times the budget.
 
-    Where nothing is sure in the end, the outcome is that of the turn which got farthest, with what ran out in the last
-    one: what the others ran out of were their shares.
+    If no turn decides, return the outcome of the turn that got farthest. Its cause is that of the last turn, because
+    earlier turns only ran out of their shares.
     """
     share = max(_FIRST_SHARE, EASY_PER_OPERATION * len(problem.operations))
     searcher = Searcher(problem, meter)
@@ -401,13 +422,13 @@ def search(problem: Problem, meter: Meter, orders: Sequence[str] = ("dfs", "bfs"
 
 
 class _Antichain:
-    """Configurations without those that another one dominates by R6 with equal masks."""
+    """A set of configurations in which none dominates another with equal state and masks (R6)."""
 
     def __init__(self) -> None:
         self._by_core: dict[tuple[int, int, int], list[Config]] = {}
 
     def add(self, config: Config) -> bool:
-        """Whether it is new; what it dominates is thrown out."""
+        """Add the configuration and evict those that it dominates; return False if it is itself dominated."""
         core = config[:3]
         others = self._by_core.get(core)
         if others is None:
@@ -437,7 +458,7 @@ def _without(config: Config, bit: int) -> Config:
 
 
 def _undominated(configs: list[Config]) -> list[Config]:
-    """R6 across masks: where masks differ only in what the other one holds as optional, the other wins."""
+    """R6 across masks: drop a configuration if another differs only in slots that the other holds as optional."""
     groups: dict[int, list[Config]] = {}
     for config in configs:
         groups.setdefault(config.state, []).append(config)

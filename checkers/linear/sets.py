@@ -43,8 +43,8 @@ def violation(operations: Sequence[Operation]) -> frozenset[Hashable] | None:
 
     The set starts empty.
     """
-    relevant = [one for one in operations if one.f in _UPDATES or one.ret is not None]
-    reads = [() if one.result is None else one.result for one in relevant if one.f == "read"]
+    relevant = [op for op in operations if op.f in _UPDATES or op.ret is not None]
+    reads = [() if op.result is None else op.result for op in relevant if op.f == "read"]
     if any(not isinstance(read, tuple) or len(set(read)) < len(read) for read in reads):
         return None
     parts: dict[Hashable, list[Operation]] = {}
@@ -61,17 +61,19 @@ def violation(operations: Sequence[Operation]) -> frozenset[Hashable] | None:
 
 
 class _Search:
+    """The search of one set, or of one of its elements."""
+
     def __init__(self, operations: Sequence[Operation]) -> None:
         self.operations = operations
         self.bits: dict[Hashable, int] = {}
         #: For each operation, the bits that it reads or writes, and their values.
-        self.masks = [-1 if one.f == "read" else self._bit(one.argument) for one in operations]
+        self.masks = [-1 if op.f == "read" else self._bit(op.argument) for op in operations]
         self.values = list(map(self._value, operations))
-        self.is_update = [one.f in _UPDATES for one in operations]
-        self.returns = [NEVER if one.ret is None else one.ret for one in operations]
+        self.is_update = [op.f in _UPDATES for op in operations]
+        self.returns = [NEVER if op.ret is None else op.ret for op in operations]
         #: By mask and value, the call of each indeterminate update and its bit in `spent`, earliest first.
         self.indeterminate: dict[tuple[int, int], list[tuple[int, int]]] = {}
-        calls = sorted((one.call, n) for n, one in enumerate(operations) if one.ret is None)
+        calls = sorted((op.call, n) for n, op in enumerate(operations) if op.ret is None)
         for number, (call, n) in enumerate(calls):
             self.indeterminate.setdefault((self.masks[n], self.values[n]), []).append((call, 1 << number))
         self.pending = list(self._levels())

@@ -1,7 +1,9 @@
-"""Linearizability of a history with ties (`checkers.history.ties`) that is not linearizable in the order of its lines.
+"""Decides linearizability for a history with ties, after the check in the recorded order of events has not passed.
 
-Intervals that order less than the history does can refute it with the fast algorithms, which also give the best
-counterexamples. `checkers.linear.process_order` decides what they leave open.
+A *tie* is a pair of consecutive operations of one client that share a timestamp (`checkers.history.ties`), so their
+intervals do not express their order. A *relaxation* is a history whose intervals impose only part of the true order.
+If the fast algorithms refute a relaxation, the history is invalid, and they also give the best counterexamples.
+Otherwise the exact search of `checkers.linear.process_order` decides.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from splitbrain.checkers.linear.problem import groups_of
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.verdict import Verdict
 
-#: The steps of the exact search before relaxations are tried: a base, and so many for each event.
+#: The steps of the exact search before relaxations are tried: a base, plus steps for each event.
 _FIRST_STEPS, _STEPS_PER_EVENT = 20_000, 4
 
 
@@ -32,7 +34,7 @@ def decide(
 ) -> Verdict:
     """Return the verdict; `by_intervals` checks a history by the order of its intervals alone."""
     loose = by_intervals(history)
-    if loose.valid != "valid" or loose.algorithm == "dependency graph":  # which has edges for process order
+    if loose.valid != "valid" or loose.algorithm == "dependency graph":  # that graph respects process order
         return loose
     ties = Ties(history)
     if ties.width == 1:

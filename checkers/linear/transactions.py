@@ -1,15 +1,11 @@
-"""Transactions on registers, by their dependencies: for histories in which the search gets lost.
+"""Decides linearizability of multi-register transactions by their dependency graph, when the search is too slow.
 
-Theory of operation
-    A search through the orders of operations knows nothing of what is read later, and transactions on several
-    registers have as many states as there are combinations of values. Where each value is written once, who reads it
-    names the writer, and the graph of these dependencies (`checkers.transactions.rw_register`) has the answer at once:
-    a history of transactions is linearizable iff it is strictly serializable.
+The search cannot exploit later reads, and several registers have as many states as combinations of values. But if each
+value is written once, a read identifies its writer, and the dependency graph (`checkers.transactions.rw_register`)
+decides directly: a history of transactions is linearizable iff it is strictly serializable.
 
-Rules of this module
-    1. The graph takes a read of null for a read of what was there at first, and that for null. Where the model asks for
-       less, only its yes counts.
-    2. Whatever does not fit (values that are written twice, other initial values) is None, for the search.
+The graph assumes that registers start as null, and that a read of null saw that initial value. If the model is more
+lenient, only a valid verdict of the graph counts.
 """
 
 from __future__ import annotations
@@ -20,14 +16,17 @@ from splitbrain.checkers.verdict import Verdict
 
 
 def decide(history: History, model: MultiRegister) -> Verdict | None:
-    """What the dependencies of the transactions say of whether they are linearizable; None where that is nothing."""
+    """Return the verdict of the dependency graph, or None to leave the history to the search.
+
+    The result is None if, for example, a value is written twice or the initial values are not null.
+    """
     if model.start or model.default not in (None, ANYTHING) or history.initial is not None:
         return None
     from splitbrain.checkers.transactions.rw_register import check_rw_register  # noqa: PLC0415  (needs this package)
 
     try:
-        found = check_rw_register(history)
+        verdict = check_rw_register(history)
     except HistoryError:
         return None
-    exact = model.strict_nil and model.default is None
-    return found if found.valid == "valid" or (found.valid == "invalid" and exact) else None
+    is_exact = model.strict_nil and model.default is None
+    return verdict if verdict.valid == "valid" or (verdict.valid == "invalid" and is_exact) else None

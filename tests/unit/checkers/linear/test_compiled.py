@@ -100,7 +100,7 @@ def test_compiled_searches_agree(large_below):
 
 def test_a_hard_history_end_to_end(monkeypatch):
     """What the first pass cannot decide goes to the compiled search; a no is explained, a yes verified."""
-    monkeypatch.setattr(linear.check, "_PLAIN_SHARE", 50)
+    monkeypatch.setattr(linear.check, "_INTERPRETED_STEPS", 50)
     rng = random.Random(7)
     lines = random_operations(rng, 1_500, 12, 0.01, 5, broken=False)
     verdict = check_linearizable(lines, model_by_name("cas-register", 0), algorithm="search")
@@ -115,7 +115,7 @@ def test_a_hard_history_end_to_end(monkeypatch):
 
 def test_budgets_of_the_compiled_search(monkeypatch):
     """Running out is unknown here too, and names what ran out."""
-    monkeypatch.setattr(linear.check, "_PLAIN_SHARE", 50)
+    monkeypatch.setattr(linear.check, "_INTERPRETED_STEPS", 50)
     lines = random_operations(random.Random(7), 1_500, 12, 0.01, 5, broken=False)
     verdict = check_linearizable(lines, model_by_name("cas-register", 0), budget=Budget(configurations=500))
     assert verdict.valid == "unknown"

@@ -103,7 +103,7 @@ def test_a_window_decides_a_long_history_and_is_told(monkeypatch):
         "run",
         lambda *arguments: replace(turn(*arguments), valid=None, cause="configurations"),
     )
-    monkeypatch.setattr("splitbrain.checkers.linear.check._PLAIN_SHARE", 10)
+    monkeypatch.setattr("splitbrain.checkers.linear.check._INTERPRETED_STEPS", 10)
     verdict = check_linearizable(history, model, algorithm="search")
     assert (verdict.valid, verdict.algorithm) == ("invalid", "window")
     assert sum("read -> " in line and ".." in line for line in verdict.evidence) == 4, verdict.evidence

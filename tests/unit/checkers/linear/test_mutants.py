@@ -25,12 +25,12 @@ from tests.mutants import mutant
 
 SEARCH = {
     "R1 forgets that reads went in": ("used |= bit\n                observed = True", "observed = True"),
-    "R2 takes the one that returns last": ("problem.ret[place] < problem.ret[other]", "False"),
+    "R2 takes the one that returns last": ("problem.ret[index] < problem.ret[other]", "False"),
     "R3 makes everything optional": (
-        "if problem.effect[problem.kind[place]] in unseen and not config.used & bits[place]:",
-        "if not config.used & bits[place]:",
+        "if problem.effect[problem.kind[index]] in unseen and not config.used & bits[index]:",
+        "if not config.used & bits[index]:",
     ),
-    "R3 never absorbs": ("opt |= bits[place]\n        return opt", "opt |= 0\n        return opt"),
+    "R3 never absorbs": ("opt |= bits[index]\n        return opt", "opt |= 0\n        return opt"),
     "R4 marks what is impossible": (
         "if problem.next(kind, state) != state:",
         "if problem.next(kind, state) not in (state, -1):",
@@ -64,8 +64,8 @@ PROBLEM = {
         "if False:",
     ),
     "values merged that a cas expects": (
-        'if codes[place][0] != "write" and',
-        'if codes[place][0] == "read" and',
+        'if codes[index][0] != "write" and',
+        'if codes[index][0] == "read" and',
     ),
     "every info operation dropped": ("not info or code[-1] in observed", "not info"),
 }

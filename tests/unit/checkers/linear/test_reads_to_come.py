@@ -80,10 +80,10 @@ def test_it_agrees_with_brute_force():
 @pytest.mark.parametrize(
     ("rule", "broken"),
     [
-        ("_overwritten", lambda *_: False),
+        ("_reachable_by_overwrite", lambda *_: False),
         ("seen", lambda *_: False),
         ("hopeless", lambda self, state, used, level: any(not self._reached(state, p) for p in self.pure)),
-        ("_open", lambda *_: iter(())),
+        ("_pending_reads", lambda *_: iter(())),
     ],
 )
 def test_each_rule_is_needed_as_it_is(monkeypatch, rule, broken):
