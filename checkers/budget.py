@@ -1,8 +1,8 @@
-"""The time and memory that a check may use, and the guard that holds every checker to them.
+"""The time and memory limits of a check, and the guard that enforces them on every checker.
 
-Searches count their own steps and stop in good order, with a message that says how far they got. The guard covers all
-other code: a CPU timer interrupts the check, which then answers ``unknown``. Python handles signals only on the main
-thread, and Windows has no such timer; there only the searches are bounded.
+Searches count their own steps and stop cleanly, with a message that says how far they got. The guard covers all other
+code: a CPU timer interrupts the check, which then returns ``unknown``. Python handles signals only on the main thread,
+and Windows has no such timer; in those cases only the searches are bounded.
 """
 
 from __future__ import annotations
@@ -19,18 +19,18 @@ from dataclasses import dataclass, field, replace
 from types import FrameType
 
 OUT_OF_MEMORY = "the check ran out of memory; free some, raise ulimit -v, or check the history in parts"
-#: The default limit on memory grows by so much for each event of the history.
+#: The default limit on memory grows by this much for each event of the history.
 BYTES_PER_EVENT = 1 << 10
 
-#: Explaining or confirming a violation may take so much longer than the time limit.
+#: Explaining or confirming a violation may exceed the time limit by this much.
 OVERTIME_S = 1.0
 
-#: The guard leaves this margin to a search, whose own message says more.
+#: The guard fires this much after a limit, so that a search can stop first and give its more detailed message.
 _MARGIN_S, _MARGIN_BYTES = 0.2, 8 << 20
 _POLL_S = 0.01
 _TIMERS = (("SIGPROF", "ITIMER_PROF"), ("SIGVTALRM", "ITIMER_VIRTUAL"))
 
-# Bound now: in a simulated world, the attributes of these modules belong to the simulated programs.
+# Bound at import, because the simulator replaces these module attributes for the programs that it runs.
 _set_handler, _handler_of = signal.signal, signal.getsignal
 _set_timer, _timer_of = getattr(signal, "setitimer", None), getattr(signal, "getitimer", None)
 _main_thread, _current_thread = threading.main_thread, threading.current_thread
@@ -38,11 +38,11 @@ _open, _read, _close = os.open, os.read, os.close
 
 
 class _DefaultSeconds(float):
-    """Marks the limit on time that the user did not set."""
+    """A time limit that the user did not set."""
 
 
 class _DefaultBytes(int):
-    """Marks the limit on memory that the user did not set."""
+    """A memory limit that the user did not set."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -87,12 +87,12 @@ class Budget:
 
 
 def now_s() -> float:
-    """Return the CPU time of this process, so that a busy machine makes no valid history unknown."""
+    """Return the CPU time of this process. With wall time, a busy machine could make a valid history unknown."""
     return time.process_time()
 
 
 class OverBudget(BaseException):
-    """Raised by `guarded` wherever the check is; no ``except Exception`` catches it. The message is for the verdict."""
+    """The interruption that `guarded` raises. It bypasses ``except Exception``; its message goes into the verdict."""
 
 
 def overtime(budget: Budget, patience_s: float = 0.0) -> AbstractContextManager[None]:
@@ -102,10 +102,16 @@ def overtime(budget: Budget, patience_s: float = 0.0) -> AbstractContextManager[
 
 @contextmanager
 def guarded(budget: Budget, events: int | None, patience_s: float = 0.0) -> Iterator[None]:
-    """Interrupt the block when it exceeds the budget of a history of so many events; None while it is being read.
+    """Interrupt the block when it exceeds the budget.
+
+    Args:
+        budget: the limits.
+        events: the length of the history, which raises the default memory limit. None while the history is being read,
+            when default limits do not apply.
+        patience_s: extra time beyond the limit.
 
     Raises:
-        OverBudget: it did, in time by more than `patience_s`.
+        OverBudget: a limit was exceeded.
     """
     deadline_s = now_s() + max(0.0, budget.seconds_left()) + _MARGIN_S + patience_s
     if events is None and isinstance(budget.seconds, _DefaultSeconds):

@@ -1,4 +1,8 @@
-"""Checks a history of etcd against its guarantees: linearizability in the order of revisions, and those of watches."""
+"""Checks a history from etcd's robustness tests: linearizability in revision order, and the guarantees of watches.
+
+The cheap checks come first: each watch by itself (`watches`), and revisions against real time (`timing`). Then `replay`
+compares every response and watch event with a model of the store.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.words import counted
 
 _VIOLATIONS_SHOWN = 4
-#: The attempts of the second search, which only chooses the violation to report.
+#: The attempt limit of the second search, which ignores watches and only chooses the violation to report.
 _BLAME_ATTEMPTS = 50_000
 
 
@@ -28,40 +32,42 @@ def check_etcd(history: History, *, seconds: float = math.inf) -> Verdict:
     """Check the operations and the watches of a report; the search may take `seconds` of CPU time.
 
     Raises:
-        HistoryError: the history is not one of etcd.
+        HistoryError: the history does not come from an etcd report.
     """
     operations, watches = operations_of(history)
     verdict = Verdict(valid="valid", checker=CHECKER, operations=len(operations) + len(watches))
-    of_streams = {watch: violation for watch in watches if (violation := stream_violation(watch))}
+    stream_violations = {watch: violation for watch in watches if (violation := stream_violation(watch))}
     violations = list(timing_violations(operations))
     violations += [
         Violation(
             "wrong revision",
-            f"operation {one.call.span} changed a key but reported the initial revision",
-            (one,),
+            f"operation {op.call.span} changed a key but reported the initial revision",
+            (op,),
         )
-        for one in operations
-        if one.revision == FIRST_REVISION and one.changed_keys()
+        for op in operations
+        if op.revision == FIRST_REVISION and op.changed_keys()
     ]
     if not violations:
         try:
-            violations = _replay(operations, [one for one in watches if one not in of_streams], seconds)
+            violations = _replay(
+                operations, [watch for watch in watches if watch not in stream_violations], seconds
+            )
         except BudgetError as error:
             cause = (
                 f"the search for the indeterminate operations that took effect reached its limit at {error}; give "
                 "more --seconds, or record a watch of all keys, whose events identify them"
             )
             verdict = replace(verdict, valid="unknown", cause=cause)
-    violations += of_streams.values()
+    violations += stream_violations.values()
     if violations:
         return _invalid(verdict, violations, history)
-    if not any(one.revision for one in operations):
+    if not any(op.revision for op in operations):
         return replace(verdict, valid="unknown", cause="no operation succeeded: there is nothing to check")
     return replace(verdict, notes=_notes(operations, watches)) if verdict.valid == "valid" else verdict
 
 
 def _replay(operations: Sequence[Operation], watches: Sequence[Watch], seconds: float) -> list[Violation]:
-    """Search for an order that explains everything. If there is none, blame the watches only if they are needed."""
+    """Search for an order that explains everything. If there is none, prefer a violation that involves no watch."""
     observations, deliveries = Observations(operations), Deliveries(watches)
     deadline_s = now_s() + seconds
     violation = Replay(observations, deliveries, checks_watches=True, deadline_s=deadline_s).run()
@@ -77,24 +83,24 @@ def _replay(operations: Sequence[Operation], watches: Sequence[Watch], seconds: 
 
 
 def _invalid(verdict: Verdict, violations: Sequence[Violation], history: History) -> Verdict:
-    shown = sorted(violations, key=lambda one: one.at)[:_VIOLATIONS_SHOWN]
+    shown = sorted(violations, key=lambda violation: violation.at)[:_VIOLATIONS_SHOWN]
     more = len(violations) - len(shown)
     return replace(
         verdict,
         valid="invalid",
         cause=None,
         evidence=(
-            *(line for one in shown for line in one.lines(history)),
+            *(line for violation in shown for line in violation.lines(history)),
             *([f"and {counted(more, 'more violation')}"] if more else []),
         ),
-        at=tuple(sorted({one.at for one in violations})),
-        anomalies=dict(sorted(Counter(one.name for one in violations).items())),
+        at=tuple(sorted({violation.at for violation in violations})),
+        anomalies=dict(sorted(Counter(violation.name for violation in violations).items())),
         figure=shown[0].figure(),
     )
 
 
 def _notes(operations: Sequence[Operation], watches: Sequence[Watch]) -> tuple[str, ...]:
-    indeterminate = sum(one.call.status == "info" for one in operations)
+    indeterminate = sum(op.call.status == "info" for op in operations)
     events = sum(1 for watch in watches for _ in watch.events())
     notes = [
         (

@@ -13,7 +13,7 @@ from splitbrain.checkers.etcd.timing import RunningMaximum, proven_revision, ret
 
 
 class Sighting(NamedTuple):
-    """`reader` saw that `key` was last changed at `mod_revision` when the store was at `revision`."""
+    """Evidence from `reader` that, at the store's `revision`, `key` had last been changed at `mod_revision`."""
 
     key: str
     content: Content | None  # None if the value was not returned
@@ -43,29 +43,30 @@ class Observations:
         self.indeterminate_grants: list[Operation] = []
         self.written: dict[int, dict[tuple[str, Content | None], Sighting]] = {}
         self.last = max([FIRST_REVISION, *map(proven_revision, operations)])
-        self._acknowledged: dict[str, list[int]] = {}
-        self._leased: set[str] = set()
+        self._acknowledged: dict[str, list[int]] = {}  # by key, the revisions of its acknowledged changes
+        self._leased: set[str] = set()  # keys that may have been attached to a lease
         for operation in operations:
             self._add(operation)
         for revisions in self._acknowledged.values():
             revisions.sort()
         # Negated, so that the maximum before a position is the earliest return at that revision or a later one.
         self._returns = RunningMaximum(
-            (-proven_revision(one), -returned_at(one), one) for one in operations if proven_revision(one)
+            (-proven_revision(op), -returned_at(op), op) for op in operations if proven_revision(op)
         )
+        # For each key and modification revision, the sighting that shows the key unchanged for longest.
         longest: dict[str, dict[int, Sighting]] = {}
-        for sighting in (sighting for one in operations for sighting in _sightings(one)):
+        for sighting in (sighting for op in operations for sighting in _sightings(op)):
             key, content, mod_revision, revision, _ = sighting
             self.written.setdefault(mod_revision, {}).setdefault((key, content), sighting)
-            of_key = longest.setdefault(key, {})
-            if mod_revision not in of_key or of_key[mod_revision].revision < revision:
-                of_key[mod_revision] = sighting
+            by_mod_revision = longest.setdefault(key, {})
+            if mod_revision not in by_mod_revision or by_mod_revision[mod_revision].revision < revision:
+                by_mod_revision[mod_revision] = sighting
         self._unchanged = {
             key: (
-                sorted(of_key),
-                list(accumulate((of_key[one] for one in sorted(of_key)), _later)),
+                sorted(by_mod_revision),
+                list(accumulate((by_mod_revision[start] for start in sorted(by_mod_revision)), _later)),
             )
-            for key, of_key in longest.items()
+            for key, by_mod_revision in longest.items()
         }
 
     def _add(self, operation: Operation) -> None:
@@ -92,7 +93,7 @@ class Observations:
         return self._returns.before(1 - revision)[1]
 
     def denial(self, key: str, revision: int) -> Sighting | None:
-        """Return a sighting by which the key did not change at that revision."""
+        """Return a sighting that proves that the key did not change at this revision, or None."""
         starts, sightings = self._unchanged.get(key, ((), ()))
         count = bisect_left(starts, revision)
         return sightings[count - 1] if count and sightings[count - 1].revision >= revision else None

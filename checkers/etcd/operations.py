@@ -28,7 +28,7 @@ from splitbrain.checkers.history.calls import Call, calls_of
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.verdict.words import counted
 
-_PAIRS_SHOWN = 2
+_PAIRS_SHOWN = 2  # a result with more keys is described by their number
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -41,9 +41,9 @@ class Operation:
 
     @property
     def revision(self) -> int:
-        """The store's revision in the response; 0 if there is none, or if etcd does not make it linearizable."""
-        has_one = self.call.status == "ok" and self.request.type not in {"compact", "defragment"}
-        return self.response.revision if has_one else 0
+        """The store's revision in the response; 0 if there is none, or if it is not linearizable for this request."""
+        has_revision = self.call.status == "ok" and self.request.type not in {"compact", "defragment"}
+        return self.response.revision if has_revision else 0
 
     def steps(self) -> Iterator[tuple[Command, Result]]:
         """Yield each command that an acknowledged transaction ran, with its result."""
@@ -70,7 +70,8 @@ class Operation:
             return _range_text(request.range)
         if request.txn:
             then, otherwise = (
-                ", ".join(map(_command_text, request.txn.branch(is_failure=one))) for one in (False, True)
+                ", ".join(map(_command_text, request.txn.branch(is_failure=is_failure)))
+                for is_failure in (False, True)
             )
             conditions = " and ".join(map(_condition_text, request.txn.conditions or ()))
             if not conditions:

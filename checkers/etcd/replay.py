@@ -39,7 +39,7 @@ from splitbrain.checkers.etcd.violations import Precedence, Violation
 from splitbrain.checkers.etcd.watches import Deliveries, agrees, effect_text, entry_text, pair_text
 from splitbrain.checkers.verdict.words import counted
 
-#: Operations that one replay tries in gaps before its result is unknown.
+#: How many candidates for gaps one replay may try before its result is unknown.
 ATTEMPTS_MAX = 2_000_000
 
 
@@ -60,8 +60,8 @@ class Replay:
     """One search for an order that explains the history.
 
     Args:
-        observations: of the operations.
-        deliveries: of the watches. They always guide the search.
+        observations: the index of the operations.
+        deliveries: the index of the watch events. It guides the search even if watches are not checked.
         checks_watches: whether the order must explain the watches too.
         deadline_s: the value of `now_s` at which the search gives up.
     """
@@ -69,7 +69,7 @@ class Replay:
     def __init__(
         self, observations: Observations, deliveries: Deliveries, *, checks_watches: bool, deadline_s: float
     ) -> None:
-        self._seen, self._deliveries, self._checks_watches = observations, deliveries, checks_watches
+        self._observations, self._deliveries, self._checks_watches = observations, deliveries, checks_watches
         self._deadline_s = deadline_s
         self._last = max(observations.last, deliveries.last[0] if checks_watches and deliveries.last else 0)
         self._store = Store()
@@ -78,6 +78,7 @@ class Replay:
         self._order: list[tuple[Operation, list[Change]]] = []
         self._used: set[Operation] = set()
         self._attempts_left = 0
+        #: The violation to report, ranked by its revision and then by how far the checks at that revision got.
         self._deepest: tuple[tuple[int, int], Violation] | None = None
 
     @property
@@ -91,11 +92,11 @@ class Replay:
             BudgetError: the search is undecided.
         """
         self._attempts_left = attempts_max
-        if violation := self._observe():
+        if violation := self._check_observers():
             return violation
         while self._revision < self._last:
             revision = self._revision + 1
-            if writer := self._seen.writers.get(revision):
+            if writer := self._observations.writers.get(revision):
                 violation = self._advance(writer)
                 if violation is None:
                     continue
@@ -142,41 +143,43 @@ class Replay:
 
     def _deadline(self, revision: int) -> float:
         """Return the position in real time before which the creator of that revision was invoked."""
-        prover = self._seen.first_to_prove(revision)
+        prover = self._observations.first_to_prove(revision)
         return returned_at(prover) if prover else math.inf
 
     def _candidates(self, revision: int) -> Iterator[Operation]:
         """Yield the operations that may have created a revision, the likeliest first."""
-        seen, deadline = self._seen, self._deadline(revision)
-        required = [key for key, _ in seen.written.get(revision, ())]
+        observations, deadline = self._observations, self._deadline(revision)
+        required = [key for key, _ in observations.written.get(revision, ())]
         effects = self._deliveries.effects(revision)
         if self._checks_watches:
             required += [key for key, content in effects if content is not None]
         if not required:
-            observers = seen.observers.get(revision, ())
-            yield from (one for one in observers if one.request.lease_revoke and one.call.call < deadline)
-        pool = seen.indeterminate_by_key.get(required[0], []) if required else seen.indeterminate
-        count = bisect_left(pool, deadline, key=lambda one: one.call.call)
+            observers = observations.observers.get(revision, ())
+            yield from (op for op in observers if op.request.lease_revoke and op.call.call < deadline)
+        pool = (
+            observations.indeterminate_by_key.get(required[0], []) if required else observations.indeterminate
+        )
+        count = bisect_left(pool, deadline, key=lambda op: op.call.call)
         latest_first = (pool[index] for index in reversed(range(count)))
         if effects and not self._checks_watches:
-            yield from sorted(latest_first, key=lambda one: effects.keys().isdisjoint(_possible_effects(one)))
+            yield from sorted(latest_first, key=lambda op: effects.keys().isdisjoint(_possible_effects(op)))
         else:
             yield from latest_first
 
     def _unexplained(self, revision: int) -> Violation:
         """Describe a revision that nothing can have created."""
         witness: Operation | Watch | None
-        what = f"shows that the store reached revision {revision}"
-        if sighting := next(iter(self._seen.written.get(revision, {}).values()), None):
-            witness, what = sighting.reader, _sighting_text(sighting)
+        claim = f"shows that the store reached revision {revision}"
+        if sighting := next(iter(self._observations.written.get(revision, {}).values()), None):
+            witness, claim = sighting.reader, _sighting_text(sighting)
         elif self._checks_watches and (effects := self._deliveries.effects(revision)):
             effect, witness = next(iter(effects.items()))
-            what = f"received {effect_text(effect)} at revision {revision}"
+            claim = f"received {effect_text(effect)} at revision {revision}"
         else:
-            witness = self._seen.first_to_prove(revision)
+            witness = self._observations.first_to_prove(revision)
             witness = witness or (self._deliveries.last[1] if self._deliveries.last else None)
         assert witness is not None, "only revisions that something proves are replayed"
-        sentence = f"operation {witness.call.span} {what}, but no operation can have created that revision"
+        sentence = f"operation {witness.call.span} {claim}, but no operation can have created that revision"
         return Violation("unexplained revision", sentence, (witness,))
 
     def _advance(self, writer: Operation) -> Violation | None:
@@ -186,22 +189,27 @@ class Replay:
         if writer.request.lease_revoke:
             store.revoke(writer.request.lease_revoke.id)
         elif writer.call.status == "ok":
-            if violation := self._transaction(writer, revision):
+            if violation := self._check_transaction(writer, revision):
                 return violation
         elif writer.request.txn:
-            self._indeterminate(writer.request.txn, revision)
+            self._apply_indeterminate(writer.request.txn, revision)
         changes = store.changes_since(mark)
-        if revision not in self._seen.writers and (violation := self._misfit(writer, revision, changes)):
+        if revision not in self._observations.writers and (
+            violation := self._reject_candidate(writer, revision, changes)
+        ):
             return violation
         self._order.append((writer, changes))
         self._used.add(writer)
         watched = self._deliveries.violation(revision, writer, changes) if self._checks_watches else None
-        return self._observe() or watched
+        return self._check_observers() or watched
 
-    def _indeterminate(self, txn: Txn, revision: int) -> None:
+    def _apply_indeterminate(self, txn: Txn, revision: int) -> None:
+        """Apply a transaction that has no response. It has no effect if it names a lease that does not exist."""
         store = self._store
         commands = txn.branch(is_failure=not all(map(store.holds, txn.conditions or ())))
-        if any(one.type == PUT and one.put.lease and one.put.lease not in store.leases for one in commands):
+        if any(
+            step.type == PUT and step.put.lease and step.put.lease not in store.leases for step in commands
+        ):
             return
         for command in commands:
             if command.type == PUT:
@@ -209,20 +217,24 @@ class Replay:
             elif command.type == DELETE:
                 store.delete(command.delete.key)
 
-    def _misfit(self, writer: Operation, revision: int, changes: Sequence[Change]) -> Violation | None:
-        """Reject a candidate for a gap early, by what later operations saw."""
+    def _reject_candidate(
+        self, writer: Operation, revision: int, changes: Sequence[Change]
+    ) -> Violation | None:
+        """Reject a candidate for a gap early, if its changes contradict what reads or watches observed."""
         effects = {(change.key, change.after.content if change.after else None) for change in changes}
         puts = {(change.key, None) for change in changes if change.after}
-        sightings = self._seen.written.get(revision, {})
+        sightings = self._observations.written.get(revision, {})
         delivered = self._deliveries.effects(revision)
-        fits_sightings = all(one in (puts if one[1] is None else effects) for one in sightings)
+        fits_sightings = all(item in (puts if item[1] is None else effects) for item in sightings)
         fits_watches = not (self._checks_watches and delivered and effects.isdisjoint(delivered))
         if not (changes and fits_sightings and fits_watches):
             return _NOT_A_CANDIDATE
-        denial = next(filter(None, (self._seen.denial(change.key, revision) for change in changes)), None)
+        denial = next(
+            filter(None, (self._observations.denial(change.key, revision) for change in changes)), None
+        )
         if denial is None:
             return None
-        witnesses: list[Operation | Watch] = [one.reader for one in sightings.values()]
+        witnesses: list[Operation | Watch] = [item.reader for item in sightings.values()]
         witnesses += [watch for effect, watch in delivered.items() if effect in effects]
         if not witnesses:
             return _NOT_A_CANDIDATE
@@ -235,20 +247,20 @@ class Replay:
         shown = Precedence(writer, witnesses[0], "saw")
         return Violation("stale read", sentence, involved, (*_missed(writer, denial.reader), shown))
 
-    def _observe(self) -> Violation | None:
+    def _check_observers(self) -> Violation | None:
         """Check the operations that see the current revision without changing it, and apply their leases."""
         store, revision = self._store, self._revision
-        observers = self._seen.observers.get(revision, ())
-        for one in observers:
+        observers = self._observations.observers.get(revision, ())
+        for op in observers:
             violation = None
-            if one.request.range and one.response.range:
-                violation = self._read(one, one.request.range, one.response.range)
-            elif one.request.txn:
-                violation = self._transaction(one, revision)
-            elif one.request.lease_revoke:
-                for key in store.attached(one.request.lease_revoke.id):
-                    what = f"revoked lease {one.request.lease_revoke.id} without deleting its key {key}"
-                    return replace(self._wrong(one, "lease", key, what), is_certain=False)
+            if op.request.range and op.response.range:
+                violation = self._check_read(op, op.request.range, op.response.range)
+            elif op.request.txn:
+                violation = self._check_transaction(op, revision)
+            elif op.request.lease_revoke:
+                for key in store.attached(op.request.lease_revoke.id):
+                    claim = f"revoked lease {op.request.lease_revoke.id} without deleting its key {key}"
+                    return replace(self._contradiction(op, "lease", key, claim), is_certain=False)
             if violation:
                 return violation
         self._apply_leases(observers)
@@ -256,27 +268,27 @@ class Replay:
 
     def _apply_leases(self, observers: Sequence[Operation]) -> None:
         """Apply the grants and revocations of the current revision, in the order of their invocations."""
-        grants = self._seen.indeterminate_grants
+        grants = self._observations.indeterminate_grants
         if grants:
             previous = self._deadline(self._revision) if self._order else -1
             low, high = (
-                bisect_left(grants, bound, key=lambda one: one.call.call)
+                bisect_left(grants, bound, key=lambda op: op.call.call)
                 for bound in (previous, self._deadline(self._revision + 1))
             )
             grants = grants[low:high]
-        steps = [(one.call.call, one) for one in (*grants, *observers) if not one.request.range]
-        for _, one in sorted(steps, key=lambda step: step[0]):
-            if one.request.lease_grant:
-                self._store.grant(one.request.lease_grant.id)
-            elif one.request.lease_revoke:
-                self._store.revoke(one.request.lease_revoke.id)
+        steps = [(op.call.call, op) for op in (*grants, *observers) if not op.request.range]
+        for _, op in sorted(steps, key=lambda step: step[0]):
+            if op.request.lease_grant:
+                self._store.grant(op.request.lease_grant.id)
+            elif op.request.lease_revoke:
+                self._store.revoke(op.request.lease_revoke.id)
 
-    def _transaction(self, operation: Operation, revision: int) -> Violation | None:
+    def _check_transaction(self, operation: Operation, revision: int) -> Violation | None:
         """Run an acknowledged transaction, and compare each part of its response."""
         txn, outcome = operation.request.txn, operation.response.txn
         assert txn is not None, "the caller looked"
         assert outcome is not None, "the reader rejects a response without an outcome"
-        if violation := self._conditions(operation, txn.conditions or (), has_failed=outcome.failure):
+        if violation := self._check_conditions(operation, txn.conditions or (), has_failed=outcome.failure):
             return violation
         commands = txn.branch(is_failure=outcome.failure)
         if len(commands) != len(outcome.results or ()):
@@ -286,14 +298,14 @@ class Replay:
             )
             return Violation("wrong result", sentence, (operation,), is_certain=True)
         for command, result in operation.steps():
-            if violation := self._command(operation, command, result, revision):
+            if violation := self._check_command(operation, command, result, revision):
                 return violation
         return None
 
-    def _conditions(
+    def _check_conditions(
         self, operation: Operation, conditions: Sequence[Condition], *, has_failed: bool
     ) -> Violation | None:
-        broken = [one for one in conditions if not self._store.holds(one)]
+        broken = [condition for condition in conditions if not self._store.holds(condition)]
         if bool(broken) == has_failed:
             return None
         if has_failed and len(conditions) != 1:
@@ -303,15 +315,19 @@ class Replay:
                 (operation,),
             )
         condition = (broken or conditions)[0]
-        what = f"found its condition on {condition.key} {'false' if has_failed else 'true'}"
-        violation = self._wrong(operation, "wrong condition", condition.key, what)
-        return self._of_version(violation, condition.key) if condition.expected_version > 0 else violation
+        claim = f"found its condition on {condition.key} {'false' if has_failed else 'true'}"
+        violation = self._contradiction(operation, "wrong condition", condition.key, claim)
+        return (
+            self._with_version_certainty(violation, condition.key)
+            if condition.expected_version > 0
+            else violation
+        )
 
-    def _of_version(self, violation: Violation, key: str) -> Violation:
-        """A version counts the earlier writes of its key, so it may depend on any earlier choice."""
-        return replace(violation, is_certain=self._seen.is_determinate(key))
+    def _with_version_certainty(self, violation: Violation, key: str) -> Violation:
+        """Set whether a wrong version is certain: it counts all earlier writes, so it may depend on any choice."""
+        return replace(violation, is_certain=self._observations.is_determinate(key))
 
-    def _command(
+    def _check_command(
         self, operation: Operation, command: Command, result: Result, revision: int
     ) -> Violation | None:
         store = self._store
@@ -326,7 +342,7 @@ class Replay:
         elif command.type == DELETE:
             key = command.delete.key
             if result.deleted != (key in store.entries):
-                return self._wrong(
+                return self._contradiction(
                     operation,
                     "wrong result",
                     key,
@@ -334,10 +350,10 @@ class Replay:
                 )
             store.delete(key)
         else:
-            return self._read(operation, command.range, result)
+            return self._check_read(operation, command.range, result)
         return None
 
-    def _read(self, operation: Operation, read: Range, result: Result) -> Violation | None:
+    def _check_read(self, operation: Operation, read: Range, result: Result) -> Violation | None:
         keys, count = self._store.read(read)
         entries, pairs = self._store.entries, result.kvs or []
         for pair in pairs:
@@ -346,7 +362,7 @@ class Replay:
         returned = {pair.key for pair in pairs}  # a report does not record the sort order that was requested
         for key in keys:
             if key not in returned:
-                return self._wrong(operation, "missing key", key, f"did not return key {key}")
+                return self._contradiction(operation, "missing key", key, f"did not return key {key}")
         if len(pairs) != len(keys):
             sentence = (
                 f"operation {operation.call.span} returned a key twice, or a key beyond its range or limit"
@@ -364,12 +380,14 @@ class Replay:
         entry = self._store.entries.get(pair.key)
         last = self._last_change(pair.key)
         is_stale = last is not None and 0 < pair.mod_revision < last[0]
-        what = f"read key {pair.key} as {pair_text(pair)}"
-        violation = self._wrong(operation, "stale read" if is_stale else "wrong value", pair.key, what)
-        if 0 < pair.mod_revision < self._seen.last_acknowledged(pair.key, self._revision):
+        claim = f"read key {pair.key} as {pair_text(pair)}"
+        violation = self._contradiction(
+            operation, "stale read" if is_stale else "wrong value", pair.key, claim
+        )
+        if 0 < pair.mod_revision < self._observations.last_acknowledged(pair.key, self._revision):
             return replace(violation, is_certain=True)
         has_other_version = entry is not None and pair.version not in {0, entry.version}
-        return self._of_version(violation, pair.key) if has_other_version else violation
+        return self._with_version_certainty(violation, pair.key) if has_other_version else violation
 
     def _last_change(self, key: str) -> tuple[int, Operation] | None:
         """Return the last revision so far that changed the key, and its creator."""
@@ -381,19 +399,19 @@ class Replay:
                 return revision, writer
         return None
 
-    def _wrong(self, operation: Operation, name: str, key: str, what: str) -> Violation:
+    def _contradiction(self, operation: Operation, name: str, key: str, claim: str) -> Violation:
         """Describe an operation that contradicts the state of a key."""
         revision, last = self._revision, self._last_change(key)
         entry = self._store.entries.get(key)
         state = f"at revision {revision} that key {'was' if entry is None else 'had the value'} {entry_text(entry)}"
         cause = f"; it was last changed by operation {last[1].call.span}" if last else ""
         latest_gap = self._gaps[-1].revision if self._gaps else FIRST_REVISION
-        is_certain = self._seen.is_determinate(key) or latest_gap <= self._seen.last_acknowledged(
-            key, revision
-        )
+        is_certain = self._observations.is_determinate(
+            key
+        ) or latest_gap <= self._observations.last_acknowledged(key, revision)
         return Violation(
             name,
-            f"operation {operation.call.span} {what}, but {state}{cause}",
+            f"operation {operation.call.span} {claim}, but {state}{cause}",
             (last[1] if last else None, operation),
             _missed(last[1], operation) if last and last[1] is not operation else (),
             # With a limit, whether a key is returned also depends on the keys before it.
@@ -401,6 +419,7 @@ class Replay:
         )
 
 
+#: Rejects a candidate for a gap without a violation that is worth reporting.
 _NOT_A_CANDIDATE = Violation("", "", ())
 
 
@@ -410,6 +429,7 @@ def _has_limit(operation: Operation) -> bool:
 
 
 def _missed(writer: Operation, reader: Operation) -> tuple[Precedence, ...]:
+    """Return the cycle of a stale read: the write has the earlier revision, but the read did not see it."""
     return Precedence(writer, reader, "revision"), Precedence(reader, writer, "missed")
 
 

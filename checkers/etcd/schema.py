@@ -13,7 +13,7 @@ import msgspec
 
 from splitbrain.checkers.history import History
 
-#: The name of the checker, and the model that stands for it on a report.
+#: The name of the checker, and the name of the model that selects this checker for a report.
 CHECKER, MODEL = "etcd", "revision-kv"
 #: The operation in a history for each type of request.
 OPERATIONS = {
@@ -172,7 +172,7 @@ class TxnResult(_Record, frozen=True):
 
 
 class Response(_Record, frozen=True):
-    """etcd's response. After `error` the outcome is unknown, and `client_error` is a definite refusal."""
+    """etcd's response. With `error` the outcome is unknown; `client_error` is a definite rejection."""
 
     range: Result | None = None
     txn: TxnResult | None = None
@@ -243,7 +243,7 @@ class WatchRecord(_Record, frozen=True):
 
 
 def flaw_of(request: Request, response: Response) -> str | None:
-    """Say why an operation cannot be checked, or return None if it can."""
+    """Return why an operation cannot be checked, or None if it can."""
     name = {"leaseGrant": "lease_grant", "leaseRevoke": "lease_revoke"}.get(request.type, request.type)
     title = request.type[0].upper() + request.type[1:]
     if request.type != "defragment" and getattr(request, name) is None:
@@ -280,5 +280,5 @@ def is_compacted(response: Response) -> bool:
 
 
 def stands_for_checker(model: str, history: History) -> bool:
-    """Whether the history is a report, and the model is the name under which reports can also be checked."""
+    """Whether the history is an etcd report and the model is `MODEL`, so that this checker should run instead."""
     return model == MODEL and any(call.name == CHECKER for call in history.checkers)

@@ -54,7 +54,7 @@ class Store:
 
     def changes_since(self, mark: int) -> list[Change]:
         """Return the changes of keys since `mark`."""
-        return [one for one in self._journal[mark:] if not isinstance(one, int)]
+        return [record for record in self._journal[mark:] if not isinstance(record, int)]
 
     def holds(self, condition: Condition) -> bool:
         """Evaluate a condition of a transaction."""

@@ -11,6 +11,7 @@ from splitbrain.checkers.etcd.operations import Operation
 from splitbrain.checkers.etcd.schema import is_compacted
 from splitbrain.checkers.etcd.violations import Precedence, Violation
 
+#: A position, a score, and the operation that they belong to.
 _Scored = tuple[float, int, Operation]
 
 
@@ -19,7 +20,7 @@ def _higher(best: _Scored, item: _Scored) -> _Scored:
 
 
 class RunningMaximum:
-    """Finds, among operations with a position and a score, the highest score before a position."""
+    """A prefix maximum over operations that each have a position and a score."""
 
     def __init__(self, items: Iterable[_Scored]) -> None:
         ordered = sorted(items, key=lambda item: item[0])
@@ -48,7 +49,7 @@ def returned_at(operation: Operation) -> int:
 def timing_violations(operations: Sequence[Operation]) -> Iterator[Violation]:
     """Yield revisions that repeat or go backwards, and reads and compactions that ignore a compaction."""
     reached = RunningMaximum(
-        (returned_at(one), proven_revision(one), one) for one in operations if proven_revision(one)
+        (returned_at(op), proven_revision(op), op) for op in operations if proven_revision(op)
     )
     yield from _revision_violations(operations, reached)
     yield from _compaction_violations(operations)
@@ -57,27 +58,27 @@ def timing_violations(operations: Sequence[Operation]) -> Iterator[Violation]:
 
 def _revision_violations(operations: Sequence[Operation], reached: RunningMaximum) -> Iterator[Violation]:
     writers: dict[int, Operation] = {}
-    for one in operations:
-        if not one.revision:
+    for op in operations:
+        if not op.revision:
             continue
-        span, is_write = one.call.span, bool(one.changed_keys())
-        highest, earlier = reached.before(one.call.call)
-        if is_write and (other := writers.setdefault(one.revision, one)) is not one:
-            sentence = f"operations {other.call.span} and {span} both created revision {one.revision}"
-            yield Violation("duplicate revision", sentence, (other, one))
-        elif earlier and one.revision < highest + is_write:
+        span, is_write = op.call.span, bool(op.changed_keys())
+        highest, earlier = reached.before(op.call.call)
+        if is_write and (other := writers.setdefault(op.revision, op)) is not op:
+            sentence = f"operations {other.call.span} and {span} both created revision {op.revision}"
+            yield Violation("duplicate revision", sentence, (other, op))
+        elif earlier and op.revision < highest + is_write:
             sentence = (
-                f"operation {span} {'created' if is_write else 'returned'} revision {one.revision}, "
+                f"operation {span} {'created' if is_write else 'returned'} revision {op.revision}, "
                 f"but it began after operation {earlier.call.span} had completed at revision {highest}"
             )
-            cycle = (Precedence(earlier, one, "real time"), Precedence(one, earlier, "revision"))
-            yield Violation("stale revision", sentence, (earlier, one), cycle)
-        elif one.request.range and one.request.range.revision > one.revision:
+            cycle = (Precedence(earlier, op, "real time"), Precedence(op, earlier, "revision"))
+            yield Violation("stale revision", sentence, (earlier, op), cycle)
+        elif op.request.range and op.request.range.revision > op.revision:
             sentence = (
-                f"operation {span} read at revision {one.request.range.revision} while the store was "
-                f"only at revision {one.revision}"
+                f"operation {span} read at revision {op.request.range.revision} while the store was "
+                f"only at revision {op.revision}"
             )
-            yield Violation("future read", sentence, (one,))
+            yield Violation("future read", sentence, (op,))
 
 
 def _requested_revision(operation: Operation) -> int:
@@ -88,58 +89,56 @@ def _requested_revision(operation: Operation) -> int:
 
 def _compaction_violations(operations: Sequence[Operation]) -> Iterator[Violation]:
     """Yield the reads and compactions that succeeded although their revision had been compacted."""
-    succeeded = [one for one in operations if one.call.status == "ok"]
-    compactions = [one for one in succeeded if one.request.compact]
+    succeeded = [op for op in operations if op.call.status == "ok"]
+    compactions = [op for op in succeeded if op.request.compact]
     if not compactions:
         return
-    compacted = RunningMaximum((returned_at(one), _requested_revision(one), one) for one in compactions)
+    compacted = RunningMaximum((returned_at(op), _requested_revision(op), op) for op in compactions)
     # A read takes effect after every operation of a lower revision, and after the write of its own revision.
     latest_call = RunningMaximum(
-        (one.revision - bool(one.changed_keys()), one.call.call, one) for one in succeeded if one.revision
+        (op.revision - bool(op.changed_keys()), op.call.call, op) for op in succeeded if op.revision
     )
     first: dict[int, Operation] = {}
-    for one in succeeded:
-        revision = _requested_revision(one)
-        floor, other = compacted.before(max(one.call.call, latest_call.before(one.revision)[0]))
-        if one.request.compact:
-            if first.setdefault(revision, one) is not one:
+    for op in succeeded:
+        revision = _requested_revision(op)
+        floor, other = compacted.before(max(op.call.call, latest_call.before(op.revision)[0]))
+        if op.request.compact:
+            if first.setdefault(revision, op) is not op:
                 floor, other = revision, first[revision]
             is_wrong = revision <= floor
         else:
             is_wrong = 0 < revision < floor
         if other and is_wrong:
             sentence = (
-                f"operation {one.call.span} succeeded at revision {revision}, although operation "
+                f"operation {op.call.span} succeeded at revision {revision}, although operation "
                 f"{other.call.span} had compacted the store to revision {floor}"
             )
-            yield Violation("compacted revision", sentence, (other, one))
+            yield Violation("compacted revision", sentence, (other, op))
 
 
 def _refusal_violations(operations: Sequence[Operation], reached: RunningMaximum) -> Iterator[Violation]:
-    """Yield the refusals "compacted" and "future revision" that nothing justifies."""
+    """Yield the errors "compacted" and "future revision" that nothing in the history justifies."""
     attempted = RunningMaximum(
-        (one.call.call, _requested_revision(one), one)
-        for one in operations
-        if one.request.compact and one.call.status != "fail"
+        (op.call.call, _requested_revision(op), op)
+        for op in operations
+        if op.request.compact and op.call.status != "fail"
     )
-    for one in operations:
-        if not one.response.client_error or one.response.error:
+    for op in operations:
+        if not op.response.client_error or op.response.error:
             continue
-        revision, span = _requested_revision(one), one.call.span
-        if is_compacted(one.response):
-            if attempted.before(returned_at(one))[0] < revision + bool(one.request.range):
+        revision, span = _requested_revision(op), op.call.span
+        if is_compacted(op.response):
+            if attempted.before(returned_at(op))[0] < revision + bool(op.request.range):
                 sentence = (
                     f"operation {span} was told that revision {revision} is compacted, but no "
                     "compaction had reached it"
                 )
-                yield Violation("wrong refusal", sentence, (one,))
+                yield Violation("wrong refusal", sentence, (op,))
             continue
-        highest, earlier = reached.before(one.call.call)
+        highest, earlier = reached.before(op.call.call)
         if earlier and highest >= revision:
             sentence = (
                 f"operation {span} was told that revision {revision} is in the future, but it began "
                 f"after operation {earlier.call.span} had completed at revision {highest}"
             )
-            yield Violation(
-                "wrong refusal", sentence, (earlier, one), (Precedence(earlier, one, "real time"),)
-            )
+            yield Violation("wrong refusal", sentence, (earlier, op), (Precedence(earlier, op, "real time"),))

@@ -10,7 +10,7 @@ from splitbrain.checkers.etcd.operations import Operation, Watch
 from splitbrain.checkers.history import History
 from splitbrain.checkers.verdict.drawing import Arrow, Box, Figure
 
-_TEXT_CHARS = 300
+_TEXT_CHARS = 300  # the most characters in the description of an operation
 
 
 class Precedence(NamedTuple):
@@ -26,11 +26,11 @@ class Violation:
     """A broken guarantee.
 
     Attributes:
-        name: of the anomaly or of the guarantee.
-        sentence: what happened.
+        name: the name of the anomaly or of the guarantee.
+        sentence: the description of what happened.
         involved: the operations that show it; None stands for the initial state and is skipped.
         precedences: the orderings that contradict each other.
-        is_certain: it holds whichever indeterminate operations took effect.
+        is_certain: whether it holds regardless of which indeterminate operations took effect.
     """
 
     name: str
@@ -42,28 +42,28 @@ class Violation:
     @property
     def members(self) -> list[Operation | Watch]:
         """The distinct operations that show it, in the order of their invocations."""
-        return sorted(dict.fromkeys(filter(None, self.involved)), key=lambda one: one.call.call)
+        return sorted(dict.fromkeys(filter(None, self.involved)), key=lambda member: member.call.call)
 
     @property
     def at(self) -> int:
-        """The index of the line by which it shows."""
-        return max(one.call.complete.index for one in self.members)
+        """The history index at which the violation becomes visible."""
+        return max(member.call.complete.index for member in self.members)
 
     def lines(self, history: History) -> Iterator[str]:
-        """Yield the message, and for each operation its description and where the report has it."""
+        """Yield the message, and then each operation's description and its location in the report."""
         yield f"{self.name}: {self.sentence}"
-        for one in self.members:
-            place = history.locate and history.locate(one.call.invoke.index, "invoke")
-            text = one.text()
+        for member in self.members:
+            location = history.locate and history.locate(member.call.invoke.index, "invoke")
+            text = member.text()
             text = text if len(text) <= _TEXT_CHARS else f"{text[:_TEXT_CHARS]}..."
-            yield f"  {one.call.span} {text}" + (f" ({place})" if place else "")
+            yield f"  {member.call.span} {text}" + (f" ({location})" if location else "")
 
     def figure(self) -> Figure:
         """Draw the operations, with an arrow for each precedence."""
         boxes = tuple(
-            Box(call.invoke.index, str(call.process), one.text(), call.status, call.call, call.ret)
-            for one in self.members
-            for call in (one.call,)
+            Box(call.invoke.index, str(call.process), member.text(), call.status, call.call, call.ret)
+            for member in self.members
+            for call in (member.call,)
         )
         arrows = tuple(
             Arrow(before.call.invoke.index, after.call.invoke.index, kind, self.sentence, in_circle=True)

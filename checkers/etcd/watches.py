@@ -21,12 +21,13 @@ Effect = tuple[str, Content | None]
 
 def stream_violation(watch: Watch) -> Violation | None:
     """Return the first violation that shows in the responses of this watch alone."""
-    for guarantee, what in _stream_faults(watch):
-        return Violation(f"watch {guarantee}", f"watch {watch.call.span} received {what}", (watch,))
+    for guarantee, description in _stream_faults(watch):
+        return Violation(f"watch {guarantee}", f"watch {watch.call.span} received {description}", (watch,))
     return None
 
 
 def _stream_faults(watch: Watch) -> Iterator[tuple[str, str]]:
+    """Yield the name of each broken guarantee, with a description of what the watch received."""
     seen: set[tuple[int, str]] = set()
     last = bookmark = -1
     start = max(watch.request.revision, FIRST_REVISION + 1)
@@ -53,8 +54,8 @@ def _stream_faults(watch: Watch) -> Iterator[tuple[str, str]]:
             last = revision
         if response.is_progress_notify:
             if response.revision < max(last, bookmark):
-                what = f"a progress notification for revision {response.revision} after revision {max(last, bookmark)}"
-                yield "bookmarkable", what
+                fault = f"a progress notification for revision {response.revision} after revision {max(last, bookmark)}"
+                yield "bookmarkable", fault
             bookmark = response.revision
 
 
@@ -83,7 +84,7 @@ def pair_text(pair: KeyValue) -> str:
 
 
 def agrees(pair: KeyValue, entry: Entry, *, keys_only: bool = False) -> bool:
-    """Whether everything that was recorded of a returned key matches its state."""
+    """Whether every recorded field of a returned key matches the key's state in the model."""
     content = pair.value.content
     return (
         (content == entry.content or (keys_only and content == ""))
@@ -113,7 +114,7 @@ class Deliveries:
     def __init__(self, watches: Sequence[Watch]) -> None:
         self._coverages = [coverage for coverage in map(_coverage, watches) if coverage is not None]
         self.last = max(
-            ((one.last, one.watch) for one in self._coverages), key=lambda one: one[0], default=None
+            ((item.last, item.watch) for item in self._coverages), key=lambda item: item[0], default=None
         )
         self._effects: dict[int, dict[Effect, Watch]] = {}
         for coverage in self._coverages:
@@ -133,17 +134,20 @@ class Deliveries:
         """Compare the watches with the changes of a revision. The revision before must have been compared."""
         if revision not in self._active:
             candidates = (*self._active[revision - 1], *self._starting.get(revision, ()))
-            self._active[revision] = [one for one in candidates if one.last >= revision]
+            self._active[revision] = [item for item in candidates if item.last >= revision]
         for coverage in self._active[revision]:
             watch = coverage.watch
             expected = [change for change in changes if watch.request.matches(change.key)]
-            for guarantee, what in _delivery_faults(coverage, revision, writer, expected):
+            for guarantee, description in _delivery_faults(coverage, revision, writer, expected):
                 arrows = (Precedence(writer, watch, "event"),)
-                return Violation(f"watch {guarantee}", f"{watch.call.span} {what}", (writer, watch), arrows)
+                return Violation(
+                    f"watch {guarantee}", f"{watch.call.span} {description}", (writer, watch), arrows
+                )
         return None
 
 
 def _coverage(watch: Watch) -> _Coverage | None:
+    """Return the range of revisions that a watch vouches for; None if it received no event or progress notification."""
     first, last = watch.request.revision, 0
     events: dict[int, list[WatchEvent]] = {}
     received_ns = {}
@@ -160,6 +164,7 @@ def _coverage(watch: Watch) -> _Coverage | None:
 def _delivery_faults(
     coverage: _Coverage, revision: int, writer: Operation, changes: Sequence[Change]
 ) -> Iterator[tuple[str, str]]:
+    """Yield each guarantee that a watch breaks for the changes of one revision, with a description."""
     events, span = coverage.events.get(revision, []), writer.call.span
     expected = Counter((change.key, change.after.content if change.after else None) for change in changes)
     received = Counter(map(effect_of, events))

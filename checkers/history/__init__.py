@@ -1,26 +1,23 @@
-"""Histories: what clients asked of a system, what they were told, and when.
+"""Histories: the requests that clients made, the responses that they got, and when.
 
-Rules of this module
-    1. A history is a sequence of `Op` lines in real-time order. An operation is two lines, its invocation
-       and its completion, of one process; a process has at most one operation open at a time.
-    2. A completion is ``ok`` (it happened), ``fail`` (it certainly never did and never will) or ``info``
-       (nobody knows: it may take effect at any later time, or never). An invocation without a completion
-       counts as ``info``.
-    3. Lines of a process that is not an integer (the nemesis) are notes: checkers skip them.
-    4. Equal times are concurrent, but for two operations of one process (`checkers.history.ties`); where times are
-       absent the order of the lines is the order of events.
+Invariants
+    1. A history is a sequence of events (`Op`, also called *lines*) in real-time order. An operation is two events of
+       one process, its invocation and its completion. A process has at most one operation pending at a time.
+    2. A completion is ``ok`` (it took effect), ``fail`` (it did not and never will) or ``info`` (indeterminate: it may
+       take effect at any later time, or never). An invocation without a completion counts as ``info``.
+    3. Events whose process is not an integer, such as those of the nemesis, are annotations that checkers skip.
+    4. Events with equal times are concurrent, except for operations of one process (`checkers.history.ties`). Without
+       times, the listed order is the real-time order.
 
 Theory of operation
-    `History.operations` pairs the lines once. Every event (invocation or completion) gets an *order
-    number*, its place in real-time order; of events with equal times all calls come before all returns,
-    which makes the intervals closed: operations that touch are concurrent. One operation precedes another
-    when its ``ret`` is smaller than the other's ``call``, or when the same process invoked it earlier. An
-    ``info`` operation has no ``ret`` and precedes nothing.
+    `History.operations` pairs the events once. Every event gets an *order number*, its position in real-time order.
+    Among events with equal times, all calls come before all returns, so the intervals are closed: operations that touch
+    are concurrent. One operation precedes another if its ``ret`` is smaller than the other's ``call``, or if the same
+    process invoked it earlier. An ``info`` operation has no ``ret`` and precedes nothing.
 
-    A failed operation never happened and says nothing, so it is left out. The one exception is a failed
-    compare-and-set which was refused *because the value differed*: at some moment between its call and its
-    return the value was not the expected one. It stays, with the status ``mismatch``, for the models that
-    use it (see docs/models.md).
+    A failed operation had no effect and constrains nothing, so it is dropped. The exception is a compare-and-set that
+    failed *because the value differed*: at some moment in its interval, the value was not the expected one. It is kept
+    with the status ``mismatch``, for the models that use it (see docs/models.md).
 
 >>> history = History.of([
 ...     Op(0, 10, 0, "invoke", "write", value=1),
@@ -118,7 +115,7 @@ class CheckerCall(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class CheckerCallError(ValueError):
-    """A checker, an option of one or a value of that which there is not; the message names what there is."""
+    """A checker, an option or an option's value is unknown. The message lists the valid ones."""
 
 
 class HistoryError(ValueError):
@@ -126,7 +123,7 @@ class HistoryError(ValueError):
 
 
 class NoHistoryError(HistoryError):
-    """A file that is no history at all, rather than one with a fault."""
+    """A file is not a history at all, as opposed to a malformed history."""
 
 
 class AmbiguousHistoryError(HistoryError):
@@ -179,7 +176,7 @@ _MICRO_OPERATIONS = frozenset({"r", "read", "w", "write", "append"})
 
 
 def is_transaction(value: Any) -> bool:
-    """Whether a value is a list of micro-operations, as ``[["r", "x", 1], ["append", "y", 2]]``; ``:r`` is one too.
+    """Whether a value is a list of micro-operations, such as ``[["r", "x", 1], ["append", "y", 2]]``, or ``:r`` in EDN.
 
     >>> is_transaction([["r", "x", None]]), is_transaction([1, 2]), is_transaction([])
     (True, False, False)
@@ -187,11 +184,11 @@ def is_transaction(value: Any) -> bool:
     if not isinstance(value, list | tuple) or not value:
         return False
     return all(
-        isinstance(one, list | tuple)
-        and len(one) in (2, 3)
-        and isinstance(one[0], str)
-        and one[0].removeprefix(":") in _MICRO_OPERATIONS
-        for one in value
+        isinstance(step, list | tuple)
+        and len(step) in (2, 3)
+        and isinstance(step[0], str)
+        and step[0].removeprefix(":") in _MICRO_OPERATIONS
+        for step in value
     )
 
 
@@ -262,8 +259,8 @@ class History:
     @classmethod
     def of(cls, lines: Iterable[Op], *, model: str | None = None, initial: Any = None) -> History:
         """Create a history from events in memory. It is `timed` unless every ``time_ns`` is 0."""
-        kept = tuple(lines)
-        return cls(kept, timed=any(op.time_ns for op in kept), model=model, initial=initial)
+        events = tuple(lines)
+        return cls(events, timed=any(op.time_ns for op in events), model=model, initial=initial)
 
     @cached_property
     def operations(self) -> tuple[Operation, ...]:
@@ -338,72 +335,72 @@ class History:
 
 
 def pair(history: History) -> tuple[Operation, ...]:
-    """Pairs the lines of a history; what `History.operations` caches."""
+    """Pair the events of a history into operations. `History.operations` caches the result."""
     order = order_numbers(history)
-    done: list[Operation] = []
-    for call_place, place in paired_places(history):
-        if place is None:
-            operation: Operation | None = _operation(history, order, call_place, None, "info")
+    operations: list[Operation] = []
+    for call_position, position in paired_places(history):
+        if position is None:
+            operation: Operation | None = _operation(history, order, call_position, None, "info")
         else:
-            operation = _complete(history, order, call_place, place)
+            operation = _complete(history, order, call_position, position)
         if operation is not None:
-            done.append(operation)
-    done.sort(key=lambda operation: operation.call)
-    if len({operation.invoke_index for operation in done}) < len(done):
-        raise _stands_twice(history, done)
-    return tuple(done)
+            operations.append(operation)
+    operations.sort(key=lambda operation: operation.call)
+    if len({operation.invoke_index for operation in operations}) < len(operations):
+        raise _duplicate_index(history, operations)
+    return tuple(operations)
 
 
 def paired_places(history: History) -> Iterator[tuple[int, int | None]]:
-    """Where the invocation and the completion of each operation of a client stand, by completions.
+    """Yield the positions of each client operation's invocation and completion, in the order of completions.
 
-    Those without a completion come last, with None.
+    Operations without a completion come last, with None.
 
     Raises:
-        HistoryError: a process begins what it has begun already, or completes what it has not begun.
+        HistoryError: a process invokes an operation while another is pending, or completes one that it never invoked.
     """
     lines = history.lines
     open_calls: dict[int, int] = {}
-    for place, op in enumerate(lines):
+    for position, op in enumerate(lines):
         process = op.process
         if type(process) is not int:
             continue
         if op.type == "invoke":
             if process in open_calls:
                 raise invoked_twice(history, lines[open_calls[process]], op)
-            open_calls[process] = place
+            open_calls[process] = position
             continue
-        call_place = open_calls.pop(process, None)
-        if call_place is None or op.type not in TYPES:
+        call_position = open_calls.pop(process, None)
+        if call_position is None or op.type not in TYPES:
             raise unpaired(history, op)
-        yield call_place, place
-    for call_place in open_calls.values():
-        yield call_place, None
+        yield call_position, position
+    for call_position in open_calls.values():
+        yield call_position, None
 
 
-def _complete(history: History, order: Sequence[int], call_place: int, place: int) -> Operation | None:
-    """The operation of an invocation and its completion, None where it certainly never happened."""
-    call, op = history.lines[call_place], history.lines[place]
+def _complete(history: History, order: Sequence[int], call_position: int, position: int) -> Operation | None:
+    """Return the operation for an invocation and its completion; None if it failed and can be dropped."""
+    call, op = history.lines[call_position], history.lines[position]
     check_answer(history, call, op)
     if op.type == "ok":
-        return _operation(history, order, call_place, place, "ok")
+        return _operation(history, order, call_position, position, "ok")
     if op.type == "info":
-        return _operation(history, order, call_place, place, "info")
+        return _operation(history, order, call_position, position, "info")
     if op.type != "fail":
         raise HistoryError(
             f"{_where(history, op)}: type {op.type!r} of process {op.process} is unknown: use one of "
             f"{', '.join(TYPES)}"
         )
     if is_mismatch(op, bare=history.bare_mismatch):
-        return _operation(history, order, call_place, place, "mismatch")
+        return _operation(history, order, call_position, position, "mismatch")
     return None
 
 
 def check_answer(history: History, call: Op, op: Op) -> None:
-    """Look whether a completion is of what was invoked.
+    """Check that the completion `op` matches the invocation `call`.
 
     Raises:
-        HistoryError: it has another f, or another key.
+        HistoryError: it has a different f or key.
     """
     if op.f != call.f:
         raise HistoryError(
@@ -419,12 +416,12 @@ def check_answer(history: History, call: Op, op: Op) -> None:
 
 
 def is_mismatch(op: Op, *, bare: bool) -> bool:
-    """Whether a ``fail`` line is a compare-and-set refused because the value differed.
+    """Whether a ``fail`` event is a compare-and-set that failed because the value differed.
 
     Args:
-        op: a line of type ``fail``.
-        bare: see `History.bare_mismatch`; a log then puts a keyword such as ``:timed-out`` in the place of
-            the pair ``[old, new]`` where the failure had another cause.
+        op: an event of type ``fail``.
+        bare: see `History.bare_mismatch`. In such a log, a failure with another cause has a keyword such as
+            ``:timed-out`` instead of the pair ``[old, new]``.
     """
     if op.f != "cas":
         return False
@@ -434,10 +431,10 @@ def is_mismatch(op: Op, *, bare: bool) -> bool:
 
 
 def _operation(
-    history: History, order: Sequence[int], call_place: int, place: int | None, status: Status
+    history: History, order: Sequence[int], call_position: int, position: int | None, status: Status
 ) -> Operation:
-    call = history.lines[call_place]
-    end = None if place is None else history.lines[place]
+    call = history.lines[call_position]
+    end = None if position is None else history.lines[position]
     return Operation(
         process=call.process,  # type: ignore[arg-type]  # only integers are paired
         f=call.f,
@@ -445,8 +442,8 @@ def _operation(
         argument=freeze(call.value),
         result=freeze(end.value) if end is not None and status == "ok" else None,
         status=status,
-        call=order[call_place],
-        ret=order[place] if place is not None and status != "info" else None,
+        call=order[call_position],
+        ret=order[position] if position is not None and status != "info" else None,
         invoke_index=call.index,
         complete_index=None if end is None else end.index,
         call_ns=call.time_ns if history.timed else None,
@@ -456,7 +453,7 @@ def _operation(
 
 
 def order_numbers(history: History) -> Sequence[int]:
-    """Order number of each line; see the theory of operation. Linear but for ties, which are sorted."""
+    """Return each event's position in real-time order; see the module. This sorts only if some times are equal."""
     lines = history.lines
     if not history.timed or history.is_line_order:
         return range(len(lines))
@@ -470,6 +467,7 @@ def order_numbers(history: History) -> Sequence[int]:
         before = op
     if not tied:
         return range(len(lines))
+    # At each time: first the invocations, then all events of the ordered client, then the completions.
     ordered = history.ordered_clients or {}
     phases = [
         3 * op.time_ns + (1 if ordered.get(op.time_ns) == op.process else 0 if op.type == "invoke" else 2)
@@ -477,13 +475,13 @@ def order_numbers(history: History) -> Sequence[int]:
     ]
     ranked = sorted(range(len(lines)), key=phases.__getitem__)
     order = [0] * len(lines)
-    for rank, place in enumerate(ranked):
-        order[place] = rank
+    for rank, position in enumerate(ranked):
+        order[position] = rank
     return order
 
 
-def _stands_twice(history: History, operations: Sequence[Operation]) -> HistoryError:
-    """The error of two invocations of one index, by which evidence and witnesses name them."""
+def _duplicate_index(history: History, operations: Sequence[Operation]) -> HistoryError:
+    """Return the error for two invocations with one index. Evidence and witnesses identify operations by it."""
     index = Counter(operation.invoke_index for operation in operations).most_common(1)[0][0]
     where = f"{history.source}: " if history.source else ""
     return HistoryError(
@@ -493,10 +491,10 @@ def _stands_twice(history: History, operations: Sequence[Operation]) -> HistoryE
 
 
 def why_empty(history: History) -> str | None:
-    """Why there is nothing to check: no line is of a client; None where one is.
+    """Return why there is nothing to check if the history has no client events, and otherwise None.
 
     Raises:
-        HistoryError: what looks like clients has names instead of numbers.
+        HistoryError: the only processes that invoke operations have names instead of numbers.
     """
     if any(type(op.process) is int for op in history.samples):
         return None
@@ -512,7 +510,7 @@ def why_empty(history: History) -> str | None:
 
 
 def backwards(where: str, before: Op, op: Op) -> HistoryError:
-    """The error of a line whose time is before that of the line before it."""
+    """Return the error for an event whose time is earlier than that of the previous event."""
     return HistoryError(
         f"{where}: time_ns {op.time_ns} is earlier than the previous line's {before.time_ns}: sort the "
         "history by time, or use --order time"
@@ -524,7 +522,7 @@ def _where(history: History, op: Op) -> str:
 
 
 def invoked_twice(history: History, first: Op, second: Op) -> HistoryError:
-    """The error of a process that has two operations open."""
+    """Return the error for a process that has two operations pending."""
     return HistoryError(
         f"{_where(history, second)}: process {second.process} invokes {second.f!r} while its {first.f!r} "
         f"from index {first.index} is still pending. A process may run only one operation at a time. "
@@ -533,7 +531,7 @@ def invoked_twice(history: History, first: Op, second: Op) -> HistoryError:
 
 
 def unpaired(history: History, op: Op) -> HistoryError:
-    """The error of a completion that nothing was invoked for."""
+    """Return the error for a completion that has no invocation, or an unknown type."""
     if op.type not in TYPES:
         return HistoryError(
             f"{_where(history, op)}: type {op.type!r} of process {op.process} is unknown: use one of "
@@ -548,9 +546,9 @@ def unpaired(history: History, op: Op) -> HistoryError:
 
 @contextmanager
 def collector_paused() -> Iterator[None]:
-    """Switches the collector of cyclic garbage off, and on again if it was on.
+    """Disable the cyclic garbage collector within the block.
 
-    For code that makes many values and no cycles: it halves the time to read a long history.
+    This is for code that allocates many objects and no cycles: it halves the time to read a long history.
     """
     was_on = gc.isenabled()
     gc.disable()
@@ -562,5 +560,5 @@ def collector_paused() -> Iterator[None]:
 
 
 def refusal(history: History, sentence: str) -> AmbiguousHistoryError:
-    """Build the error that refuses a history, with the name of its file."""
+    """Return the error that rejects an ambiguous history, prefixed with the name of its file."""
     return AmbiguousHistoryError(f"{history.source}: {sentence}" if history.source else sentence)

@@ -9,9 +9,9 @@ from typing import Any
 Amount = int | Decimal
 
 _CONTEXT = Context(prec=100, Emax=MAX_EMAX, Emin=MIN_EMIN)
-#: A fraction with so many digits was computed in binary floating point, and its last digits are rounding errors.
+#: A fraction with this many digits is assumed to come from binary floating point, and to end in rounding errors.
 _NOISY_DIGITS = 14
-_NOISE_MAX = Decimal("1e-9")
+_NOISE_MAX = Decimal("1e-9")  # the tolerance for such a fraction; it grows in proportion above 10,000
 
 
 def is_amount(value: Any) -> bool:

@@ -1,7 +1,8 @@
-"""Guesses about a history, as values. Readers and the choice of a model make them, and the judge tests them.
+"""Guesses about how to interpret a history, as values.
 
-What the file or the user states is no assumption. An alternative needs evidence in the file, such as times that go
-back, so a clean file is checked once.
+The readers and the choice of a model record an `Assumption` for each guess. The judge (`checkers.judge`) then tests
+whether an `Alternative` would change the verdict. Anything that the file or the user states is not an assumption. An
+alternative is proposed only if the file has evidence for it, such as decreasing times, so a clean file is checked once.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ import msgspec
 VALID, INVALID, EITHER = ("valid",), ("invalid",), ("valid", "invalid")
 #: The `Assumption.chosen` of input that the check ignores.
 UNUSED = "is not used"
-_NAMED = 6
+_NAMED = 6  # the most subjects that a note lists
 
 
 class Alternative(msgspec.Struct, frozen=True):
@@ -55,10 +56,10 @@ class Assumption(msgspec.Struct, frozen=True):
 
     Attributes:
         subject: that part, such as ``the file client-1/watch.json``.
-        overturns: the verdicts that a wrong guess could cause. Those of the strictest reading are `INVALID`.
+        overturns: the verdicts that a wrong guess could cause; `INVALID` if the guess is the strictest reading.
         alternatives: the other plausible readings. Without any, a verdict in `overturns` cannot be given.
         remedy: how the user confirms the guess.
-        chosen: the guess, as a predicate of the subject.
+        chosen: the guess, as the rest of a sentence that starts with the subject.
         needs_one: whether the verdict stands if one alternative confirms it, rather than if none contradicts it.
         is_advice: whether a contradiction only adds a note, because the alternative is another guarantee.
     """
@@ -74,7 +75,7 @@ class Assumption(msgspec.Struct, frozen=True):
     @property
     def mappings(self) -> tuple[str, ...]:
         """The values of ``--field`` among the alternatives."""
-        return tuple(field for one in self.alternatives for field in one.fields)
+        return tuple(field for item in self.alternatives for field in item.fields)
 
 
 def by_fields(mappings: Iterable[str]) -> tuple[Alternative, ...]:
@@ -122,6 +123,6 @@ def explained_field_options(mappings: Sequence[str]) -> str:
 
 def notes_on(assumptions: Iterable[Assumption]) -> tuple[str, ...]:
     """Name the unused input in at most one note."""
-    subjects = [one.subject for one in assumptions if one.chosen == UNUSED]
+    subjects = [item.subject for item in assumptions if item.chosen == UNUSED]
     more = f", and {len(subjects) - _NAMED} more" if len(subjects) > _NAMED else ""
     return (f"the check ignored {', '.join(subjects[:_NAMED])}{more}",) if subjects else ()

@@ -1,7 +1,7 @@
-"""Operations for checkers that need those that failed too, and values as they were written.
+"""Pairs a history into `Call` objects, which include failed operations and keep values as they were recorded.
 
-`History.operations` leaves out what failed, since a model learns nothing from it. Other checkers do: an element that
-only a failed operation wrote and somebody read is an aborted read.
+`History.operations` drops failed operations, since they tell a model nothing. Other checkers need them: for example,
+reading an element that only a failed operation wrote is an aborted read.
 """
 
 from __future__ import annotations
@@ -31,16 +31,16 @@ class Call(msgspec.Struct, frozen=True, gc=False):
     """An invocation together with its completion.
 
     Attributes:
-        process: the client's process.
-        f: what was asked.
-        key: the object it was asked of.
-        argument: value of the invocation, as JSON.
-        result: value of the completion, as JSON; that of the invocation where there is no completion.
-        status: ``ok``, ``fail`` or ``info``, the last also where there is no completion.
-        call: order number of the invocation (see `checkers.history`).
-        ret: order number of the completion; None for ``info``, which precedes nothing.
-        invoke: line of the invocation.
-        complete: line of the completion; the invocation's where there is none.
+        process: the client process.
+        f: the name of the operation.
+        key: the object that it operates on.
+        argument: the value of the invocation, as JSON.
+        result: the value of the completion, as JSON; that of the invocation if there is no completion.
+        status: ``ok``, ``fail`` or ``info``; also ``info`` if there is no completion.
+        call: the position of the invocation in real-time order (see `checkers.history`).
+        ret: the position of the completion; None for ``info``, which precedes nothing.
+        invoke: the invocation event.
+        complete: the completion event; the invocation if there is none.
     """
 
     process: int
@@ -56,7 +56,7 @@ class Call(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def span(self) -> str:
-        """Where it is in the history: ``[3..7]``, ``[3..]`` where the end is not known."""
+        """Its indexes in the history, such as ``[3..7]``, or ``[3..]`` if it is indeterminate."""
         return f"[{self.invoke.index}..{self.complete.index if self.ret is not None else ''}]"
 
 
@@ -78,38 +78,44 @@ def completed_steps(call: Call) -> Any:
     Raises:
         UnknownFormError: the completion lacks a read, or its steps cannot be matched with the invoked ones.
     """
-    asked, answered = call.argument, call.result
-    if not is_transaction(asked) or not (is_transaction(answered) or answered in ([], ())):
-        return answered
-    if _lacks_reads(asked, answered):
-        raise unknown_form(call, f"an answer to each read of its invocation, {show(hashable(asked), 60)}")
-    writes, listed = ([step for step in steps if _target(step)[0] != "r"] for steps in (asked, answered))
+    invoked_steps, returned_steps = call.argument, call.result
+    if not is_transaction(invoked_steps) or not (
+        is_transaction(returned_steps) or returned_steps in ([], ())
+    ):
+        return returned_steps
+    if _lacks_reads(invoked_steps, returned_steps):
+        raise unknown_form(
+            call, f"an answer to each read of its invocation, {show(hashable(invoked_steps), 60)}"
+        )
+    writes, listed = (
+        [step for step in steps if _target(step)[0] != "r"] for steps in (invoked_steps, returned_steps)
+    )
     if len(writes) <= len(listed) and all(
         step[-1] is None or (_target(step) == _target(other) and same(step[-1], other[-1]))
         for step, other in zip(writes, listed, strict=False)
     ):
-        return answered
+        return returned_steps
     answers: dict[Hashable, list[Any]] = {}
-    for step in reversed(answered):
+    for step in reversed(returned_steps):
         answers.setdefault(_target(step), []).append(step)
     steps = []
-    for step in asked:
-        left = answers.get(_target(step))
+    for step in invoked_steps:
+        unmatched = answers.get(_target(step))
         if _target(step)[0] != "r":
             steps.append(step)
-            if left and (left[-1][-1] is None or same(left[-1][-1], step[-1])):
-                left.pop()
-        elif left:
-            steps.append(left.pop())
+            if unmatched and (unmatched[-1][-1] is None or same(unmatched[-1][-1], step[-1])):
+                unmatched.pop()
+        elif unmatched:
+            steps.append(unmatched.pop())
     if any(answers.values()):
         raise unknown_form(
-            call, f"the steps of its invocation, {show(hashable(asked), 60)}, or only its reads"
+            call, f"the steps of its invocation, {show(hashable(invoked_steps), 60)}, or only its reads"
         )
     return steps
 
 
-def _lacks_reads(asked: Sequence[Any], answered: Sequence[Any]) -> bool:
-    invoked, listed = list(map(_target, asked)), list(map(_target, answered))
+def _lacks_reads(invoked_steps: Sequence[Any], returned_steps: Sequence[Any]) -> bool:
+    invoked, listed = list(map(_target, invoked_steps)), list(map(_target, returned_steps))
     return invoked != listed and any(kind == "r" for kind, _ in Counter(invoked) - Counter(listed))
 
 
@@ -119,10 +125,10 @@ def _target(step: Sequence[Any]) -> tuple[str, Hashable]:
 
 
 def calls_of(history: History) -> list[Call]:
-    """All operations of clients, in the order of their invocations.
+    """Return all client operations, in the order of their invocations.
 
     Raises:
-        HistoryError: where lines do not pair, or times run backwards.
+        HistoryError: the events cannot be paired, or their times decrease.
     """
     with collector_paused():
         return _pair(history)
@@ -131,37 +137,48 @@ def calls_of(history: History) -> list[Call]:
 def _pair(history: History) -> list[Call]:
     order = order_numbers(history)
     lines = history.lines
-    found: list[Call] = []
-    for started, place in paired_places(history):
-        op = lines[started]
-        if place is None:
-            found.append(
-                Call(int(op.process), op.f, op.key, op.value, op.value, "info", order[started], None, op, op)
+    calls: list[Call] = []
+    for call_position, position in paired_places(history):
+        op = lines[call_position]
+        if position is None:
+            calls.append(
+                Call(
+                    int(op.process),
+                    op.f,
+                    op.key,
+                    op.value,
+                    op.value,
+                    "info",
+                    order[call_position],
+                    None,
+                    op,
+                    op,
+                )
             )
             continue
-        check_answer(history, op, lines[place])
-        found.append(_call(order, lines, started, place))
-    found.sort(key=lambda call: call.call)
-    return found
+        check_answer(history, op, lines[position])
+        calls.append(_call(order, lines, call_position, position))
+    calls.sort(key=lambda call: call.call)
+    return calls
 
 
-def _call(order: Sequence[int], lines: Sequence[Op], started: int, place: int) -> Call:
-    first, last = lines[started], lines[place]
-    status: CallStatus = last.type  # type: ignore[assignment]  # the caller has looked
-    ret = order[place] if status != "info" else None
+def _call(order: Sequence[int], lines: Sequence[Op], call_position: int, position: int) -> Call:
+    first, last = lines[call_position], lines[position]
+    status: CallStatus = last.type  # type: ignore[assignment]  # `paired_places` checked it
+    ret = order[position] if status != "info" else None
     process: int = first.process  # type: ignore[assignment]
     return Call(
-        process, first.f, first.key, first.value, last.value, status, order[started], ret, first, last
+        process, first.f, first.key, first.value, last.value, status, order[call_position], ret, first, last
     )
 
 
 def hashable(value: Any) -> Hashable:
-    """The value as something that can be looked up: numbers and words as they are, the rest in canonical form."""
+    """Return the canonical, hashable form of a value, with a fast path for integers and strings."""
     if type(value) is int or type(value) is str:
         return value
     return freeze(value)
 
 
 def seconds(op: Op, digits: int = 3) -> str:
-    """The time of a line for people."""
+    """Format the time of an event in seconds."""
     return f"{op.time_ns / 1e9:.{digits}f} s"

@@ -1,4 +1,8 @@
-"""The events of a history in columns (`checkers.compiled.events`), and as a sequence of `Op` on top of them."""
+"""Connects a history with its columnar form (`checkers.compiled.events`), and extracts parts of long histories.
+
+`Events` presents the columns as a sequence of `Op`. A *place* is an event's position in that sequence, which may differ
+from its recorded `Op.index`.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,7 @@ from splitbrain.checkers.compiled.pairing import Pairs
 from splitbrain.checkers.history import History, Op, collector_paused
 from splitbrain.checkers.history.values import KEY_CHARS, freeze, show
 
-#: Cutting out a part is not worth it below so many events.
+#: Extracting a part does not pay for a history with fewer events than this.
 PART_FROM = 2_000
 
 
@@ -25,8 +29,8 @@ class Events(Sequence[Op]):
 
     Attributes:
         table: the columns.
-        encoded: by place, the events that the general reader added to them.
-        pairs: kept by `pairs_of`, for equal times that are concurrent and that are not.
+        encoded: by place, the events that the scanner left to the general reader, as that reader returned them.
+        pairs: the cache of `pairs_of`, by whether events with equal times are concurrent.
     """
 
     def __init__(self, table: EventTable, encoded: dict[int, Op]) -> None:
@@ -101,13 +105,13 @@ def pairs_of(history: History, *, needs_indexes: bool = True) -> Pairs | None:
     """
     if history.ordered_clients:
         return None
-    kept = history.lines.pairs if isinstance(history.lines, Events) else {}
+    cache = history.lines.pairs if isinstance(history.lines, Events) else {}
     by_time = history.timed and not history.is_line_order
-    if by_time not in kept:
+    if by_time not in cache:
         table = table_of(history)
         pairs = None if table is None else Pairs(table)
-        kept[by_time] = pairs if pairs is not None and pairs.pair(by_time) else None
-    pairs = kept[by_time]
+        cache[by_time] = pairs if pairs is not None and pairs.pair(by_time) else None
+    pairs = cache[by_time]
     if pairs is None or is_rising(pairs.table.index.column(), 1):
         return pairs
     return None if needs_indexes or _repeats_an_index(history.lines) else pairs
@@ -145,19 +149,21 @@ def places_with_keys(history: History, names: Collection[str]) -> Sequence[int] 
     pairs = pairs_of(history, needs_indexes=False) if names and len(history) >= PART_FROM else None
     if pairs is None:
         return None
-    every, wanted = pairs.key_codes(), set(names)
+    all_codes, wanted = pairs.key_codes(), set(names)
     codes = array(
-        "q", (code for code in every if show(decode_scalar(pairs.table, code), KEY_CHARS) in wanted)
+        "q", (code for code in all_codes if show(decode_scalar(pairs.table, code), KEY_CHARS) in wanted)
     )
-    return pairs.places(pairs.with_keys(codes)) if 0 < len(codes) < len(every) else None
+    return pairs.places(pairs.with_keys(codes)) if 0 < len(codes) < len(all_codes) else None
 
 
 def part_before(history: History, indexes: Collection[int], operations: int) -> tuple[History, int] | None:
-    """Cut out the span that ends when the operations invoked at these indexes have returned.
+    """Extract the time span that ends when the operations invoked at these indexes have returned.
+
+    The span starts `operations` invocations before the last of them.
 
     Returns:
-        All operations that may take effect in the span, and the index of the invocation with which it starts, which is
-        so many operations before the last of those. None if the history is unusual, or none of them returns.
+        All operations that may take effect in the span, and the index of its first invocation. None if the history
+        cannot be paired on columns, or none of those operations returns.
     """
     pairs = pairs_of(history)
     if pairs is None:

@@ -1,4 +1,4 @@
-"""Other spellings of operations and answers, translated into the terms of a model or checker."""
+"""Translates alternative names and result conventions into those that a model or checker expects."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from splitbrain.checkers.history import READS, WRITES, History
 from splitbrain.checkers.history.calls import calls_of, completed_steps
 
-#: Operations whose answer only says whether they took effect.
+#: Operations whose result only reports whether they took effect.
 ACKNOWLEDGED = WRITES | {"cas", "enqueue", "enq", "offer", "push", "release", "unlock"}
-#: Operations for which the answer ``false`` means that they did not take effect.
+#: Operations for which the result ``false`` means that they did not take effect.
 REFUSABLE = ACKNOWLEDGED | {"append", "acquire", "lock", "txn"}
 #: Operations that take an element out of a queue or stack, and those that remove a key or a given element.
 TAKES = frozenset({"dequeue", "deq", "poll", "take", "pop"})
@@ -46,7 +46,7 @@ FINAL_READ = "final-read"
 
 
 def synonym_in(known: Collection[str], f: str) -> str | None:
-    """Return the known name of an operation, if it has one.
+    """Return the name in `known` for the operation `f`, or None if there is none.
 
     >>> synonym_in({"get", "put", "delete"}, "remove"), synonym_in({"enqueue", "dequeue"}, "put")
     ('delete', 'enqueue')
@@ -67,7 +67,7 @@ def in_terms_of(history: History, known: Collection[str], fs: Collection[str]) -
 
 
 def _with_final_reads(history: History) -> History:
-    """The invocation decides: a completion need not repeat the mark."""
+    """Rename final reads to `FINAL_READ`. The invocation's flag decides, since a completion need not repeat it."""
     is_final: dict[int | str, bool] = {}
     lines = []
     for op in history.lines:

@@ -10,8 +10,9 @@ Theory of operation
 
     Most algorithms work on intervals, so they get bounds on the true order:
 
-    - `in_line_order` orders more. A history that is valid in that order is valid.
-    - Each of `Ties.relaxations` keeps the order of one client at each time. If one is invalid, so is the history.
+    - `in_line_order` imposes a stronger order. If the history is valid in that order, it is valid.
+    - A *relaxation* (`Ties.relaxations`) imposes a weaker one: at each time it keeps only one client's order. If a
+      relaxation is invalid, so is the history.
 
     `checkers.linear.tied` decides the histories that lie between the bounds.
 """

@@ -1,13 +1,11 @@
 """Values of operations in a canonical, hashable form, so that a checker can compare and intern them.
 
-Rules of this module
-    1. Equal JSON values have equal canonical forms, different ones have different forms. Python alone
-       would say ``1 == True``; a register that was given ``true`` and answers ``1`` is broken, so booleans
-       become `TRUE` and `FALSE`, which equal nothing but themselves. Numbers compare by value: ``1`` and
-       ``1.0`` are the same JSON number. What no float holds exactly is a `Decimal` (`number`).
-    2. Lists become tuples, objects become `Map`, sets become `Set`; strings, numbers and None stay.
-    3. `show` gives the text of a value for people: the same for the same value, whatever the order in
-       which a set or an object happens to be held.
+Rules
+    1. Two JSON values have equal canonical forms iff they are equal. In Python ``1 == True``, but a register that was
+       given ``true`` and returns ``1`` is broken. So booleans become `TRUE` and `FALSE`, which equal only themselves.
+       Numbers compare by value: ``1`` equals ``1.0``. A number that no float represents is a `Decimal` (see `number`).
+    2. Lists become tuples, objects become `Map`, and sets become `Set`. Strings, numbers and None are unchanged.
+    3. `show` formats a value for messages. The text does not depend on the iteration order of a set or an object.
 
 >>> freeze([1, True, {"a": None}])
 (1, TRUE, Map((('a', None),)))
@@ -34,7 +32,7 @@ KEY_CHARS = 40
 
 
 class Bool(enum.Enum):
-    """JSON's two booleans; true in an ``if`` when true, but never equal to a number."""
+    """A JSON boolean. It has the usual truth value, but never equals a number."""
 
     FALSE = 0
     TRUE = 1
@@ -52,7 +50,7 @@ FALSE = Bool.FALSE
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Words:
-    """What stands for several values, and is told in words: it equals none of them, nor anything else."""
+    """A placeholder for several values, which is displayed as its text and equals only itself."""
 
     text: str
 
@@ -107,18 +105,19 @@ class Map(_Tagged):
 
 
 class Set(_Tagged):
-    """A set (EDN has them): its members in the order of `show`."""
+    """An EDN set: a tuple of its members, sorted by `show`."""
 
     __slots__ = ()
 
 
-#: From so many digits on Python reads and writes no integers.
+#: Python refuses to convert integers with this many digits to or from text.
 _INTEGER_DIGITS = 4300
+#: A number with fewer characters than this survives the round trip through a float.
 _FLOAT_DIGITS = 17
 
 
 def number(text: str) -> int | float | Decimal:
-    """The number that a text says, with all of its digits: a float only for a fraction that it holds exactly.
+    """Parse a number without losing digits. The result is a float only for a fraction that a float preserves.
 
     >>> number("12.0"), number("1.50"), number("0.12345678901234567890")
     (12, 1.5, Decimal('0.1234567890123456789'))
@@ -137,19 +136,19 @@ def number(text: str) -> int | float | Decimal:
     return near if Decimal(repr(near)) == exact else _EXACT.normalize(exact)
 
 
-#: Between them floats of so many digits are exact.
+#: The range of magnitudes in which `_FLOAT_DIGITS` holds.
 _SMALL, _LARGE = 1e-300, 1e15
 _EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
 
 
 def freeze(value: Any) -> Hashable:
-    """The canonical form of a JSON value; see the rules of the module.
+    """Return the canonical, hashable form of a JSON value: lists become tuples, and objects become `Map`.
 
     Args:
-        value: anything that JSON or EDN can say; canonical forms are their own canonical form.
+        value: any JSON or EDN value. A canonical form is returned unchanged.
 
     Raises:
-        TypeError: for a Python object that is no such value.
+        TypeError: the object is not such a value.
     """
     kind = type(value)
     if value is None or kind is int or kind is str:
@@ -175,7 +174,7 @@ def same(one: Any, other: Any) -> bool:
     return bool(one == other) and (one is other or freeze(one) == freeze(other))
 
 
-_CACHED_KEYS_MAX = 16
+_CACHED_KEYS_MAX = 16  # the key order is cached for maps up to this size
 
 
 @lru_cache(1 << 8, typed=True)
@@ -209,7 +208,7 @@ _FREEZERS: dict[type, Callable[[Any], Hashable]] = {
 
 
 def thaw(value: Any) -> Any:
-    """The JSON value that a canonical form stands for (sets become lists)."""
+    """Convert a canonical form back to a JSON value; sets become lists."""
     if isinstance(value, Bool):
         return value is TRUE
     if isinstance(value, Map):
@@ -223,7 +222,7 @@ _encoder = msgspec.json.Encoder(decimal_format="number")
 
 
 def show(value: Any, limit: int = 0) -> str:
-    """The value as compact JSON, cut to ``limit`` characters where that is not 0.
+    """Format a value as compact JSON, truncated to `limit` characters unless that is 0.
 
     >>> show("x" * 30, limit=12)
     '"xxxxxxxx...'
@@ -242,7 +241,7 @@ def show(value: Any, limit: int = 0) -> str:
 
 
 def show_apart(one: Any, other: Any, limit: int = 60) -> tuple[str, str]:
-    """Two values that differ, as `show`; of long strings and lists the stretch where they part.
+    """Format two different values like `show`; for long strings and lists, show the part where they diverge.
 
     >>> show_apart([1, 2], [2])
     ('[1,2]', '[2]')
@@ -251,23 +250,25 @@ def show_apart(one: Any, other: Any, limit: int = 60) -> tuple[str, str]:
     >>> show_apart(tuple(range(50)), (*range(30), 99), limit=20)[1]
     '[... 25 more, 25,26,27,28,29,99]'
     """
-    text = isinstance(one, str) and isinstance(other, str)
-    listed = isinstance(one, tuple) and isinstance(other, tuple)
-    if not (text or listed) or max(len(one), len(other)) <= (limit if text else _ELEMENTS_SHOWN):
+    are_strings = isinstance(one, str) and isinstance(other, str)
+    are_lists = isinstance(one, tuple) and isinstance(other, tuple)
+    if not (are_strings or are_lists) or max(len(one), len(other)) <= (
+        limit if are_strings else _ELEMENTS_SHOWN
+    ):
         return show(one, limit), show(other, limit)
-    same = _same_start(one, other)
-    if text:
-        start = max(0, same - limit // 2)
-        return _stretch(one, start, limit), _stretch(other, start, limit)
-    start = max(0, same - _ELEMENTS_SHOWN // 2 - 1)
-    return _elements(one, start), _elements(other, start)
+    common = _common_prefix_length(one, other)
+    if are_strings:
+        start = max(0, common - limit // 2)
+        return _string_excerpt(one, start, limit), _string_excerpt(other, start, limit)
+    start = max(0, common - _ELEMENTS_SHOWN // 2 - 1)
+    return _list_excerpt(one, start), _list_excerpt(other, start)
 
 
 _ELEMENTS_SHOWN = 8
 
 
-def _same_start(one: Any, other: Any) -> int:
-    """The length of the start that two strings, or two tuples, have in common; by halves, since they may be long."""
+def _common_prefix_length(one: Any, other: Any) -> int:
+    """Return the length of the common prefix of two strings or tuples, by bisection since they may be long."""
     low, high = 0, min(len(one), len(other))
     while low < high:
         middle = (low + high + 1) // 2
@@ -275,12 +276,12 @@ def _same_start(one: Any, other: Any) -> int:
     return low
 
 
-def _stretch(text: str, start: int, limit: int) -> str:
+def _string_excerpt(text: str, start: int, limit: int) -> str:
     end = start + limit
     return show(("..." if start else "") + text[start:end] + ("..." if len(text) > end else ""))
 
 
-def _elements(values: tuple[Any, ...], start: int) -> str:
+def _list_excerpt(values: tuple[Any, ...], start: int) -> str:
     end = start + _ELEMENTS_SHOWN
     before = f"... {start} more, " if start else ""
     after = f", ... {len(values) - end} more" if len(values) > end else ""

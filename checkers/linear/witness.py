@@ -1,9 +1,8 @@
-"""Witnesses: the order that proves a history linearizable, and a second look at it.
+"""Builds and verifies witnesses: the linearizations that prove a history linearizable.
 
-Rules of this module
-    1. `verify` shares nothing with the searches but the model: it is what makes a yes trustworthy.
-    2. `replay` turns the choices of a search into an order. What the search put in without a choice (R1,
-       R3 and R4 of `checkers.linear.search`) is put in here by the same rules.
+`replay` turns the choices of a search into an order. It adds the operations that the search linearized implicitly, by
+the same rules (R1, R3 and R4 of `checkers.linear.search`). `verify` shares only the model with the searches, which is
+why a valid verdict can be trusted.
 """
 
 from __future__ import annotations
@@ -19,11 +18,11 @@ from splitbrain.checkers.models.validation import UserModel
 
 
 class WitnessError(Exception):
-    """A yes whose order does not hold: a fault of the checker, never of the history."""
+    """A claimed linearization is wrong. This is a bug in the checker, not a violation in the history."""
 
 
 def replay(problem: Problem, levels: Levels, trail: Trail | None) -> list[Operation]:
-    """The linearization that the choices of a successful search amount to."""
+    """Return the linearization that follows from the choices of a successful search."""
     return _Replay(problem, levels).run(trail)
 
 
@@ -34,8 +33,9 @@ class _Replay:
         self.state = problem.initial
         self.order: list[int] = []
         self.placed: set[int] = set()
-        #: Where an optional operation may stand: just before this position of ``order``.
+        #: For each optional operation, the position in `order` before which it may be inserted.
         self.optional: dict[int, int] = {}
+        #: The optional operations that returned without being chosen, and so must be inserted.
         self.inserted: list[int] = []
 
     def run(self, trail: Trail | None) -> list[Operation]:
@@ -45,8 +45,8 @@ class _Replay:
             trail = trail.before
         for level, returning in enumerate(self.levels.rets):
             self._settle(level)
-            for place in reversed(choices.get(level, [])):
-                self._put(level, place)
+            for index in reversed(choices.get(level, [])):
+                self._put(level, index)
                 self._settle(level)
             if returning not in self.placed:
                 if returning not in self.optional:
@@ -58,47 +58,49 @@ class _Replay:
         return self._merged()
 
     def _settle(self, level: int) -> None:
-        for place in self.levels.pending[level]:
-            kind = self.problem.kind[place]
-            if place in self.placed or self.problem.next(kind, self.state) != self.state:
+        """Linearize the pure operations that are legal now (R1), and mark those without effect as optional (R4)."""
+        for index in self.levels.pending[level]:
+            kind = self.problem.kind[index]
+            if index in self.placed or self.problem.next(kind, self.state) != self.state:
                 continue
             if self.problem.effect[kind] == PURE:
-                self.placed.add(place)
-                self.order.append(place)
+                self.placed.add(index)
+                self.order.append(index)
             else:
-                self.optional.setdefault(place, len(self.order))
+                self.optional.setdefault(index, len(self.order))
 
-    def _put(self, level: int, place: int) -> None:
-        kind, unseen = self.problem.kind[place], self.problem.unseen
+    def _put(self, level: int, index: int) -> None:
+        """Linearize a chosen operation. An overwrite makes the operations that it hides optional (R3)."""
+        kind, unseen = self.problem.kind[index], self.problem.unseen
         if self.problem.effect[kind] == OVERWRITE:
             for other in self.levels.pending[level]:
                 if other not in self.placed and self.problem.effect[self.problem.kind[other]] in unseen:
                     self.optional.setdefault(other, len(self.order))
         self.state = self.problem.next(kind, self.state)
         if self.state == ILLEGAL:
-            raise WitnessError(f"{self.problem.operations[place]} was put where it is impossible")
-        self.placed.add(place)
-        self.order.append(place)
+            raise WitnessError(f"{self.problem.operations[index]} was put where it is impossible")
+        self.placed.add(index)
+        self.order.append(index)
 
     def _merged(self) -> list[Operation]:
-        """Optional ones before their position, in the order in which they became optional."""
-        became = {place: number for number, place in enumerate(self.optional)}
-        spots = [(position, 1, 0, place) for position, place in enumerate(self.order)]
-        spots += [(self.optional[place], 0, became[place], place) for place in self.inserted]
-        return [self.problem.operations[spot[-1]] for spot in sorted(spots)]
+        """Insert the optional operations; those at one position go in the order in which they became optional."""
+        optional_rank = {index: number for number, index in enumerate(self.optional)}
+        entries = [(position, 1, 0, index) for position, index in enumerate(self.order)]
+        entries += [(self.optional[index], 0, optional_rank[index], index) for index in self.inserted]
+        return [self.problem.operations[entry[-1]] for entry in sorted(entries)]
 
 
 def verify(order: Sequence[Operation], operations: Sequence[Operation], model: Model) -> None:
-    """Checks, in one pass, that the order is a linearization of the operations of one object.
+    """Check, in one pass, that the order is a linearization of the operations of one object.
 
     Args:
         order: the claimed linearization.
-        operations: all operations of the object that count for the model.
-        model: applied from its initial state.
+        operations: all operations of the object that the model constrains.
+        model: the model, which is applied from its initial state.
 
     Raises:
-        WitnessError: where an operation is missing, doubled, out of real-time order or impossible.
-        ModelError: a user's model took a wrong answer, and returned the reason as if it were a state.
+        WitnessError: an operation is missing, duplicated, out of real-time order, or rejected by the model.
+        ModelError: a user's model accepted a wrong result, by returning its error message as if it were a state.
     """
     _verify_real_time(order)
     _verify_steps(order, operations, model)
@@ -141,12 +143,12 @@ def _verify_steps(order: Sequence[Operation], operations: Sequence[Operation], m
     for operation in operations:
         if operation.ret is not None and operation.invoke_index not in included:
             raise WitnessError(f"{operation} is not in the order")
-    own = model if isinstance(model, UserModel) else None
+    user_model = model if isinstance(model, UserModel) else None
     state = model.initial()
     for operation in order:
         after = model.step(state, operation)
         if isinstance(after, Inconsistent):
             raise WitnessError(f"{operation} is impossible there: {after.reason}")
-        if own is not None and (after is None or isinstance(after, str)):
-            own.look_at_text(state, operation, after)
+        if user_model is not None and (after is None or isinstance(after, str)):
+            user_model.check_string_state(state, operation, after)
         state = after

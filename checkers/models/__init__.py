@@ -1,21 +1,23 @@
-"""Models: what a correct object answers when operations are applied to it one at a time.
+"""Models: sequential specifications of how a correct object responds when operations are applied one at a time.
 
-Rules of this module
-    1. A model is a value with a ``name``, an ``initial()`` state and a pure ``step``. States are hashable
-       and never changed in place. `Inconsistent` is the answer to an operation that a correct object in
-       that state would not have completed so; its reason is a clause that completes "... but".
-    2. `step` sees an `Operation` in canonical form (`checkers.history.values`): ``argument`` is what was asked,
-       ``result`` what was answered. For ``info`` operations the result is unknown (None): `step` tells
-       what the operation does *if* it takes effect.
-    3. What a model says about itself beyond that only makes checking faster, or more exact:
-       ``by_key`` (each key is an object of its own, checked apart), ``uses_mismatch`` (a refused
-       compare-and-set says that the value differed), ``uses_revisions``
-       (`Operation.revision` counts), ``effect`` (see `Effect`), ``register_code``
-       (the object is a register, see `RegisterCode`). Leave out what you are not sure of.
-    4. ``uses`` declares which arguments and results `step` looks at (`checkers.judge.usage`), and ``uses_process``
-       that it looks at `Operation.process`.
+The contract of a model
+    1. A model has a ``name``, an ``initial()`` state and a pure ``step``. States are hashable and never modified in
+       place. `step` returns `Inconsistent` if a correct object in that state could not have completed the operation in
+       that way; its reason is a clause that can follow "but".
+    2. `step` gets an `Operation` whose ``argument`` and ``result`` are in canonical form (`checkers.history.values`).
+       The result of an indeterminate (``info``) operation is None, and `step` returns the state that follows *if* it
+       takes effect.
+    3. Optional attributes make checking faster or more exact. Omit any that you are unsure of.
+       ``by_key``: each key is an independent object, which is checked separately.
+       ``uses_mismatch``: a failed compare-and-set shows that the value differed.
+       ``uses_revisions``: `Operation.revision` is part of the result.
+       ``effect``: how an operation can change the state; see `Effect`.
+       ``register_code``: the object is a register; see `RegisterCode`.
+       ``reaches``: the object is append-only; see `reaches_of`.
+    4. ``uses`` declares which arguments and results `step` reads (`checkers.judge.usage`), and ``uses_process`` that it
+       reads `Operation.process`.
 
-A user's own model is a class of ten lines:
+A user-defined model is a class of about ten lines:
 
 >>> class MaxRegister:
 ...     name = "max-register"
@@ -105,7 +107,7 @@ def _register(name: str, **variant: bool) -> Callable[[Any], Model]:
     return lambda initial: Register(name, freeze(initial), **variant)
 
 
-#: Models by name: each makes the model from an initial value (None: the model's own).
+#: The built-in models by name. Each factory takes an initial value, or None for the model's default.
 MODELS: dict[str, Callable[[Any], Model]] = {
     "cas-register": _register("cas-register", cas=True),
     "etcd-register": _register("etcd-register", cas=True, strict_nil=True, uses_mismatch=True),
@@ -123,14 +125,14 @@ MODELS: dict[str, Callable[[Any], Model]] = {
 
 
 def model_by_name(name: str, initial: Any = None) -> Model:
-    """The model of that name.
+    """Return the built-in model with this name.
 
     Args:
-        name: one of `MODELS`.
-        initial: the object's value before the history, as JSON; None for the model's own.
+        name: a key of `MODELS`.
+        initial: the object's value before the history, as JSON; None for the model's default.
 
     Raises:
-        ValueError: for an unknown name, naming the known ones.
+        ValueError: the name is unknown. The message suggests a similar name, or lists all of them.
 
     >>> model_by_name("cas-register", initial=0).initial()
     0
@@ -149,8 +151,8 @@ def model_by_name(name: str, initial: Any = None) -> Model:
     return make(initial)
 
 
-if not TYPE_CHECKING:  # which would accept any name
+if not TYPE_CHECKING:  # a type checker that saw `__getattr__` would accept any name
 
     def __getattr__(name: str) -> Any:
-        """Keep the name that `checkers.judge.choice.default_model` had here."""
+        """Keep `default_model`, a released name that lives in `checkers.judge.choice`, importable from here."""
         return found_at(__name__, {"default_model": "checkers.judge.choice"}, name)

@@ -1,4 +1,4 @@
-"""The texts that a user-defined model gives for its operations and states."""
+"""Formats operations and states for reports, using a model's optional ``describe_operation`` and ``describe_state``."""
 
 from __future__ import annotations
 
@@ -25,14 +25,16 @@ def described(operation: Operation, model: Model) -> Operation:
     """Return the operation with the model's `Operation.description`, if the model gives one."""
     if not hasattr(model, "describe_operation"):
         return operation
-    return msgspec.structs.replace(operation, description=_ask(model, "describe_operation", operation))
+    return msgspec.structs.replace(
+        operation, description=_call_describer(model, "describe_operation", operation)
+    )
 
 
 def state_text(state: State, model: Model, limit: int = DESCRIPTION_CHARS_MAX) -> str:
     """Return the model's description of a state, or else the state as JSON of at most `limit` characters."""
     if isinstance(state, AnyOf):
-        return _shortened(" or ".join(sorted(state_text(one, model, limit) for one in state.states)))
-    return _ask(model, "describe_state", state) if describes_states(model) else show(state, limit)
+        return _shortened(" or ".join(sorted(state_text(member, model, limit) for member in state.states)))
+    return _call_describer(model, "describe_state", state) if describes_states(model) else show(state, limit)
 
 
 def states_after(order: Iterable[Operation], model: Model) -> Iterator[str]:
@@ -43,7 +45,7 @@ def states_after(order: Iterable[Operation], model: Model) -> Iterator[str]:
         yield f" (then: {state_text(state, model)})" if describes_states(model) else ""
 
 
-def _ask(model: Model, method: str, subject: Any) -> str:
+def _call_describer(model: Model, method: str, subject: Any) -> str:
     try:
         return _shortened(str(getattr(model, method)(subject)))
     except Exception as error:  # noqa: BLE001 - a description never changes a verdict

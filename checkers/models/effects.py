@@ -1,7 +1,6 @@
-"""What a step of a model answers, and what an operation can do to a state.
+"""The special results of `Model.step`, and the declarations that a model can make about its operations.
 
-Rules of this module
-    1. `checkers.models` and `checkers.models.objects` share these; users take them from `checkers`.
+These types are shared by `checkers.models` and its submodules; users import them from the top-level package.
 """
 
 from __future__ import annotations
@@ -64,7 +63,7 @@ class AnyOf:
 
 
 class Use(enum.Flag):
-    """The parts of an operation that a model looks at."""
+    """The parts of an operation that a model reads."""
 
     NOTHING = 0
     ARGUMENT = enum.auto()

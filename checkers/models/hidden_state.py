@@ -1,17 +1,17 @@
-"""What a user's model keeps outside of its states: in `self`, in its class, or in variables of its module.
+"""Detects a user's model whose results depend on *hidden state*: data in `self`, its class, or its module.
 
 Theory of operation
-    A model may keep a cache or a count there. It may not keep there what its answers depend on, since the searches ask
-    a step in any order, and only once for each state. So at the end of a check a sample of the steps is asked again.
-    Where something kept has changed since the start, each of them is asked with what is kept now and with what was kept
-    at the start. Answers that differ depend on it.
+    A model may keep a cache or a counter outside its states. Its results must not depend on that data, because the
+    searches call `step` in any order, and only once for each state. So at the end of a check, a sample of the steps is
+    repeated. If hidden state has changed since the start, each step is run once with the current values and once with
+    the initial ones. Different results prove a dependence.
 
-    A step that says no twice may still depend on it, if the answer in the history was wrong both times. So the answers
-    that the kept values suggest are tried too.
+    A step that rejects the operation both times may still depend on hidden state, if the recorded result was wrong in
+    both cases. So the operation is also tried with results that the hidden values suggest.
 
-Rules of this module
-    1. What a model keeps is as it was when the look is over, apart from what its own steps changed.
-    2. A look takes a small part of the time that the check took, but one step of each kind is always asked.
+Invariants
+    1. The test restores the hidden state afterwards, apart from what the model's own steps changed.
+    2. The test takes a small fraction of the time of the check, but always repeats one step of each kind.
 """
 
 from __future__ import annotations
@@ -33,115 +33,115 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import freeze
 from splitbrain.checkers.models.effects import Inconsistent, State
 
-_BYTES_MAX = 1 << 22
-_SAMPLE = 256
-_SHARE, _LEAST_S = 0.02, 0.02
+_BYTES_MAX = 1 << 22  # a value with a larger pickle is not tracked
+_SAMPLE = 256  # a `Sample` is halved when it has twice this many steps
+#: The time for each of the two phases of `dependence`: a fraction of the check's time, and a minimum.
+_TIME_FRACTION, _TIME_MIN_S = 0.02, 0.02
+#: How many rejected steps of each kind are tried with other results, and with how many results.
 _TRIED_STEPS, _TRIED_ANSWERS = 3, 8
-_indices = count(-2, -1)
+_indices = count(-2, -1)  # invocation indexes that no real operation has
 _BY_REFERENCE = (FunctionType, BuiltinFunctionType, ModuleType, type)
 
-Asked = tuple[State, Operation, State | Inconsistent]
+#: One call of `step`: the state, the operation, and the returned value.
+StepCall = tuple[State, Operation, State | Inconsistent]
 
 
 class Sample:
-    """Steps that were asked: all of a few, and of many some from the whole time."""
+    """A bounded sample of the calls of `step`, spread evenly over the whole check."""
 
     __slots__ = ("_count", "_every", "began_s", "steps")
 
     def __init__(self) -> None:
-        self.steps: list[Asked] = []
+        self.steps: list[StepCall] = []
         self.began_s = time.process_time()
         self._every = 1
         self._count = 0
 
-    def add(self, asked: Asked) -> None:
-        """One more."""
+    def add(self, step_call: StepCall) -> None:
+        """Count a call, and keep it if it falls on the current sampling interval."""
         self._count += 1
         if self._count % self._every == 0:
-            self.steps.append(asked)
+            self.steps.append(step_call)
             if len(self.steps) == 2 * _SAMPLE:
                 self.steps = self.steps[1::2]
                 self._every *= 2
 
-    def by_kind(self) -> list[tuple[int, Asked]]:
-        """Each with how many of its kind come before it: the first of each kind first."""
+    def by_kind(self) -> list[tuple[int, StepCall]]:
+        """Return the steps with their ranks within their kinds, lowest rank first. A kind is an f and its verdict."""
         seen: dict[Hashable, int] = {}
         ranked = []
-        for asked in self.steps:
-            kind = (asked[1].f, isinstance(asked[2], Inconsistent))
+        for step_call in self.steps:
+            kind = (step_call[1].f, isinstance(step_call[2], Inconsistent))
             seen[kind] = seen.get(kind, -1) + 1
-            ranked.append((seen[kind], asked))
-        return sorted(ranked, key=lambda one: one[0])
+            ranked.append((seen[kind], step_call))
+        return sorted(ranked, key=lambda entry: entry[0])
 
 
-class Kept:
-    """What a model keeps outside of its states, as it was when this was made."""
+class Snapshot:
+    """A snapshot of a model's hidden state, as a pickle for each location."""
 
     def __init__(self, model: Any) -> None:
         self._model = model
         self._referred: dict[int, Any] = {id(model): model}
-        self._before = {name: self._packed(place.get()) for name, place in _places(model).items()}
+        self._before = {name: self._pickled(location.get()) for name, location in _locations(model).items()}
 
-    def changed(self) -> dict[str, Place]:
-        """The places whose values are not those of the start, by their names."""
+    def changed(self) -> dict[str, Location]:
+        """Return the locations whose values differ from the snapshot, by name."""
         return {
-            name: place
-            for name, place in _places(self._model).items()
+            name: location
+            for name, location in _locations(self._model).items()
             if name not in self._before
-            or (self._before[name] is not None and self._packed(place.get()) != self._before[name])
+            or (self._before[name] is not None and self._pickled(location.get()) != self._before[name])
         }
 
-    def put_back(self, places: Mapping[str, Place]) -> None:
-        """Puts there what was there at the start, as new objects."""
-        for name, place in places.items():
+    def restore(self, locations: Mapping[str, Location]) -> None:
+        """Restore these locations to fresh copies of their values in the snapshot."""
+        for name, location in locations.items():
             packed = self._before.get(name)
             if packed is not None:
-                place.put(_Unpickler(packed, self._referred).load())
+                location.put(_Unpickler(packed, self._referred).load())
             elif name not in self._before:
-                place.drop()
+                location.drop()
 
-    def _packed(self, value: Any) -> bytes | None:
-        """None for what cannot be copied, or is too large to."""
-        file = _Small()
+    def _pickled(self, value: Any) -> bytes | None:
+        """Pickle a value; return None if that is impossible or too large."""
+        file = _BoundedBuffer()
         try:
             with warnings.catch_warnings():  # copies of some iterators are deprecated
                 warnings.simplefilter("ignore")
                 _Pickler(file, self._referred).dump(value)
-        except Exception:  # noqa: BLE001  (whatever the classes of a user raise)
+        except Exception:  # noqa: BLE001  (a user's classes may raise anything)
             return None
         return file.getvalue()
 
 
-class Place(NamedTuple):
-    """An attribute of an object or a class, or a variable of a module."""
+class Location(NamedTuple):
+    """A mutable location: an attribute of an object or class, or an entry of a namespace dictionary."""
 
     owner: Any
     name: str
 
     def get(self) -> Any:
-        """What is there."""
         return self.owner[self.name] if isinstance(self.owner, dict) else getattr(self.owner, self.name)
 
     def put(self, value: Any) -> None:
-        """Has it there."""
         if isinstance(self.owner, dict):
             self.owner[self.name] = value
         else:
             setattr(self.owner, self.name, value)
 
     def drop(self) -> None:
-        """Has nothing there."""
         if isinstance(self.owner, dict):
             self.owner.pop(self.name, None)
         else:
             delattr(self.owner, self.name)
 
 
-def _places(model: Any) -> dict[str, Place]:
-    """Where a model can keep something, by the names that its author knows."""
-    found: dict[str, Place] = {}
-    own = getattr(model, "__dict__", {})
-    found.update((f"self.{name}", Place(own, name)) for name in own)
+def _locations(model: Any) -> dict[str, Location]:
+    """Return the locations in which a model can keep hidden state, by the names that its author would use."""
+    locations: dict[str, Location] = {}
+    attributes = getattr(model, "__dict__", {})
+    locations.update((f"self.{name}", Location(attributes, name)) for name in attributes)
     todo: list[FunctionType] = []
     for owner in type(model).__mro__[:-1]:
         for name, value in vars(owner).items():
@@ -149,15 +149,15 @@ def _places(model: Any) -> dict[str, Place]:
             if isinstance(function, FunctionType):
                 todo.append(function)
             elif isinstance(value, MemberDescriptorType) and hasattr(model, name):
-                found[f"self.{name}"] = Place(model, name)
+                locations[f"self.{name}"] = Location(model, name)
             elif not name.startswith("__") and _is_data(value):
-                found.setdefault(f"{owner.__name__}.{name}", Place(owner, name))
-    return found | _variables(todo)
+                locations.setdefault(f"{owner.__name__}.{name}", Location(owner, name))
+    return locations | _variables(todo)
 
 
-def _variables(todo: list[FunctionType]) -> dict[str, Place]:
-    """Those of the module that the functions name, or others of the module that they call."""
-    found: dict[str, Place] = {}
+def _variables(todo: list[FunctionType]) -> dict[str, Location]:
+    """Return the globals that these functions use, directly or through other functions of their modules."""
+    locations: dict[str, Location] = {}
     seen: set[FunctionType] = set()
     while todo:
         function = todo.pop()
@@ -170,16 +170,16 @@ def _variables(todo: list[FunctionType]) -> dict[str, Place]:
             if isinstance(value, FunctionType) and value.__globals__ is names:
                 todo.append(value)
             elif name in names and _is_data(value):
-                found[name] = Place(names, name)
-    return found
+                locations[name] = Location(names, name)
+    return locations
 
 
 def _is_data(value: Any) -> bool:
     return not isinstance(value, ModuleType) and not callable(value) and not hasattr(type(value), "__get__")
 
 
-class _Small(io.BytesIO):
-    """A file that takes only so much."""
+class _BoundedBuffer(io.BytesIO):
+    """A buffer that raises `OverflowError` beyond `_BYTES_MAX`."""
 
     def write(self, data: Any, /) -> int:
         if self.tell() + len(data) > _BYTES_MAX:
@@ -188,9 +188,9 @@ class _Small(io.BytesIO):
 
 
 class _Pickler(pickle.Pickler):
-    """Of functions, classes and the model itself it notes only which they are."""
+    """A pickler that stores functions, classes, modules and the model itself by identity."""
 
-    def __init__(self, file: _Small, referred: dict[int, Any]) -> None:
+    def __init__(self, file: _BoundedBuffer, referred: dict[int, Any]) -> None:
         super().__init__(file, 5)
         self._referred = referred
 
@@ -210,49 +210,56 @@ class _Unpickler(pickle.Unpickler):
         return self._referred[number]
 
 
-# -- the look at the end -------------------------------------------------------------------------------------------
+# -- the test at the end of a check --------------------------------------------------------------------------------
 
-#: The answer of a step that raises.
+#: Stands for the result of a step that raised an exception.
 FAILED = Inconsistent("the step failed")
 
 
-def dependence(model: Any, kept: Kept, sample: Sample) -> tuple[State, Operation, tuple[str, ...]] | None:
-    """A step whose answer depends on more than the state and the operation, or None.
+def dependence(
+    model: Any, snapshot: Snapshot, sample: Sample
+) -> tuple[State, Operation, tuple[str, ...]] | None:
+    """Find a step whose result depends on more than the state and the operation; None if there is none.
 
     Returns:
-        The state, the operation, and the names of what the answer depends on, none where that is not known.
+        The state, the operation, and the names of the responsible locations (empty if they are unknown).
     """
     steps = sample.by_kind()
     began_s = time.process_time()
-    until_s = began_s + max(_LEAST_S, _SHARE * (began_s - sample.began_s))
-    wrong = next(
+    until_s = began_s + max(_TIME_MIN_S, _TIME_FRACTION * (began_s - sample.began_s))
+    unrepeatable = next(
         (
-            asked
-            for _, asked in _in_time(steps, until_s)
-            if not _same(ask(model, asked[0], asked[1]), asked[2])
+            step_call
+            for _, step_call in _in_time(steps, until_s)
+            if not _same(ask(model, step_call[0], step_call[1]), step_call[2])
         ),
         None,
     )
-    places = kept.changed()
-    if wrong is None and not places:
+    locations = snapshot.changed()
+    if unrepeatable is None and not locations:
         return None
     until_s += until_s - began_s
     for rank, (state, operation, answer) in _in_time(steps, until_s):
-        refused = isinstance(answer, Inconsistent)
-        more = refused and (rank == 0 or (rank < _TRIED_STEPS and time.process_time() < until_s))
-        for tried in _tried(operation, places) if more else [operation]:
-            now = ask(model, state, tried)
-            if not _same(now, _ask_as_at_first(model, kept, places, state, tried)):
-                alone = (
+        is_rejected = isinstance(answer, Inconsistent)
+        tries_other_results = is_rejected and (
+            rank == 0 or (rank < _TRIED_STEPS and time.process_time() < until_s)
+        )
+        for variant in _variants(operation, locations) if tries_other_results else [operation]:
+            current = ask(model, state, variant)
+            if not _same(current, _ask_with_initial_values(model, snapshot, locations, state, variant)):
+                responsible = (
                     name
-                    for name, place in places.items()
-                    if not _same(now, _ask_as_at_first(model, kept, {name: place}, state, tried))
+                    for name, location in locations.items()
+                    if not _same(
+                        current, _ask_with_initial_values(model, snapshot, {name: location}, state, variant)
+                    )
                 )
-                return state, operation, tuple(alone) or tuple(places)
-    return None if wrong is None else (wrong[0], wrong[1], tuple(places))
+                return state, operation, tuple(responsible) or tuple(locations)
+    return None if unrepeatable is None else (unrepeatable[0], unrepeatable[1], tuple(locations))
 
 
-def _in_time(steps: list[tuple[int, Asked]], until_s: float) -> Iterator[tuple[int, Asked]]:
+def _in_time(steps: list[tuple[int, StepCall]], until_s: float) -> Iterator[tuple[int, StepCall]]:
+    """Yield ranked steps until the deadline, and in any case the first of each kind."""
     for step in steps:
         if step[0] and time.process_time() > until_s:
             return
@@ -260,65 +267,69 @@ def _in_time(steps: list[tuple[int, Asked]], until_s: float) -> Iterator[tuple[i
 
 
 def ask(model: Any, state: State, operation: Operation) -> State | Inconsistent:
-    """The answer of a user's step, `FAILED` where it raises."""
+    """Call a user's `step`; return `FAILED` if it raises."""
     try:
         answer: State | Inconsistent = model.step(state, operation)
-    except (Exception, SystemExit):  # noqa: BLE001  (an operation that was never there may well fail)
+    except (Exception, SystemExit):  # noqa: BLE001  (the model need not handle a made-up operation)
         return FAILED
     return answer
 
 
-def _ask_as_at_first(
-    model: Any, kept: Kept, places: Mapping[str, Place], state: State, operation: Operation
+def _ask_with_initial_values(
+    model: Any,
+    snapshot: Snapshot,
+    locations: Mapping[str, Location],
+    state: State,
+    operation: Operation,
 ) -> State | Inconsistent:
-    """The answer with what was kept at the start in these places."""
-    now = {name: place.get() for name, place in places.items()}
-    kept.put_back(places)
+    """Call `step` with these locations temporarily reset to their initial values."""
+    current = {name: location.get() for name, location in locations.items()}
+    snapshot.restore(locations)
     try:
         return ask(model, state, operation)
     finally:
-        for name, place in places.items():
-            place.put(now[name])
+        for name, location in locations.items():
+            location.put(current[name])
 
 
 def _same(one: State | Inconsistent, other: State | Inconsistent) -> bool:
-    """Whether they mean the same for a verdict; reasons do not count."""
+    """Whether two results of `step` are equal; the reasons of rejections are ignored."""
     if isinstance(one, Inconsistent) or isinstance(other, Inconsistent):
         return isinstance(one, Inconsistent) and isinstance(other, Inconsistent)
     return bool(one == other)
 
 
-def _tried(operation: Operation, places: Mapping[str, Place]) -> Iterator[Operation]:
-    """The operation, and the same with answers that the kept values suggest."""
+def _variants(operation: Operation, locations: Mapping[str, Location]) -> Iterator[Operation]:
+    """Yield the operation, and then copies of it with results that the hidden values suggest."""
     yield operation
-    answers = (answer for place in places.values() for answer in suggested(place.get()))
+    answers = (answer for location in locations.values() for answer in suggested(location.get()))
     for answer in islice(dict.fromkeys(answers), _TRIED_ANSWERS):
         yield answered(operation, answer)
 
 
 def answered(operation: Operation, answer: Hashable) -> Operation:
-    """The operation with another answer, and an index of its own, since a cache may know operations by it."""
+    """Copy the operation with another result, and with a new index, since the model may cache by index."""
     return msgspec.structs.replace(operation, result=answer, invoke_index=next(_indices))
 
 
 def suggested(value: Any) -> Iterator[Hashable]:
-    """Answers that an operation may give of a value: the whole, its size, its sum, its ends."""
+    """Yield plausible results of an operation on a value: itself, and a collection's size, sum, extremes and ends."""
     parts = list(value.values()) if isinstance(value, dict) else value
-    ways: tuple[Callable[[Any], Any], ...] = (freeze,)
+    summaries: tuple[Callable[[Any], Any], ...] = (freeze,)
     if isinstance(parts, list | tuple | set | frozenset | deque):
-        ways = (freeze, _sorted, len, sum, max, min, _last, _first)
-    for way in ways:
+        summaries = (freeze, _sorted, len, sum, max, min, _last, _first)
+    for summarize in summaries:
         with suppress(Exception):
-            yield way(parts)
+            yield summarize(parts)
 
 
-def _sorted(many: Any) -> Hashable:
-    return freeze(sorted(many))
+def _sorted(elements: Any) -> Hashable:
+    return freeze(sorted(elements))
 
 
-def _last(many: Any) -> Hashable:
-    return freeze(many[-1])
+def _last(elements: Any) -> Hashable:
+    return freeze(elements[-1])
 
 
-def _first(many: Any) -> Hashable:
-    return freeze(many[0])
+def _first(elements: Any) -> Hashable:
+    return freeze(elements[0])

@@ -1,9 +1,9 @@
-"""Locks that know their owner: plain, reentrant, and with fencing tokens.
+"""Models of locks that have an owner: plain, reentrant, and with fencing tokens.
 
-Rules of this module
+Semantics
     1. The owner of an operation is its argument, or its process if it has no argument. Only the holder may release.
     2. A reentrant lock may be acquired again by its holder, and is free after as many releases.
-    3. A fenced lock answers each ``acquire`` with a token, which is higher than all earlier ones. A holder that
+    3. A fenced lock returns a token from each ``acquire``, which is higher than all earlier ones. A holder that
        acquires again gets the same token. A ``release`` may give the token in place of the owner.
 """
 
@@ -17,7 +17,7 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.models.effects import Inconsistent, State, Use
 
-_CHARS = 40
+_CHARS = 40  # the most characters of a value in a message
 
 
 class LockState(NamedTuple):
@@ -44,7 +44,7 @@ class LockState(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class OwnedLock:
-    """A lock per key, by the rules of the module."""
+    """A lock for each key, with the semantics in the module docstring."""
 
     name: str
     is_reentrant: bool = False
@@ -58,11 +58,11 @@ class OwnedLock:
         return {"acquire": Use.BOTH if self.is_fenced else Use.ARGUMENT, "release": Use.ARGUMENT}
 
     def initial(self) -> State:
-        """A free lock."""
+        """Return a free lock."""
         return LockState()
 
     def misfit(self, operation: Operation) -> str | None:
-        """Explain why the operation is not one of this model, if it is not."""
+        """Return why the operation does not belong to this model, or None if it does."""
         if operation.f not in self.uses:
             return f"model {self.name} does not support the operation {operation.f!r} (it supports acquire, release)"
         is_granted = operation.f == "acquire" and operation.status == "ok"
@@ -97,6 +97,7 @@ class OwnedLock:
         return state._replace(holds=state.holds - 1) if state.holds > 1 else LockState(highest=state.highest)
 
     def _is_holder(self, state: LockState, operation: Operation) -> bool:
+        """Whether a release comes from the holder, identified by its argument (an owner or a token) or its process."""
         named = operation.argument
         if named is None:
             return state.process in (None, operation.process)

@@ -1,12 +1,13 @@
 """Models of counters, sets, queues, stacks, locks and lists.
 
-Rules of this module
-    1. Each object is a table row: its operations, their effects, and a step of a few lines. `Machine` makes
-       the model of it; there is one object per key.
-    2. A step sees the state, the argument, the result, and whether the result is known: of an ``info``
-       operation it is not, and the step says what happens if it takes effect.
-    3. An ``ok`` dequeue or pop of null found nothing there.
-    4. A counter is None until its first update. A read may then return null or 0.
+Each type of object is a table that maps the name of an operation to its `Effect` and a short *step* function.
+`Machine` turns a table into a model with one object per key.
+
+A step gets the state, the argument, the result, and whether the result is known. It is unknown for an indeterminate
+(``info``) operation, and the step then returns the state that follows if the operation takes effect.
+
+An ``ok`` dequeue or pop of null found the container empty. A counter is None until its first update, and a read may
+then return null or 0.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from splitbrain.checkers.history.values import FALSE, TRUE, Set, freeze, show, s
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State, Use
 from splitbrain.checkers.verdict.words import counted
 
-_SHOWN = 60
+_SHOWN = 60  # the most characters of a value in a message
 
 Step = Callable[[Any, Any, Any, bool], State | Inconsistent]
 
@@ -31,12 +32,12 @@ class Machine:
     """A model from a table of steps.
 
     Attributes:
-        name: of the model.
+        name: the name of the model.
         start: the state before the first operation.
-        steps: by ``f``, the effect and ``(state, argument, result, known) -> state | Inconsistent``.
-        numeric: whether arguments must be numbers, but where `optional` says that there may be none.
-        optional: the operations that may be asked without an argument.
-        operation_symmetry: if given, operations for which it returns the same are interchangeable.
+        steps: for each ``f``, its effect and its step ``(state, argument, result, known) -> state | Inconsistent``.
+        numeric: whether the arguments of updates must be numbers.
+        optional: the operations that may omit their argument even so.
+        operation_symmetry: if given, operations that it maps to equal values are interchangeable.
     """
 
     name: str
@@ -53,7 +54,6 @@ class Machine:
         return {f: _USES.get(step, Use.BOTH) for f, (_, step) in self.steps.items()}
 
     def initial(self) -> State:
-        """The state before the first operation."""
         return self.start
 
     def effect(self, operation: Operation) -> Effect:
@@ -67,22 +67,27 @@ class Machine:
                 f"model {self.name} does not support the operation {operation.f!r} (it supports "
                 f"{', '.join(self.steps)})"
             )
-        asked = operation.argument
+        argument = operation.argument
         step = self.steps[operation.f][1]
         form = _RESULT_FORMS.get(step)
-        is_echo = operation.result == asked and self.effect(operation) is not Effect.PURE
+        is_echo = operation.result == argument and self.effect(operation) is not Effect.PURE
         if form is not None and operation.status == "ok" and not is_echo and not form[1](operation.result):
             return f"{operation.f} must return {form[0]}, not {show(operation.result, _SHOWN)}"
         if step is _swap_number:
-            is_pair = type(asked) is tuple and len(asked) == 2 and _is_count(asked[0]) and is_amount(asked[1])
-            return None if is_pair else f"cas needs two numbers [old, new], not {show(asked, _SHOWN)}"
+            is_pair = (
+                type(argument) is tuple
+                and len(argument) == 2
+                and _is_count(argument[0])
+                and is_amount(argument[1])
+            )
+            return None if is_pair else f"cas needs two numbers [old, new], not {show(argument, _SHOWN)}"
         if (
             self.numeric
             and self.effect(operation) is not Effect.PURE
-            and not is_amount(asked)
-            and not (asked is None and operation.f in self.optional)
+            and not is_amount(argument)
+            and not (argument is None and operation.f in self.optional)
         ):
-            return f"{operation.f} needs a number, not {show(asked)}"
+            return f"{operation.f} needs a number, not {show(argument)}"
         return None
 
     def step(self, state: State, operation: Operation, /) -> State | Inconsistent:
@@ -91,8 +96,8 @@ class Machine:
         return self.steps[operation.f][1](state, operation.argument, operation.result, known)
 
 
-def _saw(result: Hashable, there: Hashable) -> Inconsistent:
-    got, held = show_apart(result, there, _SHOWN)
+def _wrong_result(result: Hashable, expected: Hashable) -> Inconsistent:
+    got, held = show_apart(result, expected, _SHOWN)
     return Inconsistent(f"returned {got} instead of {held}")
 
 
@@ -103,36 +108,36 @@ def _not_held(result: Hashable, elements: tuple[Hashable, ...]) -> Inconsistent:
 
 @dataclass(frozen=True, slots=True)
 class Counter(Machine):
-    """A number that is added to, and read."""
+    """A counter. It has its own class so that `checkers.linear.columns` can recognize it."""
 
 
 @dataclass(frozen=True, slots=True)
 class GrowingList(Machine):
-    """A list that only grows."""
+    """An append-only list."""
 
     def reaches(self, state: Any, operation: Operation) -> bool:
-        """See rule 3 of `checkers.models`."""
+        """Whether appends can extend the state to what a read returned; see `checkers.models.reaches_of`."""
         seen = () if operation.result is None else operation.result
         return operation.f != "read" or (isinstance(seen, tuple) and seen[: len(state)] == state)
 
 
-def _read(state: Any, _argument: Any, result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
-    return state if (result or ()) == state else _saw(result, state)
+def _read_list(state: Any, _argument: Any, result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
+    return state if (result or ()) == state else _wrong_result(result, state)
 
 
 def _is_count(value: Any) -> bool:
     return value is None or is_amount(value)
 
 
-def _shows(result: Any, count: Any) -> bool:
-    """Whether a result is the value of a counter."""
+def _matches_count(result: Any, count: Any) -> bool:
+    """Whether a result equals the value of a counter, allowing for the rounding errors of floats."""
     if type(result) is float:
         return is_between(result, count or 0, count or 0)
     return bool(result == count) or (count is None and result == 0)
 
 
 def _read_number(state: Any, _argument: Any, result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
-    return state if _shows(result, state) else _saw(result, state or 0)
+    return state if _matches_count(result, state) else _wrong_result(result, state or 0)
 
 
 def _write_number(_state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
@@ -140,7 +145,7 @@ def _write_number(_state: Any, argument: Any, _result: Any, _known: bool) -> Sta
 
 
 def _swap_number(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
-    if _shows(argument[0], state):
+    if _matches_count(argument[0], state):
         return exact(argument[1])
     return Inconsistent(f"expected {show(argument[0])} while the value was {show(state or 0)}")
 
@@ -149,38 +154,42 @@ def _add_number(state: Any, argument: Any, _result: Any, _known: bool) -> State 
     return plus(state or 0, 1 if argument is None else argument)
 
 
-def _take_number(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
+def _subtract_number(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
     return plus(state or 0, -1 if argument is None else -argument)
 
 
 def _returning(change: Step, *, is_new: bool) -> Step:
-    """A step of a counter that returns its value after the change, or before it."""
+    """Wrap a counter's update so that it checks the result against the new value (`is_new`) or the old one."""
 
     def step(state: Any, argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
         after = change(state, argument, result, known)
         expected = after if is_new else state
-        return _saw(result, expected or 0) if is_amount(result) and not _shows(result, expected) else after
+        return (
+            _wrong_result(result, expected or 0)
+            if is_amount(result) and not _matches_count(result, expected)
+            else after
+        )
 
     return step
 
 
 def _reporting(change: Step) -> Step:
-    """A step of a set that returns whether it changed the set."""
+    """Wrap a set's update so that it checks a boolean result against whether the set changed."""
 
     def step(state: Any, argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
         after = change(state, argument, result, known)
         if result in (TRUE, FALSE) and bool(result) != (after != state):
-            return _membership(state, argument, result)
+            return _wrong_membership(state, argument, result)
         return after
 
     return step
 
 
 def _contains(state: Any, argument: Any, result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
-    return state if bool(result) == (argument in state) else _membership(state, argument, result)
+    return state if bool(result) == (argument in state) else _wrong_membership(state, argument, result)
 
 
-def _membership(state: Any, element: Any, result: Any) -> Inconsistent:
+def _wrong_membership(state: Any, element: Any, result: Any) -> Inconsistent:
     where = "in" if element in state else "not in"
     return Inconsistent(f"returned {show(result)} while {show(element, _SHOWN)} was {where} the set")
 
@@ -197,65 +206,65 @@ def _read_set(state: Any, _argument: Any, result: Any, _known: bool) -> State | 
     elements = () if result is None else result
     if isinstance(elements, tuple) and len(elements) == len(state) and state.issuperset(elements):
         return state  # type: ignore[no-any-return]
-    return _saw(result, tuple(sorted(state, key=show)))
+    return _wrong_result(result, tuple(sorted(state, key=show)))
 
 
-def _at_end(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
+def _append(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
     return (*state, argument)
 
 
 def _taking(choose: Callable[[Any], int]) -> Step:
-    """A step that takes the chosen one of the elements away."""
+    """Return the step that removes the element at the index that `choose` picks."""
 
     def take(state: Any, _argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
         if not state:
             return state if not known or result is None else _not_held(result, ())
-        place = choose(state)
-        if known and result != state[place]:
-            return _saw(result, state[place])
-        return state[:place] + state[place + 1 :]  # type: ignore[no-any-return]
+        index = choose(state)
+        if known and result != state[index]:
+            return _wrong_result(result, state[index])
+        return state[:index] + state[index + 1 :]  # type: ignore[no-any-return]
 
     return take
 
 
 def _observers(choose: Callable[[Any], int]) -> dict[str, tuple[Effect, Step]]:
-    """The steps that look at a queue or stack without changing it."""
+    """Return the steps ``peek`` and ``size`` of a queue or stack."""
 
     def peek(state: Any, _argument: Any, result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
         element = state[choose(state)] if state else None
-        return state if result == element else _saw(result, element)
+        return state if result == element else _wrong_result(result, element)
 
     return {"peek": (Effect.PURE, peek), "size": (Effect.PURE, _size)}
 
 
 def _size(state: Any, _argument: Any, result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
-    return state if result == len(state) else _saw(result, len(state))
+    return state if result == len(state) else _wrong_result(result, len(state))
 
 
 def _size_of_bags(state: Any, _argument: Any, result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
     size = len(next(iter(state)))  # the same for all bags
-    return state if result == size else _saw(result, size)
+    return state if result == size else _wrong_result(result, size)
 
 
-def _to_bags(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
+def _enqueue_to_bags(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
     return frozenset(tuple(sorted((*bag, argument), key=show)) for bag in state)
 
 
-def _from_bags(state: Any, _argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
+def _dequeue_from_bags(state: Any, _argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
     """Dequeue from a set of possible bags; there are several because an indeterminate dequeue may take any element."""
     after = set()
     for bag in state:
         if not bag and (not known or result is None):
             after.add(bag)
-        for place, element in enumerate(bag):
+        for index, element in enumerate(bag):
             if not known or element == result:
-                after.add(bag[:place] + bag[place + 1 :])
+                after.add(bag[:index] + bag[index + 1 :])
     if after:
         return frozenset(after)
     return _not_held(result, min(state, key=show))
 
 
-def _acquire(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
+def _acquire_permits(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
     wanted: Any = 1 if argument is None else exact(argument)
     if state < wanted:
         return Inconsistent(f"acquired {counted(wanted, 'permit')} with only {state} free")
@@ -274,7 +283,7 @@ def _unlock(state: Any, _argument: Any, _result: Any, _known: bool) -> State | I
 _LEASE_FREE, _LEASE_LOST = 0, -1
 
 
-def _lease(state: Any, _argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
+def _acquire_lease(state: Any, _argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
     """Grant the lease, which may have expired at any time; only its token must increase."""
     highest = state[0]
     if not known:
@@ -296,8 +305,8 @@ def _holding_lease(*, after: bool) -> Step:
                 _LEASE_FREE: "the lease was not held",
                 _LEASE_LOST: "the lease was held with a newer token",
             }
-            there = holder.get(token, f"the lease was held with token {token}")
-            return Inconsistent(f"succeeded with the token {show(argument, _SHOWN)} while {there}")
+            situation = holder.get(token, f"the lease was held with token {token}")
+            return Inconsistent(f"succeeded with the token {show(argument, _SHOWN)} while {situation}")
         return (max(highest, argument), argument if after else _LEASE_FREE)
 
     return step
@@ -311,12 +320,13 @@ _GENERAL, _PURE = Effect.GENERAL, Effect.PURE
 _COUNTER: dict[str, tuple[Effect, Step]] = {
     "read": (_PURE, _read_number),
     "add": (_GENERAL, _add_number),
-    "subtract": (_GENERAL, _take_number),
+    "subtract": (_GENERAL, _subtract_number),
     "write": (Effect.OVERWRITE, _write_number),
     "cas": (_GENERAL, _swap_number),
 }
+#: The operations of a counter whose argument defaults to 1.
 _BY_ONE = frozenset({"add", "subtract"})
-#: By whether an update returns the new value.
+#: The updates of a counter that return its value: the new value (True) or the old one (False).
 _RETURNING = {
     is_new: {f: (_GENERAL, _returning(_COUNTER[f][1], is_new=is_new)) for f in _BY_ONE}
     for is_new in (True, False)
@@ -329,35 +339,48 @@ _SET = {
     "size": (_PURE, _size),
 }
 _REPORTING_SET = _SET | {f: (_GENERAL, _reporting(_SET[f][1])) for f in ("add", "remove")}
-_LIST = {"read": (_PURE, _read), "append": (Effect.BLIND, _at_end)}
-_STACK = {"push": (_GENERAL, _at_end), "pop": (_GENERAL, _taking(_last)), **_observers(_last)}
-_BAG = {"enqueue": (_GENERAL, _to_bags), "dequeue": (_GENERAL, _from_bags), "size": (_PURE, _size_of_bags)}
+_LIST = {"read": (_PURE, _read_list), "append": (Effect.BLIND, _append)}
+_STACK = {"push": (_GENERAL, _append), "pop": (_GENERAL, _taking(_last)), **_observers(_last)}
+_BAG = {
+    "enqueue": (_GENERAL, _enqueue_to_bags),
+    "dequeue": (_GENERAL, _dequeue_from_bags),
+    "size": (_PURE, _size_of_bags),
+}
 _MUTEX = {"acquire": (_GENERAL, _lock), "release": (_GENERAL, _unlock)}
 _LEASE = {
-    "acquire": (_GENERAL, _lease),
+    "acquire": (_GENERAL, _acquire_lease),
     "renew": (_GENERAL, _holding_lease(after=True)),
     "release": (_GENERAL, _holding_lease(after=False)),
 }
-_SEMAPHORE = {"acquire": (_GENERAL, _acquire), "release": (_GENERAL, _add_number)}
+_SEMAPHORE = {"acquire": (_GENERAL, _acquire_permits), "release": (_GENERAL, _add_number)}
 
 
-#: The steps that do not look at both the argument and the result.
+#: The steps that read less than both the argument and the result.
 _USES: Mapping[Step, Use] = {
     **dict.fromkeys(
-        (_add_number, _take_number, _add_element, _remove_element, _at_end, _to_bags, _acquire), Use.ARGUMENT
+        (
+            _add_number,
+            _subtract_number,
+            _add_element,
+            _remove_element,
+            _append,
+            _enqueue_to_bags,
+            _acquire_permits,
+        ),
+        Use.ARGUMENT,
     ),
     **dict.fromkeys((_write_number, _swap_number, _LEASE["renew"][1], _LEASE["release"][1]), Use.ARGUMENT),
-    **dict.fromkeys((_read, _read_number, _read_set, _from_bags), Use.RESULT),
+    **dict.fromkeys((_read_list, _read_number, _read_set, _dequeue_from_bags), Use.RESULT),
     **dict.fromkeys((_lock, _unlock), Use.NOTHING),
 }
-#: The results that a step understands, in words and as a test.
+#: The form of result that a step accepts: a description, and a predicate.
 _RESULT_FORMS: Mapping[Step, tuple[str, Callable[[Any], bool]]] = {
     _contains: ("true or false", lambda result: result in (TRUE, FALSE)),
-    _read: ("a list", lambda result: result is None or type(result) is tuple),
+    _read_list: ("a list", lambda result: result is None or type(result) is tuple),
     _read_set: ("a list", lambda result: result is None or type(result) in (tuple, Set)),
     _read_number: ("a number", _is_count),
     **dict.fromkeys((_size, _size_of_bags), ("an integer", lambda result: type(result) is int)),
-    _lease: ("an integer token", lambda result: type(result) is int),
+    _acquire_lease: ("an integer token", lambda result: type(result) is int),
     **{_REPORTING_SET[f][1]: ("true or false", (TRUE, FALSE, None).__contains__) for f in ("add", "remove")},
     **{step: ("a number", _is_count) for steps in _RETURNING.values() for _, step in steps.values()},
 }
@@ -373,13 +396,13 @@ def _count(name: str, initial: Any) -> State:
 
 
 def _queue(choose: Callable[[Any], int]) -> Mapping[str, tuple[Effect, Step]]:
-    return {"enqueue": (_GENERAL, _at_end), "dequeue": (_GENERAL, _taking(choose)), **_observers(choose)}
+    return {"enqueue": (_GENERAL, _append), "dequeue": (_GENERAL, _taking(choose)), **_observers(choose)}
 
 
 def _number(name: str, initial: Any, default: int) -> int | float:
     value = default if initial is None else initial
     if isinstance(value, bool) or not isinstance(value, int | float):
-        # A ValueError like all other faults of what the user gives.
+        # Every bad initial value is a ValueError, even one of the wrong type.
         raise ValueError(f"initial value {show(freeze(value))} of {name} is not a number")  # noqa: TRY004
     return value
 
@@ -390,7 +413,7 @@ def _elements(name: str, initial: Any) -> tuple[Hashable, ...]:
     return tuple(map(freeze, initial or ()))
 
 
-def _holding(
+def _collection_factory(
     name: str,
     steps: Mapping[str, tuple[Effect, Step]],
     as_state: Callable[[Any], State] = tuple,
@@ -398,19 +421,21 @@ def _holding(
     numeric: bool = False,
     optional: frozenset[str] = frozenset(),
 ) -> Callable[[Any], Machine]:
-    def made(initial: Any) -> Machine:
+    """Return the factory of a collection's model; `as_state` converts the initial elements into a state."""
+
+    def make(initial: Any) -> Machine:
         elements = _elements(name, initial)
-        odd = [element for element in elements if numeric and not isinstance(element, int | float)]
-        if odd:
+        non_numbers = [element for element in elements if numeric and not isinstance(element, int | float)]
+        if non_numbers:
             raise ValueError(
-                f"initial value {show(elements, _SHOWN)} of {name} has {show(odd[0])}: give numbers"
+                f"initial value {show(elements, _SHOWN)} of {name} has {show(non_numbers[0])}: give numbers"
             )
         return Machine(name, as_state(elements), steps, numeric, optional=optional)
 
-    return made
+    return make
 
 
-#: Models by name, from an initial value (None: empty, 0, or one permit).
+#: Model factories by name. Each takes an initial value; None means empty, 0, or one permit.
 OBJECTS: dict[str, Callable[[Any], Machine]] = {
     "add-and-get": _returning_counter("add-and-get", is_new=True),
     "get-and-add": _returning_counter("get-and-add", is_new=False),
@@ -418,7 +443,7 @@ OBJECTS: dict[str, Callable[[Any], Machine]] = {
     "counter": lambda initial: Counter(
         "counter", _count("counter", initial), _COUNTER, numeric=True, optional=_BY_ONE
     ),
-    "fifo-queue": _holding("fifo-queue", _queue(_first)),
+    "fifo-queue": _collection_factory("fifo-queue", _queue(_first)),
     "lease": lambda initial: Machine(
         "lease",
         (_number("lease", initial, 0), _LEASE_FREE),
@@ -427,7 +452,7 @@ OBJECTS: dict[str, Callable[[Any], Machine]] = {
         optional=frozenset({"acquire"}),
     ),
     "mutex": lambda initial: Machine("mutex", bool(initial), _MUTEX),
-    "priority-queue": _holding(
+    "priority-queue": _collection_factory(
         "priority-queue", _queue(_smallest), numeric=True, optional=frozenset({"dequeue"})
     ),
     "semaphore": lambda initial: Machine(
@@ -437,8 +462,8 @@ OBJECTS: dict[str, Callable[[Any], Machine]] = {
         numeric=True,
         optional=frozenset(_SEMAPHORE),
     ),
-    "set": _holding("set", _SET, frozenset),
-    "set-with-results": _holding("set-with-results", _REPORTING_SET, frozenset),
-    "stack": _holding("stack", _STACK),
-    "unordered-queue": _holding("unordered-queue", _BAG, lambda elements: frozenset({elements})),
+    "set": _collection_factory("set", _SET, frozenset),
+    "set-with-results": _collection_factory("set-with-results", _REPORTING_SET, frozenset),
+    "stack": _collection_factory("stack", _STACK),
+    "unordered-queue": _collection_factory("unordered-queue", _BAG, lambda elements: frozenset({elements})),
 }

@@ -32,14 +32,14 @@ class Model(Protocol):
         ...
 
 
-#: What a register operation is, for the algorithms that know registers: ``("read", value)``,
-#: ``("write", value)``, ``("cas", old, new)`` for one that took effect, ``("differs", value)`` for a
-#: compare-and-set refused because the value was another one.
+#: The normal form of a register operation, for the specialized algorithms: ``("read", value)``, ``("write", value)``,
+#: ``("cas", old, new)`` for a successful compare-and-set, or ``("differs", value)`` for one that found another value.
+#: ``("read",)`` is a read that is legal in every state.
 RegisterCode = tuple[Hashable, ...]
 
 
 def by_key(model: Model) -> bool:
-    """Whether each key is an object of its own (P-compositionality); False unless the model says so."""
+    """Whether each key is an independent object (P-compositionality); False by default."""
     return bool(getattr(model, "by_key", False)) and not hasattr(model, "partition_key")
 
 
@@ -50,52 +50,52 @@ def partition_of(model: Model) -> Callable[[Operation], Hashable]:
 
 
 def uses_mismatch(model: Model) -> bool:
-    """Whether ``step`` understands operations with the status ``mismatch``; False unless it says so."""
+    """Whether ``step`` handles operations with the status ``mismatch``; False by default."""
     return bool(getattr(model, "uses_mismatch", False))
 
 
 def uses_revisions(model: Model) -> bool:
-    """Whether ``step`` looks at the revisions that were told; False unless it says so."""
+    """Whether ``step`` reads `Operation.revision`; False by default."""
     return bool(getattr(model, "uses_revisions", False))
 
 
 def uses_process(model: Model) -> bool:
-    """Whether ``step`` looks at the process of an operation; False unless it says so."""
+    """Whether ``step`` reads `Operation.process`; False by default."""
     return bool(getattr(model, "uses_process", False))
 
 
 def details_of(model: Model) -> tuple[str, ...]:
-    """Return the attributes of `Operation` that ``step`` looks at, other than f, argument, result and status."""
+    """Return the attributes of `Operation` that ``step`` reads, other than f, argument, result and status."""
     declared = {"key": not by_key(model), "revision": uses_revisions(model), "process": uses_process(model)}
     return (*(name for name, is_used in declared.items() if is_used), *getattr(model, "details_read", ()))
 
 
 def uses_of(model: Model) -> Mapping[str, Use] | None:
-    """The operations that the model knows and the parts of them that it uses; None if it does not say."""
+    """Return the model's operations with the parts of each that it reads; None if it does not declare them."""
     uses = getattr(model, "uses", None)
     return uses if isinstance(uses, Mapping) else None
 
 
 def effect_of(model: Model, operation: Operation) -> Effect:
-    """The model's word on the operation's effect; GENERAL, which is always sound, where it is silent."""
+    """Return the effect that the model declares for the operation. The default, `GENERAL`, is always sound."""
     if operation.status == "mismatch" and not uses_revisions(model):
         return Effect.PURE
-    say: Callable[[Operation], Effect] | None = getattr(model, "effect", None)
-    return say(operation) if say is not None else Effect.GENERAL
+    method: Callable[[Operation], Effect] | None = getattr(model, "effect", None)
+    return method(operation) if method is not None else Effect.GENERAL
 
 
 def register_code(model: Model, operation: Operation) -> RegisterCode | None:
-    """The operation as one of a register, or None where the model is no register."""
-    say: Callable[[Operation], RegisterCode | None] | None = getattr(model, "register_code", None)
-    return say(operation) if say is not None else None
+    """Return the operation's `RegisterCode`, or None if the model is not a register."""
+    method: Callable[[Operation], RegisterCode | None] | None = getattr(model, "register_code", None)
+    return method(operation) if method is not None else None
 
 
 def reaches_of(model: Model) -> Callable[[State, Operation], bool] | None:
-    """What the model says of states that can be grown into one that an operation fits; None where it is silent."""
+    """Return an append-only model's test of whether a state can grow into one that accepts an operation, or None."""
     return getattr(model, "reaches", None)
 
 
 def misfit(model: Model, operation: Operation) -> str | None:
-    """Why the model cannot speak of that operation at all, as a clause; None where it can."""
-    say: Callable[[Operation], str | None] | None = getattr(model, "misfit", None)
-    return say(operation) if say is not None else None
+    """Return a clause that says why the operation does not belong to the model, or None if it does."""
+    method: Callable[[Operation], str | None] | None = getattr(model, "misfit", None)
+    return method(operation) if method is not None else None

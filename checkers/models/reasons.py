@@ -1,17 +1,19 @@
-"""A step that returns the reason itself, or nothing, where it should return `Inconsistent(reason)`.
+"""Detects a user's `step` that rejects an operation by returning a string or None, instead of `Inconsistent(reason)`.
 
 Theory of operation
-    Texts and None can be states, so what a step returned does not tell. What it returns for other answers does. A step
-    that compares the answer with the state returns one thing for the right answer, and a text for every other one, even
-    for one that nobody would give. No operation of a correct object does that: it refuses a wrong answer.
+    Strings and None are legal states, so one return value proves nothing. The step is therefore probed with other
+    operation results, called *answers* here. A step that compares the answer with the state returns one thing for the
+    correct answer, and a string for every other answer, even an absurd one. A correct model never behaves like that,
+    because it rejects wrong answers.
 
-    The right answer is not known. It is looked for among those that states suggest, as their size or their sum.
+    The correct answer is unknown, so candidates are derived from states, such as their size or their sum.
 
-Rules of this module
-    1. A text that holds what a client said is a state: it differs from answer to answer in that alone.
-    2. An answer as true, 0 or null may say whether something was done, so that the next state may well depend on it. It
-       counts only where false changes the state and true does not, and other steps fail with the text as a state.
-    3. What is not proved to be a reason is taken for a state. A sentence gets a remark.
+Rules
+    1. A string that embeds a value from the client is a state: it varies with the answer only by that value.
+    2. An answer such as true, 0 or null may report whether the operation happened, so the next state may rightly depend
+       on it. It is evidence only if false changes the state, true does not, and other steps raise on the string.
+    3. A value that is not proved to be a reason is treated as a state. If it looks like a sentence, the verdict gets a
+       remark.
 """
 
 from __future__ import annotations
@@ -29,54 +31,61 @@ from splitbrain.checkers.history.values import FALSE, TRUE, freeze
 from splitbrain.checkers.models.effects import Inconsistent, State
 from splitbrain.checkers.models.hidden_state import FAILED, answered, ask, suggested
 
-_NOBODY_SAYS: tuple[Hashable, ...] = ("an impossible result", 987_654_321_987)
+_ABSURD_ANSWERS: tuple[Hashable, ...] = ("an impossible result", 987_654_321_987)
+#: The answers of rule 2.
 _FLAGS = frozenset({None, TRUE, FALSE, 0, 1, ""})
+#: How many earlier states are probed, and how many candidate answers are taken from one string or map.
 _STATES, _LITERALS = 4, 6
 
 
 def is_reason(
     model: Any, state: State, operation: Operation, after: State, asked: Sequence[tuple[State, Operation]]
 ) -> bool:
-    """Whether what the step returned stands for a wrong answer, and for no state.
+    """Whether the value that a step returned is meant as a rejection, rather than as a state.
 
     Args:
-        model: of the user.
-        state: in which it was asked.
-        operation: of which it was asked.
-        after: what it returned, a text or None.
-        asked: some steps that were asked before.
+        model: the user's model.
+        state: the state that the step was called with.
+        operation: the operation that it was called with.
+        after: the string or None that it returned.
+        asked: the states and operations of some earlier steps.
     """
-    if is_said(state, operation, after) or _refuses(model, after, operation):
+    if is_said(state, operation, after) or _rejects_absurd_answers(model, after, operation):
         return False
-    others = dict.fromkeys(one for one, _ in asked if one not in (state, after))
-    states = [state, _made_up(state), *list(others)[-_STATES:]]
+    others = dict.fromkeys(before for before, _ in asked if before not in (state, after))
+    states = [state, _invented_state(state), *list(others)[-_STATES:]]
     return (
-        any(_compares(model, known, operation, _named(after) if known == state else ()) for known in states)
-        or _names_its_state(model, states[:2], operation)
+        any(
+            _compares_answer(model, probed, operation, _literals_in(after) if probed == state else ())
+            for probed in states
+        )
+        or _acts_like_cas(model, states[:2], operation)
         or (
-            any(_says_no(model, known, operation) for known in states)
+            any(_rejects_false(model, probed, operation) for probed in states)
             and any(
-                ask(model, after, one) is FAILED and ask(model, before, one) is not FAILED
-                for before, one in asked
+                ask(model, after, earlier) is FAILED and ask(model, before, earlier) is not FAILED
+                for before, earlier in asked
             )
         )
     )
 
 
-def _compares(model: Any, state: State, operation: Operation, named: Iterable[Hashable]) -> bool:
-    """Whether one answer is right in the state, and all others lead to a text."""
-    wrong = _for_any_answer(model, state, operation)
+def _compares_answer(model: Any, state: State, operation: Operation, named: Iterable[Hashable]) -> bool:
+    """Whether one answer is correct in this state, and all others give a string or None."""
+    wrong = _results_for_absurd_answers(model, state, operation)
     return wrong is not None and any(
-        answer not in _FLAGS and _is_other(model, state, operation, answer, wrong)
-        for answer in (*_right(state, operation), *named)
+        answer not in _FLAGS and _is_accepted(model, state, operation, answer, wrong)
+        for answer in (*_candidate_answers(state, operation), *named)
     )
 
 
-def _names_its_state(model: Any, states: Sequence[State], operation: Operation) -> bool:
-    """Whether it is possible in a state that its argument names, as a compare-and-set; all others lead to a text."""
+def _acts_like_cas(model: Any, states: Sequence[State], operation: Operation) -> bool:
+    """Whether the step acts like a compare-and-set: it updates a state in its argument, and gives strings in others."""
     argument = operation.argument
     if not isinstance(argument, tuple) or any(
-        _for_any_answer(model, state, operation) is None for state in states if state not in argument
+        _results_for_absurd_answers(model, state, operation) is None
+        for state in states
+        if state not in argument
     ):
         return False
     possible = [(state, ask(model, state, operation)) for state in argument]
@@ -85,25 +94,25 @@ def _names_its_state(model: Any, states: Sequence[State], operation: Operation) 
     )
 
 
-def _says_no(model: Any, state: State, operation: Operation) -> bool:
-    """Whether true leaves the state as it is, for some argument, and false leads to a text."""
+def _rejects_false(model: Any, state: State, operation: Operation) -> bool:
+    """Whether, for some argument, the answer true keeps the state and false gives a string or None."""
     for argument in (operation.argument, *suggested(state)):
-        asked = msgspec.structs.replace(operation, argument=argument)
-        yes, no = (ask(model, state, answered(asked, answer)) for answer in (TRUE, FALSE))
+        probe = msgspec.structs.replace(operation, argument=argument)
+        yes, no = (ask(model, state, answered(probe, answer)) for answer in (TRUE, FALSE))
         if yes == state and isinstance(no, str | None) and no != state:
             return True
     return False
 
 
-def _made_up(state: State) -> State:
-    """Another state of that kind, for a history that has no other."""
+def _invented_state(state: State) -> State:
+    """Invent another state of the same type, for a history that has no other."""
     if state is None or type(state) is int:
         return 7_654_321
     return "an impossible state" if isinstance(state, str) else state
 
 
 def is_said(state: State, operation: Operation, after: State) -> bool:
-    """Whether it is what a client said, or that put at the end of a text."""
+    """Whether the returned value comes from the client: its argument, its result, or the state plus its argument."""
     argument = operation.argument
     if after is None:
         return argument is None and operation.result is None
@@ -113,42 +122,46 @@ def is_said(state: State, operation: Operation, after: State) -> bool:
     return appended and str(after).startswith(str(state)) and str(after).endswith(str(argument))
 
 
-def _refuses(model: Any, state: State, operation: Operation) -> bool:
-    """Whether the step knows to refuse an answer in that state."""
-    returned = [ask(model, state, answered(operation, answer)) for answer in _NOBODY_SAYS]
-    return any(isinstance(one, Inconsistent) and one is not FAILED for one in returned)
+def _rejects_absurd_answers(model: Any, state: State, operation: Operation) -> bool:
+    """Whether the step returns `Inconsistent` for an absurd answer in this state."""
+    returned = [ask(model, state, answered(operation, answer)) for answer in _ABSURD_ANSWERS]
+    return any(isinstance(result, Inconsistent) and result is not FAILED for result in returned)
 
 
-def _for_any_answer(model: Any, state: State, operation: Operation) -> tuple[State, ...] | None:
-    """What the step returns for answers that nobody gives, if that is a text, or None, for each; else None."""
+def _results_for_absurd_answers(model: Any, state: State, operation: Operation) -> tuple[State, ...] | None:
+    """Return what the step gives for absurd answers, if each is a string or None other than the state; else None."""
     returned = []
-    for answer in _NOBODY_SAYS:
-        one = ask(model, state, answered(operation, answer))
-        if one is FAILED:
+    for answer in _ABSURD_ANSWERS:
+        result = ask(model, state, answered(operation, answer))
+        if result is FAILED:
             continue
-        if isinstance(one, Inconsistent) or one == state or not (one is None or isinstance(one, str)):
+        if (
+            isinstance(result, Inconsistent)
+            or result == state
+            or not (result is None or isinstance(result, str))
+        ):
             return None
-        returned += [one, _without(one, answer)]
+        returned += [result, _masked(result, answer)]
     return tuple(returned) or None
 
 
-def _is_other(
+def _is_accepted(
     model: Any, state: State, operation: Operation, answer: Hashable, wrong: tuple[State, ...]
 ) -> bool:
-    """Whether the step returns something else for this answer."""
+    """Whether the step accepts this answer, and returns something other than the `wrong` values."""
     after = ask(model, state, answered(operation, answer))
-    return not isinstance(after, Inconsistent) and after not in wrong and _without(after, answer) not in wrong
+    return not isinstance(after, Inconsistent) and after not in wrong and _masked(after, answer) not in wrong
 
 
-def _without(after: State, answer: Hashable) -> State:
-    """Rule 1."""
+def _masked(after: State, answer: Hashable) -> State:
+    """Mask the answer inside a returned string (rule 1)."""
     return after.replace(str(answer), "...") if isinstance(after, str) and str(answer) else after
 
 
-def _right(state: Any, operation: Operation) -> Iterator[Hashable]:
-    """Answers that may be right in the state."""
+def _candidate_answers(state: Any, operation: Operation) -> Iterator[Hashable]:
+    """Yield candidates for the correct answer in this state."""
     yield from suggested(state)
-    if isinstance(state, tuple):  # of pairs, as a map
+    if isinstance(state, tuple):  # it may be a map, stored as pairs
         yield from (part[-1] for part in state[:_LITERALS] if isinstance(part, tuple) and part)
     argument: Any = operation.argument
     with suppress(TypeError):
@@ -157,8 +170,8 @@ def _right(state: Any, operation: Operation) -> Iterator[Hashable]:
         yield state - argument
 
 
-def _named(after: State) -> Iterator[Hashable]:
-    """Values that a reason names, as in `expected 5`."""
+def _literals_in(after: State) -> Iterator[Hashable]:
+    """Yield the Python literals that a message mentions, such as the 5 in ``expected 5``."""
     text = after if isinstance(after, str) else ""
     starts = [match.start() for match in re.finditer(r"(?<!\w)[\w\"'(\[{-]", text)]
     for start in starts[-_LITERALS:]:

@@ -25,19 +25,19 @@ _READS_AND_WRITES = {**dict.fromkeys(READS, Use.RESULT), **dict.fromkeys(WRITES,
 
 @dataclass(frozen=True, slots=True)
 class Register:
-    """A register per key: read, write and, where ``cas`` is True, compare-and-set.
+    """A register for each key, with read, write and optionally compare-and-set and delete.
 
-    The four variants differ in two questions. *What does an ok read of nil say?* Nothing at all
-    (``strict_nil`` False: the convention of Knossos), or that the key is absent (True: etcd). *What does a
-    refused cas say?* Nothing (``uses_mismatch`` False), or that the value differed (True).
+    The variants differ in two conventions. An ok read of nil either constrains nothing, as in Knossos, or shows that
+    the key is absent, as in etcd (`strict_nil`). A failed cas either constrains nothing, or shows that the value
+    differed (`uses_mismatch`).
 
     Attributes:
-        name: name of the model.
-        start: initial value of every key, in canonical form.
-        cas: whether ``cas`` is understood; its argument is the pair ``[old, new]``.
+        name: the name of the model.
+        start: the initial value of every key, in canonical form.
+        cas: whether ``cas`` is supported; its argument is the pair ``[old, new]``.
         strict_nil: whether an ok read of nil means that the value is nil.
-        uses_mismatch: whether a refused cas constrains.
-        delete: whether ``delete`` is understood: it makes the key absent (nil).
+        uses_mismatch: whether a failed cas means that the value differed.
+        delete: whether ``delete`` is supported; it makes the key absent (nil).
     """
 
     name: str
@@ -49,7 +49,7 @@ class Register:
 
     @property
     def by_key(self) -> bool:
-        """Each key is an object of its own."""
+        """Each key is an independent object."""
         return True
 
     @property
@@ -58,7 +58,6 @@ class Register:
         return {**_READS_AND_WRITES, "cas": Use.ARGUMENT, "delete": Use.NOTHING}
 
     def initial(self) -> State:
-        """The state before the first operation."""
         return self.start
 
     def effect(self, operation: Operation) -> Effect:
@@ -70,7 +69,7 @@ class Register:
         return Effect.GENERAL
 
     def register_code(self, operation: Operation) -> RegisterCode | None:
-        """The operation in the words of `RegisterCode`; ``("read",)`` is a read that says nothing."""
+        """Return the operation's `RegisterCode`, or None if the model does not support it."""
         f, argument = operation.f, operation.argument
         if f in READS:
             silent = operation.result is None and not self.strict_nil
@@ -91,7 +90,7 @@ class Register:
         return _REGISTER_STEPS[str(code[0])](state, code)
 
     def misfit(self, operation: Operation) -> str | None:
-        """See the function `misfit`."""
+        """See `checkers.models.misfit`."""
         if self.register_code(operation) is not None:
             return None
         if operation.f == "cas" and self.cas:
@@ -103,7 +102,7 @@ class Register:
 def _step_read(state: State, code: RegisterCode) -> State | Inconsistent:
     if len(code) == 1 or state == code[1]:
         return state
-    return Inconsistent(_holds(state, f"read {show(code[1])}"))
+    return Inconsistent(_wrong_value_text(state, f"read {show(code[1])}"))
 
 
 def _step_write(_state: State, code: RegisterCode) -> State | Inconsistent:
@@ -111,7 +110,9 @@ def _step_write(_state: State, code: RegisterCode) -> State | Inconsistent:
 
 
 def _step_cas(state: State, code: RegisterCode) -> State | Inconsistent:
-    return code[2] if state == code[1] else Inconsistent(_holds(state, f"expected {show(code[1])}"))
+    return (
+        code[2] if state == code[1] else Inconsistent(_wrong_value_text(state, f"expected {show(code[1])}"))
+    )
 
 
 def _step_differs(state: State, code: RegisterCode) -> State | Inconsistent:
@@ -129,7 +130,7 @@ _REGISTER_STEPS: dict[str, Callable[[State, RegisterCode], State | Inconsistent]
 
 
 REPORTING_KV = "kv-with-results"
-#: The result of an update that says nothing of the previous value.
+#: The result of an update that does not report the previous value.
 NO_RESULT = "ok"
 
 
@@ -148,15 +149,14 @@ class ReportingKv:
         return {**self.register.uses, **dict.fromkeys((*WRITES, "cas"), Use.BOTH), "delete": Use.RESULT}
 
     def initial(self) -> State:
-        """The state before the first operation."""
         return self.register.start
 
     def effect(self, operation: Operation) -> Effect:
         """See `Effect`."""
-        return Effect.GENERAL if _reports(operation) else self.register.effect(operation)
+        return Effect.GENERAL if _reports_previous(operation) else self.register.effect(operation)
 
     def misfit(self, operation: Operation) -> str | None:
-        """See the function `misfit`."""
+        """See `checkers.models.misfit`."""
         return self.register.misfit(operation)
 
     def step(self, state: State, operation: Operation, /) -> State | Inconsistent:
@@ -165,21 +165,21 @@ class ReportingKv:
         shows_state = result == state or (state is None and result == "")
         if result in (TRUE, FALSE) and (operation.f == "delete" or _writes_no_boolean(operation)):
             shows_state = shows_state or bool(result) == (state is not None)
-        if _reports(operation) and not shows_state:
-            return Inconsistent(_holds(state, f"returned {show(result)}"))
+        if _reports_previous(operation) and not shows_state:
+            return Inconsistent(_wrong_value_text(state, f"returned {show(result)}"))
         if operation.f in READS and shows_state:
             return state
         after = self.register.step(state, operation)
-        return (
-            state if _reports(operation) and isinstance(after, Inconsistent) else after
-        )  # a cas found another value
+        # A cas that reported another value than it expected leaves the state unchanged.
+        return state if _reports_previous(operation) and isinstance(after, Inconsistent) else after
 
 
 def _writes_no_boolean(operation: Operation) -> bool:
     return operation.f in WRITES and operation.argument not in (TRUE, FALSE)
 
 
-def _reports(operation: Operation) -> bool:
+def _reports_previous(operation: Operation) -> bool:
+    """Whether the operation is an update whose result reveals the previous value."""
     is_silent = operation.f == "cas" and operation.result in (TRUE, operation.argument)
     return (
         operation.f not in READS
@@ -196,7 +196,7 @@ def reporting_kv(initial: Any) -> Model:
     )
 
 
-def _holds(state: State, saw: str) -> str:
+def _wrong_value_text(state: State, saw: str) -> str:
     return f"{saw} while the value was {show(state)}"
 
 
@@ -214,7 +214,6 @@ class StringKv:
         return {**_READS_AND_WRITES, "append": Use.ARGUMENT}
 
     def initial(self) -> State:
-        """The state before the first operation."""
         return self.start
 
     def effect(self, operation: Operation) -> Effect:
@@ -234,14 +233,14 @@ class StringKv:
         return argument if f in WRITES else state + argument
 
     def reaches(self, state: str, operation: Operation) -> bool:
-        """A string grows at its end until something is put in its place."""
+        """Whether appends can extend the state to what a read returned; see `checkers.models.reaches_of`."""
         if operation.f not in READS:
             return True
         result = "" if operation.result is None else operation.result
         return isinstance(result, str) and result.startswith(state)
 
     def misfit(self, operation: Operation) -> str | None:
-        """See the function `misfit`."""
+        """See `checkers.models.misfit`."""
         if operation.f in READS:
             is_text = isinstance(operation.result, str | None)
             return (
@@ -257,7 +256,7 @@ class StringKv:
 _NO_VALUES = Map()
 
 
-#: The initial value of a key for which none was given.
+#: The value of a key whose initial value is unknown. The first read of the key determines it.
 ANYTHING = ("anything",)
 
 
@@ -265,14 +264,13 @@ ANYTHING = ("anything",)
 class MultiRegister:
     """Registers read and written in transactions: ``[["read", key, value], ["write", key, value], ...]``.
 
-    A read of nil says nothing, unless `strict_nil`. The keys are one object: a transaction may touch several of them.
-    Where operations have a key as well, that of a group, each group is an object of its own. Where no initial value is
-    given, a key's first read determines it.
+    The registers form one object, since a transaction may touch several of them. If operations also have an
+    `Operation.key`, it names a group of registers, and each group is an independent object.
 
     Attributes:
-        start: initial values by key; ``default`` for a key that is not in it.
-        default: see ``start``; `ANYTHING` where it is not known.
-        strict_nil: an ok read of nil found nil.
+        start: the initial values by key.
+        default: the initial value of a key that is not in `start`; `ANYTHING` if it is unknown.
+        strict_nil: whether an ok read of nil means that the value is nil; otherwise it constrains nothing.
     """
 
     start: Map = _NO_VALUES
@@ -282,18 +280,23 @@ class MultiRegister:
 
     @property
     def by_key(self) -> bool:
-        """Each group is an object of its own."""
+        """Each group of registers is an independent object."""
         return True
 
     def initial(self) -> State:
-        """The state before the first operation."""
         return self.start
 
     def effect(self, operation: Operation) -> Effect:
         """See `Effect`."""
         steps = _transaction(operation)
-        settles = self.default is ANYTHING  # then even a read may change what is known of a key
-        if not settles and steps is not None and all(_plain(step[0]) in {"read", "r"} for step in steps):
+        reads_reveal = (
+            self.default is ANYTHING
+        )  # then even a read changes the state, by revealing a key's value
+        if (
+            not reads_reveal
+            and steps is not None
+            and all(_without_colon(step[0]) in {"read", "r"} for step in steps)
+        ):
             return Effect.PURE
         return Effect.GENERAL
 
@@ -303,9 +306,9 @@ class MultiRegister:
         if steps is None:
             return _MISFIT
         values = dict(state)
-        for what, raw_key, value in steps:
-            key = _plain(raw_key)
-            if _plain(what) in {"write", "w"}:
+        for action, raw_key, value in steps:
+            key = _without_colon(raw_key)
+            if _without_colon(action) in {"write", "w"}:
                 values[key] = value
             elif value is None and not (self.strict_nil and operation.status == "ok"):
                 continue
@@ -313,14 +316,18 @@ class MultiRegister:
                 values[key] = value
             elif values.get(key, self.default) != value:
                 return Inconsistent(
-                    _holds(values.get(key, self.default), f"read {show(value)} from key {show(key)}")
+                    _wrong_value_text(
+                        values.get(key, self.default), f"read {show(value)} from key {show(key)}"
+                    )
                 )
         return Map(sorted(values.items(), key=lambda pair: show(pair[0])))
 
     def misfit(self, operation: Operation) -> str | None:
-        """See the function `misfit`."""
+        """See `checkers.models.misfit`."""
         steps = _transaction(operation)
-        if steps is not None and all(_plain(step[0]) in {"read", "r", "write", "w"} for step in steps):
+        if steps is not None and all(
+            _without_colon(step[0]) in {"read", "r", "write", "w"} for step in steps
+        ):
             return None
         wrong = operation.result if operation.status == "ok" else operation.argument
         return (
@@ -330,15 +337,15 @@ class MultiRegister:
 
 
 def _transaction(operation: Operation) -> tuple[tuple[Hashable, Hashable, Hashable], ...] | None:
-    """The steps of a transaction with the values it saw where it completed, None where it is none."""
+    """Return a transaction's steps, with the values that it read if it completed; None if it is malformed."""
     steps = operation.result if operation.status == "ok" else operation.argument
     if not isinstance(steps, tuple) or not all(isinstance(step, tuple) and len(step) == 3 for step in steps):
         return None
     return steps
 
 
-def _plain(word: Hashable) -> Hashable:
-    """A keyword without its colon: ``:read`` in EDN is ``read`` elsewhere."""
+def _without_colon(word: Hashable) -> Hashable:
+    """Strip the colon of an EDN keyword, so that ``:read`` equals ``read``."""
     return word.removeprefix(":") if isinstance(word, str) else word
 
 
@@ -353,7 +360,7 @@ def multi_register(initial: Any) -> MultiRegister:
     """Create the model of several registers with this initial state."""
     if not isinstance(initial, Mapping):
         return MultiRegister(default=ANYTHING if initial is None else freeze(initial))
-    pairs = [(_plain(freeze(key)), freeze(value)) for key, value in initial.items()]
+    pairs = [(_without_colon(freeze(key)), freeze(value)) for key, value in initial.items()]
     return MultiRegister(start=Map(sorted(pairs, key=lambda pair: show(pair[0]))))
 
 

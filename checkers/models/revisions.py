@@ -1,9 +1,9 @@
-"""Models of stores that number their changes: a register with revisions, and a whole store with transactions.
+"""Models of stores with revisions: a register, and a whole key-value store with transactions.
 
-Rules of this module
-    1. `Operation.revision` is part of the answer: which change the operation made or saw. A correct store never tells
-       a wrong one. Where it tells none (and of ``info`` operations nobody knows it) nothing is held against it.
-    2. Reads of nil found nothing; a refused compare-and-set says that the value differed.
+`Operation.revision` is part of the result: it identifies the change that the operation made or observed, and must be
+correct. An operation without a revision, which includes every indeterminate one, is checked only by its value.
+
+A read of nil means that the key is absent, and a failed compare-and-set that the value differed.
 """
 
 from __future__ import annotations
@@ -18,18 +18,18 @@ from splitbrain.checkers.history.values import Map, freeze, show
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State, Use
 from splitbrain.checkers.models.registers import Register
 
-_SHOWN = 48
+_SHOWN = 48  # the most characters of a value in a message
 
-#: Value, revision of the last change that is known, and how many changes of unknown revision came after it.
+#: The value, the last known revision, and the number of *hidden* changes since then, whose revisions are unknown.
 RegisterState = tuple[Hashable, int, int]
 
 
 @dataclass(frozen=True, slots=True)
 class RevisionRegister:
-    """A register per key whose changes have growing revisions, with gaps of any size (other keys may fill them).
+    """A register for each key, whose changes have increasing revisions. Gaps are allowed: other keys may fill them.
 
-    Operations are ``read``, ``write``, ``cas`` and ``delete``. Where it starts with a value, nobody knows that value's
-    revision (it is 0 or more); an absent key is at revision 0.
+    The operations are ``read``, ``write``, ``cas`` and ``delete``. An initial value has an unknown revision of 0 or
+    more, and an initially absent key has revision 0.
     """
 
     start: Hashable = None
@@ -44,16 +44,15 @@ class RevisionRegister:
         return Register(self.name).uses
 
     def initial(self) -> RegisterState:
-        """The state before the first operation."""
         return (None, 0, 0) if self.start is None else (self.start, -1, 1)
 
     def effect(self, operation: Operation) -> Effect:
-        """A read that tells its revision may settle which one a lost write made."""
+        """See `Effect`. A read with a revision is not pure: it may reveal the revision of a hidden change."""
         silent = operation.revision is None or operation.status == "info"
         return Effect.PURE if operation.f in READS and silent else Effect.GENERAL
 
     def code(self, operation: Operation) -> tuple[Hashable, ...] | None:
-        """The operation in the words of `checkers.models.RegisterCode`."""
+        """Return the operation's `checkers.models.RegisterCode`, or None if the model does not support it."""
         f, argument = operation.f, operation.argument
         if f in READS:
             return ("read", operation.result)
@@ -80,44 +79,50 @@ class RevisionRegister:
         if code is None:
             return Inconsistent("is not an operation of this model")
         value = state[0]
-        told = None if operation.status == "info" else operation.revision
+        reported = None if operation.status == "info" else operation.revision
         if code[0] == "differs" and value == code[1]:
             return Inconsistent(
                 f"failed its comparison although the value was the expected {show(value, _SHOWN)}"
             )
         if code[0] in {"read", "cas"} and value != code[1]:
-            did = "read" if code[0] == "read" else "expected"
-            return Inconsistent(f"{did} {show(code[1], _SHOWN)} while the value was {show(value, _SHOWN)}")
+            verb = "read" if code[0] == "read" else "expected"
+            return Inconsistent(f"{verb} {show(code[1], _SHOWN)} while the value was {show(value, _SHOWN)}")
         if code[0] in {"read", "differs"}:
-            return _saw(state, told)
-        if operation.f == "delete" and value is None and told is None:
+            return _after_read(state, reported)
+        if operation.f == "delete" and value is None and reported is None:
             return state
-        return _changed(state, code[-1], told)
+        return _after_change(state, code[-1], reported)
 
 
-def _saw(state: RegisterState, told: int | None) -> RegisterState | Inconsistent:
+def _after_read(state: RegisterState, reported: int | None) -> RegisterState | Inconsistent:
+    """Return the state after an operation that observed this revision, if any, and changed nothing."""
     value, revision, hidden = state
-    if told is None or (not hidden and told == revision):
+    if reported is None or (not hidden and reported == revision):
         return state
-    if hidden and told >= revision + hidden:
-        return value, told, 0
-    return Inconsistent(f"saw revision {told} while the current revision was {_at_least(revision, hidden)}")
+    if hidden and reported >= revision + hidden:
+        return value, reported, 0
+    return Inconsistent(
+        f"saw revision {reported} while the current revision was {_at_least(revision, hidden)}"
+    )
 
 
-def _changed(state: RegisterState, value: Hashable, told: int | None) -> RegisterState | Inconsistent:
+def _after_change(
+    state: RegisterState, value: Hashable, reported: int | None
+) -> RegisterState | Inconsistent:
+    """Return the state after a change to this value, at this revision if it is known."""
     _, revision, hidden = state
-    if told is None:
+    if reported is None:
         return value, revision, hidden + 1
-    if told > revision + hidden:
-        return value, told, 0
-    return Inconsistent(f"created revision {told} after revision {_at_least(revision, hidden)}")
+    if reported > revision + hidden:
+        return value, reported, 0
+    return Inconsistent(f"created revision {reported} after revision {_at_least(revision, hidden)}")
 
 
 def _at_least(revision: int, hidden: int) -> str:
     return f"{revision + hidden} or more" if hidden else str(revision)
 
 
-#: Of a key: value, revision that created it, revision that changed it last, number of changes since it was created.
+#: A key's value, the revisions of its creation and its last change, and the number of changes since its creation.
 _Record = tuple[Hashable, int, int, int]
 _ABSENT: _Record = (None, 0, 0, 0)
 _TARGETS = {"value": 0, "create": 1, "mod": 2, "version": 3}
@@ -131,20 +136,23 @@ _RELATIONS: dict[Hashable, Callable[[Any, Any], bool]] = {
 
 @dataclass(frozen=True, slots=True)
 class RevisionKv:
-    """A whole store with one revision, which each operation that changes something raises by one, as etcd's.
+    """A whole store like etcd, with one revision that every modifying operation increments.
 
-    ``get``, ``put``, ``delete`` and ``cas`` are about the operation's key. The argument of ``txn`` is ``{"compare":
-    [[key, target, relation, operand], ...], "then": [...], "else": [...]}``: targets ``value``, ``create``, ``mod``,
-    ``version``; relations ``=``, ``!=``, ``<``, ``>``; commands ``["get", key]``, ``["put", key, value]``,
-    ``["delete", key]`` and ``["txn", {...}]``. All conditions, inner ones too, are decided by the state before. Its
-    result is ``{"succeeded": bool, "results": [...]}``: of a get the value, of a put null, of a delete the number of
-    keys it removed.
+    ``get``, ``put``, ``delete`` and ``cas`` act on the operation's key. The argument of ``txn`` is
+    ``{"compare": [[key, target, relation, operand], ...], "then": [...], "else": [...]}``, with
 
-    The revision that is told is that of the change that was made; where none was, that of the last change of the key
-    that was read (for ``txn``: of the store). All that change the store must be in the history.
+    - the targets ``value``, ``create``, ``mod`` and ``version``;
+    - the relations ``=``, ``!=``, ``<`` and ``>``;
+    - the commands ``["get", key]``, ``["put", key, value]``, ``["delete", key]`` and ``["txn", {...}]``.
+
+    All conditions, including nested ones, are evaluated on the state before the transaction. The result is
+    ``{"succeeded": bool, "results": [...]}``: a get gives the value, a put null, a delete the number of removed keys.
+
+    An operation reports the revision of its own change. If it changed nothing, it reports that of the last change of
+    its key, or for ``txn`` of the store. The history must contain every operation that changes the store.
 
     Attributes:
-        start: values by key at the beginning, which have revision 0.
+        start: the initial values by key, which have revision 0.
     """
 
     start: Map = Map()  # noqa: RUF009  (immutable)
@@ -158,7 +166,7 @@ class RevisionKv:
         return {**Register(self.name).uses, "txn": Use.BOTH}
 
     def initial(self) -> State:
-        """The revision of the store, and its records by key."""
+        """Return the store's revision and its records by key."""
         return 0, Map((key, (value, 0, 0, 1)) for key, value in self.start)
 
     def effect(self, operation: Operation) -> Effect:
@@ -181,16 +189,16 @@ class RevisionKv:
     def step(self, state: Any, operation: Operation, /) -> State | Inconsistent:
         """See `checkers.models.Model.step`."""
         store = _Store(*state)
-        wrong = _KV_STEPS.get(operation.f, _on_write)(store, operation)
-        if wrong is None and operation.status != "info" and operation.revision is not None:
+        problem = _KV_STEPS.get(operation.f, _on_write)(store, operation)
+        if problem is None and operation.status != "info" and operation.revision is not None:
             seen = store.revision if operation.f == "txn" else store.last_change(operation.key)
             if operation.revision != seen:
-                wrong = f"returned revision {operation.revision} while the current revision was {seen}"
-        return store.state() if wrong is None else Inconsistent(wrong)
+                problem = f"returned revision {operation.revision} while the current revision was {seen}"
+        return store.state() if problem is None else Inconsistent(problem)
 
 
 class _Store:
-    """The store while one operation is applied to it."""
+    """A mutable copy of the state, to which one operation is applied."""
 
     def __init__(self, revision: int, records: Map) -> None:
         self.before = revision
@@ -221,7 +229,7 @@ class _Store:
         held = self.records.get(key, _ABSENT)[_TARGETS[target]]
         try:
             return _RELATIONS[relation](held, operand)
-        except TypeError:  # of two kinds of value neither is less
+        except TypeError:  # values of different types are unordered
             return False
 
     def state(self) -> State:
@@ -277,37 +285,41 @@ _KV_STEPS: dict[str, Callable[[_Store, Operation], str | None]] = {
 
 
 def _decide(store: _Store, txn: Any) -> tuple[bool, list[Any]]:
-    """Whether a transaction's conditions hold, and its commands, those of inner ones decided too."""
+    """Evaluate a transaction's conditions. Return the outcome and the chosen commands, with nested ones decided too."""
     parts = dict(txn)
     succeeded = all(map(store.holds, parts.get("compare", ())))
     commands = parts.get("then" if succeeded else "else", ())
-    return succeeded, [("txn", _decide(store, one[1])) if one[0] == "txn" else one for one in commands]
+    return succeeded, [
+        ("txn", _decide(store, command[1])) if command[0] == "txn" else command for command in commands
+    ]
 
 
 def _run(store: _Store, decided: tuple[bool, list[Any]]) -> dict[str, Any]:
+    """Execute the commands that `_decide` chose, and return the transaction's result."""
     succeeded, commands = decided
     results: list[Any] = []
-    for what, *rest in commands:
-        if what == "put":
+    for name, *rest in commands:
+        if name == "put":
             store.put(*rest)
             results.append(None)
-        elif what == "txn":
+        elif name == "txn":
             results.append(_run(store, rest[0]))
         else:
-            results.append(store.value(rest[0]) if what == "get" else store.delete(rest[0]))
+            results.append(store.value(rest[0]) if name == "get" else store.delete(rest[0]))
     return {"succeeded": succeeded, "results": results}
 
 
+#: The length of each command of a transaction, including its name.
 _LENGTHS = {"get": 2, "delete": 2, "put": 3, "txn": 2}
 
 
 def _bad_txn(txn: Hashable) -> str | None:
-    """Why that is no transaction, as a clause."""
+    """Return a clause that says why this is not a valid transaction, or None if it is one."""
     if not isinstance(txn, Map) or not {key for key, _ in txn} <= {"compare", "then", "else"}:
         return f'txn needs {{"compare": [...], "then": [...], "else": [...]}}, not {show(txn)}'
     parts = cast("dict[str, Any]", dict(txn))
     for name, part in parts.items():
-        if not isinstance(part, tuple) or not all(isinstance(one, tuple) for one in part):
+        if not isinstance(part, tuple) or not all(isinstance(item, tuple) for item in part):
             return f"{name} of txn must be a list of lists, not {show(part)}"
     for compare in parts.get("compare", ()):
         if len(compare) != 4 or compare[1] not in _TARGETS or compare[2] not in _RELATIONS:

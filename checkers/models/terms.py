@@ -1,4 +1,8 @@
-"""Finds the strings that a user-defined model's code contains, for `checkers.interpret.recorded`."""
+"""Collects the string constants in a user-defined model's code.
+
+The reader (`checkers.interpret.recorded`) uses them to tell which names and values the model interprets itself, and
+leaves those as they were recorded.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ from typing import Any
 
 from splitbrain.checkers.history import ModelTerms
 
-#: So many functions, classes and constants are examined, and so many members of one collection.
+#: The limits on the functions, classes and constants examined, and on the members of one collection.
 _OBJECTS_MAX, _MEMBERS_MAX = 20_000, 500
 
 
@@ -19,8 +23,8 @@ def terms_of(model: Any) -> ModelTerms:
     """Collect the strings of a model's class, and of the functions, classes and constants that it refers to."""
     words: set[str] = set()
     attributes: set[str] = set()
-    found, seen = [model], {id(model)}
-    for thing in islice(found, _OBJECTS_MAX):  # grows while it is iterated
+    queue, seen = [model], {id(model)}
+    for thing in islice(queue, _OBJECTS_MAX):  # grows while it is iterated
         if isinstance(thing, str):
             words.add(thing.removeprefix(":"))
         elif isinstance(thing, CodeType):
@@ -28,7 +32,7 @@ def terms_of(model: Any) -> ModelTerms:
         for part in islice(_parts(thing), _MEMBERS_MAX):
             if id(part) not in seen:
                 seen.add(id(part))
-                found.append(part)
+                queue.append(part)
     return ModelTerms(
         frozenset(words),
         is_literal=bool(getattr(model, "as_recorded", False)),
@@ -37,6 +41,7 @@ def terms_of(model: Any) -> ModelTerms:
 
 
 def _parts(thing: Any) -> Iterable[Any]:
+    """Return the objects that this one refers to, without entering modules or library code."""
     parts: Iterable[Any] = ()
     if isinstance(thing, dict):
         parts = (part for pair in thing.items() for part in pair)
@@ -65,11 +70,15 @@ def _parts(thing: Any) -> Iterable[Any]:
 
 
 def _constants(code: CodeType) -> Iterable[Any]:
-    """Leave out the names of keyword arguments and of a dataclass's fields, which describe states and not records."""
+    """Return a code object's constants, except keyword and dataclass field names, which describe states only."""
     if code.co_name.startswith("__") and code.co_filename == "<string>":
         return ()
     pairs = pairwise(dis.get_instructions(code))
-    return [one.argval for one, after in pairs if one.opname == "LOAD_CONST" and after.opname != "CALL_KW"]
+    return [
+        instruction.argval
+        for instruction, following in pairs
+        if instruction.opname == "LOAD_CONST" and following.opname != "CALL_KW"
+    ]
 
 
 def _is_library(thing: Any) -> bool:

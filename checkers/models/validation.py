@@ -1,12 +1,15 @@
-"""A user's own model, with an eye on what is easily wrong in one.
+"""Wraps a user-defined model, and detects common mistakes in it while the check runs.
 
-Rules of this module
+Rules
     1. A mistake in a model is never a pass: it raises `ModelError`, whose message names the model, the operation, the
-       state and the remedy. What may be meant so is a remark.
-    2. The models of this package are not wrapped: their tests are their proof.
-    3. A step that is not pure makes any verdict worthless. The first steps of each kind of operation, and a sample of
-       the later ones, are therefore asked twice. Every step is checked for a mutated state and a wrong kind of result.
-    4. What only models of users need is imported when there is one.
+       state and the remedy. Suspicious behaviour that may be intended gives only a *remark*, a note in the verdict.
+    2. Built-in models are not wrapped, since tests cover them.
+    3. An impure step makes any verdict worthless. So the first steps of each kind of operation, and a sample of later
+       ones, are run twice. Every step is checked for a mutated state and for a result of the wrong type.
+    4. Modules that only user-defined models need are imported on first use.
+
+The wrapper also discovers a model's *traits*: which further attributes of an operation it reads, and whether it is
+nondeterministic. A new trait invalidates the search so far, so the check restarts (`NewTraitError`).
 """
 
 from __future__ import annotations
@@ -30,12 +33,14 @@ from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.effects import AnyOf, Effect, Inconsistent, State
 
 if TYPE_CHECKING:
-    from splitbrain.checkers.models.hidden_state import Kept
+    from splitbrain.checkers.models.hidden_state import Snapshot
 
-_SHOWN = 60
-_LOOKS = 16
+_SHOWN = 60  # the most characters of a value in a message
+#: For each f, how many returned strings are probed by `checkers.models.reasons`, and how many earlier steps it gets.
+_PROBES_MAX = 16
+#: For each f, the first 500 steps are run twice, and then every 61st.
 _REPEATED_FIRST, _REPEATED_EVERY = 500, 61
-_NEEDED = ("name", "initial", "step")
+_REQUIRED = ("name", "initial", "step")
 _OPTIONAL = (
     "effect",
     "reaches",
@@ -45,7 +50,7 @@ _OPTIONAL = (
     "describe_operation",
     "describe_state",
 )
-#: Searches take operations that differ only in these attributes for equal, until a step reads one.
+#: The searches treat operations that differ only in these attributes as equal, until a step reads one of them.
 _DETAILS = ("process", "call", "ret", "invoke_index", "complete_index", "call_ns", "ret_ns", "revision")
 _PLAIN_TYPES = frozenset({int, str, frozenset, tuple})
 _NO_STATE = Inconsistent("has no possible next state")
@@ -55,15 +60,15 @@ _probes = count()
 
 
 class ModelError(Exception):
-    """A mistake in a user's model; the message is a sentence for its author."""
+    """A mistake in a user's model. The message is addressed to its author."""
 
 
 class ImpureError(ModelError):
-    """The step does not answer the same to the same, so that no verdict stands that rests on it."""
+    """A step gave different results for the same input, so no verdict that depends on it is reliable."""
 
 
 class NewTraitError(Exception):
-    """A step read another detail of an operation, or returned its first `AnyOf`. That is recorded now: check again."""
+    """A step read a new attribute of an operation, or returned its first `AnyOf`. The check must restart."""
 
 
 def retrying(check: Callable[..., _Result], *arguments: Any) -> _Result:
@@ -75,7 +80,7 @@ def retrying(check: Callable[..., _Result], *arguments: Any) -> _Result:
 
 
 def terms_of(model: object) -> ModelTerms | None:
-    """Return what a reader must know of a validated model; None if the model takes the built-in vocabulary."""
+    """Return what the history reader must know of a validated model; None if it uses the built-in vocabulary."""
     return model.terms if isinstance(model, UserModel) and not hasattr(model, "register_code") else None
 
 
@@ -85,9 +90,11 @@ def as_recorded(history: History, model: object) -> History:
     if terms is None:
         return history
     if history.reread is not None:
-        unread_files = [unused for unused in history.assumptions if unused.subject.startswith("the file ")]
-        read, history = history, history.reread(terms)
-        history.truncated, history.assumptions = read.truncated, (*history.assumptions, *unread_files)
+        unread_files = [
+            assumption for assumption in history.assumptions if assumption.subject.startswith("the file ")
+        ]
+        original, history = history, history.reread(terms)
+        history.truncated, history.assumptions = original.truncated, (*history.assumptions, *unread_files)
     if not history.timed and any(op.time_ns for op in history.lines):
         history = history.with_lines(history.lines)
         history.timed = history.is_line_order = True
@@ -113,22 +120,22 @@ def _watching(names: Iterable[str], read: set[str]) -> type[Operation]:
 
 
 def validate_model(model: Any) -> Model:
-    """The model, wrapped in `UserModel` where it is a user's.
+    """Return a built-in model unchanged, and a user-defined one wrapped in `UserModel`.
 
     Raises:
-        TypeError: it is none.
+        TypeError: the object is not a model.
     """
     if isinstance(model, type):
         name = model.__name__
         raise TypeError(f"{name} is a class: pass an instance, {name}()")
-    missing = next((needed for needed in _NEEDED if not hasattr(model, needed)), None)
+    missing = next((needed for needed in _REQUIRED if not hasattr(model, needed)), None)
     if missing is not None:
         raise TypeError(
-            f"{_text(model)} is not a model: it has no {missing}; a model is a name from `checkers.MODELS`, or "
+            f"{_repr(model)} is not a model: it has no {missing}; a model is a name from `checkers.MODELS`, or "
             "an object with name, initial() and step(state, operation), see docs/own-model.md"
         )
-    ours = type(model).__module__.partition(".")[0] == __name__.partition(".")[0]
-    return model if ours else UserModel(model)
+    is_built_in = type(model).__module__.partition(".")[0] == __name__.partition(".")[0]
+    return model if is_built_in else UserModel(model)
 
 
 vetted = validate_model  # its released name
@@ -146,7 +153,7 @@ def _is_plain_state(result: object) -> bool:
 
 
 class _At:
-    """Where a step was asked; put into words only where there is something to say."""
+    """The state and operation of a step, formatted only if a message needs them."""
 
     __slots__ = ("operation", "state")
 
@@ -155,17 +162,17 @@ class _At:
         self.operation = operation
 
     def __str__(self) -> str:
-        asked = self.operation
-        argument = "" if asked.argument is None else f" {show(asked.argument, _SHOWN)}"
-        return f"at {asked.f}{argument} (index {asked.invoke_index}) in the state {_text(self.state)}"
+        operation = self.operation
+        argument = "" if operation.argument is None else f" {show(operation.argument, _SHOWN)}"
+        return f"at {operation.f}{argument} (index {operation.invoke_index}) in the state {_repr(self.state)}"
 
 
 class UserModel:
-    """A user's model that looks at what its steps answer.
+    """A wrapper that validates the results of a user's model, and delegates all other attributes to it.
 
     Attributes:
-        remarks: what may be meant so, but often is not.
-        details_read: those of `_DETAILS` that its steps have read so far.
+        remarks: notes on behaviour that may be intended but often is not, by topic.
+        details_read: the attributes in `_DETAILS` that its steps have read so far.
         is_nondeterministic: whether it has returned an `AnyOf`. A state is then the set of all possible ones, which
             even a read may shrink, so the model's hints are not used.
     """
@@ -185,24 +192,24 @@ class UserModel:
         for name in ("effect", "misfit"):
             if not hasattr(model, name):
                 setattr(self, name, None)
-        self._steps: dict[str, int] = {}
-        self._written: dict[Any, State] = {}
-        self._first: list[State] = []
+        self._steps: dict[str, int] = {}  # the number of steps so far, by f
+        self._written: dict[Any, State] = {}  # the state that each declared overwrite produced
+        self._initial_states: list[State] = []
         self._sample = Sample()
-        self._kept: Kept | None = None
-        self._no_reasons: dict[str, int] = {}
+        self._snapshot: Snapshot | None = None
+        self._probe_counts: dict[str, int] = {}  # by f, how many returned strings passed as states
 
     def __getattr__(self, name: str) -> Any:
         if name.startswith("__") or (name in {"effect", "reaches"} and self.is_nondeterministic):
             raise AttributeError(name)
-        found = getattr(self._model, name)
+        attribute = getattr(self._model, name)
         if name == "partition_key":
             return self._partition_key
-        return self._saying_effects(found) if name == "effect" else found
+        return self._validated_effect(attribute) if name == "effect" else attribute
 
     @cached_property
     def terms(self) -> ModelTerms:
-        """What a reader must know of the model."""
+        """What the history reader must know of the model."""
         from splitbrain.checkers.models import terms  # noqa: PLC0415  (rule 4)
 
         return terms.terms_of(self._model)
@@ -215,39 +222,41 @@ class UserModel:
         except (Exception, SystemExit) as error:
             raise ModelError(
                 f"partition_key of the model {self.name} failed at {operation.f} (index {operation.invoke_index}) "
-                f"with {_words(error)}; it must return a string, a number or a tuple of those"
+                f"with {_error_text(error)}; it must return a string, a number or a tuple of those"
             ) from error
         return key
 
     def initial(self) -> State:
-        """The state before the first operation."""
+        """Return the validated initial state. The first call also takes a snapshot of the model's hidden state."""
         try:
             state = self._model.initial()
         except (Exception, SystemExit) as error:
-            raise ModelError(f"initial() of the model {self.name} failed with {_words(error)}") from error
-        self._look_at(state, None)
+            raise ModelError(
+                f"initial() of the model {self.name} failed with {_error_text(error)}"
+            ) from error
+        self._check_state(state, None)
         if isinstance(state, AnyOf) and not state.states:
             raise ModelError(f"initial() of the model {self.name} returned an empty AnyOf: give it a state")
-        self._first = list(state.states) if isinstance(state, AnyOf) else [state]
-        if self._kept is None:
-            from splitbrain.checkers.models.hidden_state import Kept  # noqa: PLC0415  (rule 4)
+        self._initial_states = list(state.states) if isinstance(state, AnyOf) else [state]
+        if self._snapshot is None:
+            from splitbrain.checkers.models.hidden_state import Snapshot  # noqa: PLC0415  (rule 4)
 
-            self._kept = Kept(self._model)
+            self._snapshot = Snapshot(self._model)
         return state
 
     def step(self, state: Any, operation: Operation, /) -> State | Inconsistent:
-        """The model's answer.
+        """Return the validated result of the model's step. An `AnyOf` state is stepped in each of its members.
 
         Raises:
-            ModelError: it is none, or another one when asked again.
+            ModelError: the result is invalid, or differs when the step is repeated.
         """
         if type(state) is not AnyOf and not self.is_nondeterministic:
             return self._step(state, operation)
         self._notice_nondeterminism()
         states: set[State] = set()
         rejections = []
-        for one in state.states if type(state) is AnyOf else (state,):
-            after = self._step(one, operation)
+        for member in state.states if type(state) is AnyOf else (state,):
+            after = self._step(member, operation)
             for result in after.states if isinstance(after, AnyOf) else (after,):
                 if isinstance(result, Inconsistent):
                     rejections.append(result)
@@ -263,7 +272,7 @@ class UserModel:
             raise NewTraitError
 
     def _is_refusal(self, operation: Operation) -> bool:
-        """Whether the result may say that an update did not happen, as it does for the built-in models."""
+        """Whether the result false may mean that an update did not happen, as it does for the built-in models."""
         is_false = operation.result is FALSE and operation.argument is not FALSE
         return is_false and operation.f in REFUSABLE and not self.terms.is_literal
 
@@ -273,11 +282,11 @@ class UserModel:
         return _watching(("result",), read), read
 
     def _ignores_result(self, state: State, operation: Operation) -> bool:
+        """Whether the model's step never reads the operation's result. If so, add a remark."""
         watched, read = self._result_watch
         read.clear()
-        unique = msgspec.structs.replace(
-            operation, description=str(next(_probes))
-        )  # for a model with a cache
+        # A unique description defeats any cache in the model.
+        unique = msgspec.structs.replace(operation, description=str(next(_probes)))
         self._model.step(state, watched(*msgspec.structs.astuple(unique)))
         if not read:
             self.remarks.setdefault(
@@ -298,7 +307,9 @@ class UserModel:
             after = self._model.step(state, self._watched(*msgspec.structs.astuple(operation)))
         except (Exception, SystemExit) as error:
             at = _At(state, operation)
-            raise ModelError(f"step of the model {self.name} failed {at} with {_words(error)}") from error
+            raise ModelError(
+                f"step of the model {self.name} failed {at} with {_error_text(error)}"
+            ) from error
         if len(self._read) > len(self.details_read):
             self.details_read = tuple(sorted(self._read))
             raise NewTraitError
@@ -307,6 +318,7 @@ class UserModel:
         return after
 
     def _step(self, state: State, operation: Operation) -> State | Inconsistent:
+        """Step one state. Sampled steps, and all steps of a model that declares effects, get every test."""
         before = hash(state)
         after = self._ask(state, operation)
         steps = self._steps[operation.f] = self._steps.get(operation.f, 0) + 1
@@ -324,7 +336,7 @@ class UserModel:
         at = _At(state, operation)
         again = self._ask(state, operation) if is_sampled else after
         if isinstance(after, Inconsistent) and isinstance(again, Inconsistent):
-            if self._says(operation) is Effect.OVERWRITE:
+            if self._declared_effect(operation) is Effect.OVERWRITE:
                 raise ModelError(
                     f"effect() of the model {self.name} returned OVERWRITE, which means that the "
                     f"operation is possible in every state, but step() rejected it {at}: return "
@@ -332,115 +344,116 @@ class UserModel:
                 )
             self._remember(state, operation, after)
             return after
-        self._look_at(after, at)
+        self._check_state(after, at)
         if after != again:
-            changed = "" if self._kept is None else " and ".join(self._kept.changed())
+            changed = "" if self._snapshot is None else " and ".join(self._snapshot.changed())
             raise ImpureError(
-                f"step of the model {self.name} is not pure: {at} it returned {_text(after)}, then "
-                f"{_text(again)}; it must be deterministic{changed and f', and {changed} changed'}"
+                f"step of the model {self.name} is not pure: {at} it returned {_repr(after)}, then "
+                f"{_repr(again)}; it must be deterministic{changed and f', and {changed} changed'}"
             )
-        self._look_at_kind(after, at)
-        self._look_at_effect(operation, state, after, at)
+        self._check_result_type(after, at)
+        self._check_effect(operation, state, after, at)
         self._remember(state, operation, after)
         return after
 
     def _remember(self, state: State, operation: Operation, after: State) -> None:
-        if operation.result is not FALSE or not self._is_refusal(
-            operation
-        ):  # else the answer may not be the model's
+        # For a refusal, `after` may come from `_ask` rather than from the model.
+        if operation.result is not FALSE or not self._is_refusal(operation):
             self._sample.add((state, operation, after))
 
-    def look_at_text(self, state: State, operation: Operation, after: State) -> None:
-        """Whether a text, or None, that a valid order rests on is a state; see `checkers.models.reasons`.
+    def check_string_state(self, state: State, operation: Operation, after: State) -> None:
+        """Check that a string or None in a linearization is really a state; see `checkers.models.reasons`.
 
         Raises:
-            ModelError: it stands for a wrong answer.
+            ModelError: the model returned it to reject the operation.
         """
         from splitbrain.checkers.models.reasons import is_reason, is_said  # noqa: PLC0415  (rule 4)
 
-        looks = self._no_reasons.get(operation.f, 0)
-        if after == state or looks >= _LOOKS or self.is_nondeterministic:
+        probes = self._probe_counts.get(operation.f, 0)
+        if after == state or probes >= _PROBES_MAX or self.is_nondeterministic:
             return
-        asked = [(before, one) for before, one, _ in self._sample.steps[:_LOOKS]]
+        asked = [(before, op) for before, op, _ in self._sample.steps[:_PROBES_MAX]]
         if is_reason(self._model, state, operation, after, asked):
             raise ModelError(
-                f"step() of the model {self.name} returned {_text(after)} {_At(state, operation)}, "
+                f"step() of the model {self.name} returned {_repr(after)} {_At(state, operation)}, "
                 "and does so for any wrong result: return "
-                f"Inconsistent({'reason' if after is None else _text(after)}) to reject an "
+                f"Inconsistent({'reason' if after is None else _repr(after)}) to reject an "
                 "operation"
             )
-        self._no_reasons[operation.f] = looks + 1
+        self._probe_counts[operation.f] = probes + 1
         if isinstance(after, str) and " " in after and not is_said(state, operation, after):
             self.remarks.setdefault(
                 "text",
                 (
-                    f"step() of the model {self.name} returned {_text(after)} {_At(state, operation)}, "
+                    f"step() of the model {self.name} returned {_repr(after)} {_At(state, operation)}, "
                     "which was treated as the next state; to reject the operation, return "
                     "Inconsistent(reason)"
                 ),
             )
 
     def look_back(self) -> None:
-        """Whether the steps that were asked would be answered the same again, whatever the model keeps in `self`.
+        """Check that the sampled steps do not depend on hidden state; see `checkers.models.hidden_state`.
 
         Raises:
-            ImpureError: one is not.
+            ImpureError: one of them does.
         """
         from splitbrain.checkers.models.hidden_state import Sample, dependence  # noqa: PLC0415  (rule 4)
 
-        if self._kept is None:
+        if self._snapshot is None:
             return
-        found = dependence(self._model, self._kept, self._sample)
+        dependent_step = dependence(self._model, self._snapshot, self._sample)
         self._sample = Sample()
-        if found is None:
+        if dependent_step is None:
             return
-        state, operation, names = found
-        on = " and ".join(names) or "something other than the state and the operation"
+        state, operation, names = dependent_step
+        cause = " and ".join(names) or "something other than the state and the operation"
         raise ImpureError(
             f"step of the model {self.name} is not pure: its result {_At(state, operation)} depends on "
-            f"{on}{(names and ', which changed during the check') or ''}; keep everything that results depend on in "
+            f"{cause}{(names and ', which changed during the check') or ''}; keep everything that results depend on in "
             "the state"
         )
 
-    def _saying_effects(self, say: Callable[[Operation], Effect]) -> Callable[[Operation], Effect]:
+    def _validated_effect(self, declare: Callable[[Operation], Effect]) -> Callable[[Operation], Effect]:
+        """Wrap the model's ``effect`` method so that its result is validated."""
+
         def effect(operation: Operation) -> Effect:
-            said: object = say(operation)
-            if isinstance(said, Effect):
-                return Effect.GENERAL if self._is_refusal(operation) else said
+            declared: object = declare(operation)
+            if isinstance(declared, Effect):
+                return Effect.GENERAL if self._is_refusal(operation) else declared
             raise ModelError(
-                f"effect of the model {self.name} says {_text(said)} of {operation.f} "
+                f"effect of the model {self.name} says {_repr(declared)} of {operation.f} "
                 f"(index {operation.invoke_index}): return a splitbrain.Effect, or GENERAL if in doubt"
             )
 
         return effect
 
-    def _says(self, operation: Operation) -> Effect | None:
+    def _declared_effect(self, operation: Operation) -> Effect | None:
         return self.effect(operation) if self._has_effects else None
 
-    def _look_at_effect(self, operation: Operation, state: State, after: State, at: _At) -> None:
-        """Whether the step did what the model says of it; the searches rest on that."""
-        says = self._says(operation)
-        if says is None:
+    def _check_effect(self, operation: Operation, state: State, after: State, at: _At) -> None:
+        """Check that the step obeys its declared effect, on which the searches rely."""
+        declared = self._declared_effect(operation)
+        if declared is None:
             return
         kind = attrgetter("f", "key", "argument", "result", *self.details_read)(operation)
-        if says is Effect.PURE and after != state:
-            wrong = f"PURE, which changes no state, but step made it {_text(after)}"
-        elif says is Effect.OVERWRITE and self._written.setdefault(kind, after) != after:
-            wrong = f"OVERWRITE, whose new state is always the same, but step made it {_text(self._written[kind])} and "
-            wrong += _text(after)
+        if declared is Effect.PURE and after != state:
+            wrong = f"PURE, which changes no state, but step made it {_repr(after)}"
+        elif declared is Effect.OVERWRITE and self._written.setdefault(kind, after) != after:
+            wrong = f"OVERWRITE, whose new state is always the same, but step made it {_repr(self._written[kind])} and "
+            wrong += _repr(after)
         else:
             return
         raise ModelError(f"effect of the model {self.name} says {wrong} {at}: return GENERAL")
 
-    def _look_at(self, state: State, at: _At | None) -> None:
-        """Whether it is a value that can be remembered."""
+    def _check_state(self, state: State, at: _At | None) -> None:
+        """Check that the state is hashable, and compares by value."""
         try:
             hash(state)
         except TypeError:
             kind = type(state).__name__
             where = "initial()" if at is None else f"step {at}"
             raise ModelError(
-                f"{where} of the model {self.name} returned the state {_text(state)}, which is not hashable: "
+                f"{where} of the model {self.name} returned the state {_repr(state)}, which is not hashable: "
                 f"instead of a {kind} use a tuple, a frozenset or a frozen dataclass"
             ) from None
         by_identity = type(state).__eq__ is object.__eq__ and not isinstance(state, enum.Enum | type)
@@ -451,21 +464,21 @@ class UserModel:
                 f"states differ: make {kind} a frozen dataclass"
             )
 
-    def _look_at_kind(self, after: State, at: _At) -> None:
-        """Whether it looks like a state at all."""
+    def _check_result_type(self, after: State, at: _At) -> None:
+        """Reject results that are probably not meant as states, such as a boolean or a pair of a flag and a state."""
         advice = "step returns the next state, or Inconsistent(reason)"
         if after is Inconsistent:
             raise ModelError(
                 f"step of the model {self.name} returned the class Inconsistent {at}: call it with a reason"
             )
-        first = self._first[0] if self._first else self.initial()
-        two = after if isinstance(after, tuple) and len(after) == 2 else ()
+        first = self._initial_states[0] if self._initial_states else self.initial()
+        pair = after if isinstance(after, tuple) and len(after) == 2 else ()
         if (
             (isinstance(after, bool) and not isinstance(first, bool))
-            or (two and isinstance(two[0], bool) and not isinstance(first, tuple))
-            or any(one is Inconsistent or isinstance(one, Inconsistent) for one in two)
+            or (pair and isinstance(pair[0], bool) and not isinstance(first, tuple))
+            or any(part is Inconsistent or isinstance(part, Inconsistent) for part in pair)
         ):
-            raise ModelError(f"step of the model {self.name} returned {_text(after)} {at}: {advice}")
+            raise ModelError(f"step of the model {self.name} returned {_repr(after)} {at}: {advice}")
         if after is None and first is not None:
             self.remarks.setdefault(
                 "none",
@@ -474,29 +487,31 @@ class UserModel:
 
 
 class ModelTimeout(BaseException):
-    """A call of a model does not return; no `Exception`, which the model might catch in its loop."""
+    """A call of the model does not return. This is not an `Exception`, which the model's loop might catch."""
 
 
 @contextmanager
 def returning(model: Model, seconds: float) -> Iterator[None]:
-    """Ends a call of a user's model that goes on although the budget has run out.
+    """Within the block, interrupt a call of a user's model that keeps running after `seconds` of CPU time.
 
     Raises:
-        ModelError: there was one; it names the operation.
+        ModelError: a call was interrupted; the message names the operation.
     """
     if not isinstance(model, UserModel):
         yield
         return
     from splitbrain.checkers.models.watchdog import PATIENCE_S, watchdog  # noqa: PLC0415  (rule 4)
 
-    own = [inspect.unwrap(getattr(model, name)) for name in _OPTIONAL if callable(getattr(model, name, None))]
+    methods = [
+        inspect.unwrap(getattr(model, name)) for name in _OPTIONAL if callable(getattr(model, name, None))
+    ]
     codes = {UserModel.step.__code__, UserModel.initial.__code__}
-    codes.update(one.__code__ for one in own if hasattr(one, "__code__"))
+    codes.update(item.__code__ for item in methods if hasattr(item, "__code__"))
 
     def end(frame: FrameType) -> None:
-        given = frame.f_locals
-        operation = next((one for one in given.values() if isinstance(one, Operation)), None)
-        at = "" if operation is None else f" {_At(given.get('state'), operation)}"
+        variables = frame.f_locals
+        operation = next((item for item in variables.values() if isinstance(item, Operation)), None)
+        at = "" if operation is None else f" {_At(variables.get('state'), operation)}"
         raise ModelTimeout(
             f"{frame.f_code.co_name} of the model {model.name} does not return{at}: it still worked {PATIENCE_S:g} s "
             f"after the budget of {seconds:g} s had run out; look for a loop in it that never ends"
@@ -510,24 +525,24 @@ def returning(model: Model, seconds: float) -> Iterator[None]:
 
 
 def look_back(model: Model) -> None:
-    """Whether a verdict may rest on what a user's model answered; before it is told.
+    """Check that a user's model was pure. Call this before reporting a verdict.
 
     Raises:
-        ImpureError: it may not.
+        ImpureError: it was not.
     """
     if isinstance(model, UserModel):
         model.look_back()
 
 
 def remarks_of(model: Model) -> tuple[str, ...]:
-    """What is to be said about the model beside the verdict."""
+    """Return the notes about a user's model that belong in the verdict."""
     return tuple(model.remarks.values()) if isinstance(model, UserModel) else ()
 
 
-def _words(error: BaseException) -> str:
+def _error_text(error: BaseException) -> str:
     return f"{type(error).__name__}: {error}"
 
 
-def _text(thing: Any) -> str:
+def _repr(thing: Any) -> str:
     text = repr(thing)
     return text if len(text) <= _SHOWN else text[: _SHOWN - 3] + "..."

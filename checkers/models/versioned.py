@@ -1,9 +1,9 @@
 """The key-value store of MIT's 6.5840 labs, where a put names the version that it replaces.
 
-Rules of this module
-    1. An absent key has version 0. A put is applied if and only if it names the current version, and adds 1 to it.
+Semantics
+    1. An absent key has version 0. A put is applied iff it names the current version, which it then increments.
     2. ``versioned-put`` has the argument ``[value, version]``. Its result is true if it was applied, false if it was
-       refused, and ``"maybe"`` if the client could not tell after it had sent the request again.
+       rejected, and ``"maybe"`` if the client retried the request and could not tell.
     3. ``get`` returns ``[value, version]``, or null for an absent key. A version of null is not checked.
 """
 
@@ -18,12 +18,12 @@ from splitbrain.checkers.history.values import FALSE, freeze, show
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State, Use
 
 PUT = "versioned-put"
-_CHARS = 40
+_CHARS = 40  # the most characters of a value in a message
 
 
 @dataclass(frozen=True, slots=True)
 class VersionedKv:
-    """A value and a version per key; the state is the pair of them."""
+    """A versioned register for each key. The state is the pair of its value and its version."""
 
     name: str = "versioned-kv"
     by_key: bool = True
@@ -34,15 +34,15 @@ class VersionedKv:
         return {"get": Use.RESULT, PUT: Use.BOTH}
 
     def initial(self) -> State:
-        """An absent key."""
+        """Return the state of an absent key."""
         return (None, 0)
 
     def effect(self, operation: Operation) -> Effect:
-        """Reads and refused puts change nothing."""
+        """Declare reads and rejected puts pure."""
         return Effect.PURE if operation.f == "get" or operation.result is FALSE else Effect.GENERAL
 
     def misfit(self, operation: Operation) -> str | None:
-        """Explain why the operation is not one of this model, if it is not."""
+        """Return why the operation does not belong to this model, or None if it does."""
         if operation.f not in self.uses:
             remedy = "use --field version=FIELD to name the field that holds a put's version"
             return (
@@ -79,7 +79,7 @@ class VersionedKv:
 
 
 def _pair(operation: Operation) -> Any:
-    """The value and version that a put names or a get returned."""
+    """Return the value and version that a put names or a get returned."""
     pair = operation.argument if operation.f == PUT else operation.result
     return (None, 0) if pair is None and operation.f != PUT else pair
 

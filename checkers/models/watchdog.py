@@ -1,13 +1,11 @@
-"""A function of a user's model that never returns, as a `while` loop whose end is never reached.
+"""Interrupts a function of a user's model that never returns, such as one with an infinite loop.
 
-Theory of operation
-    The searches look at their budget between the steps of a model, so they cannot notice that one does not end. The
-    timer of the processor can. When the budget has run out it looks every second whether the same call still goes on.
-    If so, an exception is raised right there.
+The searches check their budget only between steps of the model, so they cannot notice a step that hangs. A CPU timer
+can. Once the budget is spent, it samples the stack every `PATIENCE_S`, and raises an exception inside a call that
+appears in two consecutive samples. So no call is interrupted before the budget is spent, or before it has run for
+`PATIENCE_S`.
 
-Rules of this module
-    1. It needs a free timer; see `checkers.budget.cpu_timer`.
-    2. A call that returns is never ended before it has worked for `PATIENCE_S`, nor before the budget has run out.
+The watchdog needs a free timer; see `checkers.budget.cpu_timer`.
 """
 
 from __future__ import annotations
@@ -24,32 +22,32 @@ PATIENCE_S = 1.0
 
 @contextmanager
 def watchdog(codes: frozenset[CodeType], seconds: float, end: Callable[[FrameType], None]) -> Iterator[None]:
-    """Ends a call that goes on although the budget has run out.
+    """Within the block, interrupt a call that keeps running after the budget is spent.
 
     Args:
-        codes: the functions whose calls are watched.
-        seconds: of CPU time, the budget.
-        end: is given the frame of the call, and raises.
+        codes: the code objects of the functions to watch.
+        seconds: the budget, in CPU time.
+        end: a function that gets the frame of the hanging call, and raises an exception.
     """
     last: FrameType | None = None
 
-    def look(frame: FrameType | None) -> None:
+    def poll(frame: FrameType | None) -> None:
         nonlocal last
         before, last = last, _outermost(frame, codes)
         if last is not None and last is before:
             end(last)
 
     try:
-        with cpu_timer(look, seconds, PATIENCE_S):
+        with cpu_timer(poll, seconds, PATIENCE_S):
             yield
     finally:
         last = None
 
 
 def _outermost(frame: FrameType | None, codes: frozenset[CodeType]) -> FrameType | None:
-    found = None
+    outermost = None
     while frame is not None:
         if frame.f_code in codes:
-            found = frame
+            outermost = frame
         frame = frame.f_back
-    return found
+    return outermost

@@ -1,1 +1,1 @@
-"""User-defined code: how it is loaded, and how data is kept from naming it."""
+"""Loading of user-defined code, and the gate that keeps data files from choosing code to run."""

@@ -1,13 +1,13 @@
 """The gate that all loading of user code passes: data never chooses code to run.
 
-Code that the user names is loaded. A reader declares with `named_by` that names come from a file instead, and
-`checkers.plugins.own_code` then loads only what `admit` lets through: the code of the user's own runs. A run is the
-user's if
+Code that the user names is always loaded. When names of code come from a file instead, its reader declares that with
+`named_by`. `checkers.plugins.own_code` then loads only what `admit` accepts: the code of the user's own runs. A *store*
+is a directory of runs, and a run is the user's own if
 
-- it lies in a store of the project, which is the current directory, and the code is a source file of that project; or
-- this user has run that code with that store on this machine (`remember`).
+- it is in a store of the project (the current directory), and the code is a source file of that project; or
+- this user has already run that code with that store on this machine (`remember`).
 
-Neither rule believes anything that the run says about itself, because whoever sends a run can write anything into it.
+Neither rule trusts the contents of the run, because the sender of a run can write anything into it.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from splitbrain.checkers.formats.unpack import read_document
 from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.plugins import user_state
 
-_RECORDS = "stores"
+_RECORDS = "stores"  # the kind of record in `user_state`
 _CONFIG_FILES_MAX, _CONFIG_BYTES_MAX = 100, 1 << 20
 _INSTALLED = frozenset({"site-packages", "dist-packages"})
 
@@ -58,12 +58,12 @@ def named_by(file: str | Path, *, allow_code: bool = False, trusts_own_runs: boo
 
 
 def admit(spec: str, files: Iterable[Path]) -> Path | None:
-    """Return the first of the files, each of which the import spec may stand for, that may be loaded.
+    """Return the first candidate file for the import spec that may be loaded.
 
-    The result is None if the user named the code, and there is no such file.
+    The result is None if the user named the code and there is no candidate.
 
     Raises:
-        CodeNotAllowedError: data named the code, and none of the files may be loaded.
+        CodeNotAllowedError: a data file named the code, and no candidate may be loaded.
     """
     source = _source.get()
     if source is None:
@@ -96,7 +96,10 @@ def _record_name(run: Path, file: Path) -> str:
 
 
 def _is_of_project(run: Path, file: Path) -> bool:
-    """Code inside a store may have arrived with a run, and an installed package is not the project's source."""
+    """Whether the run is in one of the project's stores, and the file is one of the project's sources.
+
+    Code inside a store does not count, since it may have arrived with a run. Nor does an installed package.
+    """
     project = Path.cwd().resolve()
     if project == project.parent or not file.is_relative_to(project):
         return False
@@ -114,8 +117,7 @@ def _stores_of(project: Path) -> Iterator[str]:
 
     yield from ("store", "nightly")
     for file in sorted(project.glob("*.toml"))[:_CONFIG_FILES_MAX]:
-        with contextlib.suppress(
-            OSError, ValueError, RecursionError
-        ):  # the commands that need it report that
+        # An unreadable file is reported by the commands that need it.
+        with contextlib.suppress(OSError, ValueError, RecursionError):
             settings = tomllib.loads(read_document(file, str(file), _CONFIG_BYTES_MAX).decode())
             yield from (name for name in map(settings.get, ("store", "artifacts")) if isinstance(name, str))

@@ -1,11 +1,14 @@
-"""A user's own code by its place, ``FILE.py:NAME`` or ``MODULE:NAME``: models, systems, workloads, checkers, scenarios.
+"""Loads user-defined models, systems, workloads, checkers and scenarios.
 
-Rules of this module
-    1. What cannot be had ends in one sentence that names the option, the place, the fault and the remedy; whatever the
-       code raises while it is imported is such a fault.
-    2. A file finds its neighbours, as a program does. It never finds itself: `redis.py` may import the library redis.
-    3. A place is stored with the whole path of its file, so that a stored run finds it from anywhere. On another
-       machine it is looked for below the current directory, by the end of that path.
+The code is named by an import spec, called a *place* here: ``FILE.py:NAME`` or ``MODULE:NAME``.
+
+Rules
+    1. Every failure to load, including any exception during the import, becomes an `OwnCodeError`. Its message names
+       the option, the import spec, the problem and the remedy.
+    2. A file can import the modules beside it, as a script can. It never shadows a library of its own name: `redis.py`
+       may import the library redis.
+    3. A stored import spec has an absolute path, so that a stored run can be rechecked from any directory. On another
+       machine, ever shorter suffixes of that path are tried below the current directory.
     4. Nothing is imported, and `sys.path` does not change, before `checkers.plugins.code_gate` has admitted the file.
 """
 
@@ -27,28 +30,28 @@ from splitbrain.checkers.plugins import code_gate
 
 
 class OwnCodeError(ValueError):
-    """There is nothing of that kind at the place; see rule 1."""
+    """User-defined code could not be loaded; the message names the problem and the remedy."""
 
 
 def is_place(name: str) -> bool:
-    """Whether that is a place rather than the name of one of ours."""
+    """Whether the name is an import spec, rather than the name of something built in."""
     return ":" in name
 
 
 def absolute(place: str, beside: Path | None = None) -> str:
-    """The place with the whole path of its file; a file that a config file names may lie beside that.
+    """Make an import spec's file path absolute. The file is looked for in the folder `beside` first.
 
     >>> absolute("package.module:Class")
     'package.module:Class'
     """
-    where, colon, name = place.rpartition(":")
-    if not where.endswith(".py"):
+    module_or_file, colon, name = place.rpartition(":")
+    if not module_or_file.endswith(".py"):
         return place
-    return f"{file_beside(where, beside)}{colon}{name}"
+    return f"{file_beside(module_or_file, beside)}{colon}{name}"
 
 
 def file_beside(name: str, beside: Path | None = None) -> str:
-    """Return the whole path of a file: in the folder `beside` if it is there, or else in the current directory."""
+    """Return the absolute path of a file: in the folder `beside` if it is there, or else in the current directory."""
     path = Path(name).expanduser()
     if beside is not None and (beside / path).is_file():
         path = beside / path
@@ -56,56 +59,56 @@ def file_beside(name: str, beside: Path | None = None) -> str:
 
 
 def short(name: str) -> str:
-    """What a place is called in headlines and in the name of a file; a variant of ours says of what.
+    """Return the short name of an import spec for headlines and file names. A built-in variant keeps its module.
 
     >>> short("/home/me/my_db.py:MyDb"), short("raft"), short("postgresql:ReadCommitted")
     ('MyDb', 'raft', 'postgresql-ReadCommitted')
     """
-    where, _, called = name.rpartition(":")
-    if not where or where.endswith(".py"):
-        return called.rpartition(".")[2] if where else name
-    return f"{where.rpartition('.')[2]}-{called.rpartition('.')[2]}"
+    module_or_file, _, attribute = name.rpartition(":")
+    if not module_or_file or module_or_file.endswith(".py"):
+        return attribute.rpartition(".")[2] if module_or_file else name
+    return f"{module_or_file.rpartition('.')[2]}-{attribute.rpartition('.')[2]}"
 
 
 def load(option: str, place: str, what: str = "CLASS") -> Any:
-    """The object at that place.
+    """Import and return the object that an import spec names.
 
     Args:
-        option: that named it, as `--model`.
-        place: where it is.
-        what: it should be.
+        option: the command-line option that gave the spec, such as `--model`, for messages.
+        place: the import spec.
+        what: the placeholder for the object's name in messages, such as ``CLASS``.
 
     Raises:
-        OwnCodeError: there is nothing like that; see rule 1.
-        CodeNotAllowedError: data names it; see rule 4.
+        OwnCodeError: the object cannot be loaded (rule 1).
+        CodeNotAllowedError: a data file named it, and it is not admitted (rule 4).
     """
-    where, _, name = place.rpartition(":")
-    forms = f"give FILE.py:{what} or MODULE:{what}"
-    if not where or not name:
+    module_or_file, _, name = place.rpartition(":")
+    usage = f"give FILE.py:{what} or MODULE:{what}"
+    if not module_or_file or not name:
         raise OwnCodeError(
-            f"{option} {place}: the name of the {what.lower()} is missing after the file; {forms}"
+            f"{option} {place}: the name of the {what.lower()} is missing after the file; {usage}"
         )
-    module = _module(option, place, where, forms)
-    found = getattr(module, name, None)
-    if found is None:
-        raise OwnCodeError(f"{option} {place}: {where} has no {name}; {forms}")
-    return found
+    module = _module(option, place, module_or_file, usage)
+    loaded = getattr(module, name, None)
+    if loaded is None:
+        raise OwnCodeError(f"{option} {place}: {module_or_file} has no {name}; {usage}")
+    return loaded
 
 
 def made(option: str, place: str, see: str) -> Any:
-    """The object at that place; of a class, one made without arguments.
+    """Load the object that an import spec names, and instantiate it without arguments if it is a class.
 
     Args:
-        option: that named it.
-        place: where it is.
-        see: the page of the manual that tells what it must be.
+        option: the command-line option that gave the spec, for messages.
+        place: the import spec.
+        see: the page of the manual that describes the required interface, for messages.
 
     Raises:
-        OwnCodeError: as `load`, or the class cannot be called so.
+        OwnCodeError: the object cannot be loaded, or its constructor fails.
     """
-    found = load(option, place)
+    loaded = load(option, place)
     try:
-        return found() if isinstance(found, type) else found
+        return loaded() if isinstance(loaded, type) else loaded
     except (Exception, SystemExit) as error:
         raise OwnCodeError(
             f"{option} {place}: {type(error).__name__}: {error}; give a class without arguments in its "
@@ -119,13 +122,13 @@ def remember(place: str, run: Path) -> None:
         code_gate.remember(run, file)
 
 
-def _files_of(where: str) -> Iterator[Path]:
-    """Yield the files that a path or the name of a module may stand for, the best first, without importing anything."""
-    if not where.endswith(".py"):
-        spec = _spec_of(where)
+def _files_of(module_or_file: str) -> Iterator[Path]:
+    """Yield the candidate files for a path or module name, best first, without importing anything."""
+    if not module_or_file.endswith(".py"):
+        spec = _spec_of(module_or_file)
         yield from [Path(spec.origin)] if spec and spec.origin and spec.has_location else []
         return
-    path = Path(os.path.expanduser(where))  # noqa: PTH111 - an unknown user must not raise
+    path = Path(os.path.expanduser(module_or_file))  # noqa: PTH111 - an unknown user must not raise
     starts = range(len(path.parts) if path.is_absolute() else 1)  # rule 3
     yield from filter(Path.is_file, (Path(*path.parts[start:]) for start in starts))
 
@@ -142,28 +145,28 @@ def _spec_of(module: str) -> ModuleSpec | None:
     return spec
 
 
-def _module(option: str, place: str, where: str, forms: str) -> ModuleType:
-    path = code_gate.admit(place, _files_of(where))
-    if not where.endswith(".py"):
+def _module(option: str, place: str, module_or_file: str, usage: str) -> ModuleType:
+    path = code_gate.admit(place, _files_of(module_or_file))
+    if not module_or_file.endswith(".py"):
         path = None
     elif path is None:
-        raise OwnCodeError(f"{option} {place}: there is no file {where}; {forms}")
-    _find_neighbours(str(path.absolute().parent if path else Path.cwd()))
+        raise OwnCodeError(f"{option} {place}: there is no file {module_or_file}; {usage}")
+    _add_to_sys_path(str(path.absolute().parent if path else Path.cwd()))
     try:
-        return _from_file(path.resolve()) if path else importlib.import_module(where)
+        return _from_file(path.resolve()) if path else importlib.import_module(module_or_file)
     except OwnCodeError:
         raise
-    except (Exception, SystemExit) as error:  # a program that is run when it is imported may well end so
+    except (Exception, SystemExit) as error:  # a script without a main guard may exit when it is imported
         raise OwnCodeError(
-            f"{option} {place} cannot be imported ({type(error).__name__}: {error}); {forms}"
+            f"{option} {place} cannot be imported ({type(error).__name__}: {error}); {usage}"
         ) from error
 
 
 def module_from_file(path: Path, name: str = "") -> ModuleType:
-    """The module that a file holds, under the file's name or another one.
+    """Execute a file as a module, named `name` or else after the file.
 
     Raises:
-        Exception: whatever the module raises when it is run.
+        Exception: whatever the module raises when it is executed.
     """
     name = name or path.stem
     spec = importlib.util.spec_from_file_location(name, path)
@@ -175,19 +178,19 @@ def module_from_file(path: Path, name: str = "") -> ModuleType:
     return module
 
 
-def _find_neighbours(directory: str) -> None:
+def _add_to_sys_path(directory: str) -> None:
     if directory not in sys.path:
         sys.path.insert(0, directory)
 
 
 @cache
 def _from_file(path: Path) -> ModuleType:
-    """The file's module, run once; see rule 2."""
-    others = [one for one in sys.path if Path(one or ".").resolve() != path.parent]
+    """Execute a file once. If a library has the file's name, imports of that name find the library (rule 2)."""
+    others = [entry for entry in sys.path if Path(entry or ".").resolve() != path.parent]
     library = PathFinder.find_spec(path.stem, others)
     if library is None or path.stem in sys.modules:
         return module_from_file(path, path.stem if library is None else f"own_{path.stem}")
-    finder = _Found(library)
+    finder = _LibraryFinder(library)
     sys.meta_path.insert(0, finder)
     try:
         return module_from_file(path, f"own_{path.stem}")
@@ -195,13 +198,13 @@ def _from_file(path: Path) -> ModuleType:
         sys.meta_path.remove(finder)
 
 
-class _Found:
-    """Finds the library that has the name of a user's file."""
+class _LibraryFinder:
+    """An import finder that resolves one name to the library that a user's file would shadow."""
 
     def __init__(self, library: ModuleSpec) -> None:
         self._library = library
 
     def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
-        """As `importlib.abc.MetaPathFinder`."""
+        """See `importlib.abc.MetaPathFinder`."""
         del path, target
         return self._library if name == self._library.name else None

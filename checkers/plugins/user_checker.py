@@ -1,13 +1,13 @@
-"""A user's own checker: an object with a method `check`, or a function; or its place, ``--checker FILE.py:CLASS``.
+"""Runs a user-defined checker: a function, or an object with a method `check`.
 
-It is given a `History`, and answers with a `Verdict`, or simply with sentences: one for each thing that is wrong.
+It is passed directly, or named by an import spec (``--checker FILE.py:CLASS``). It gets a `History`, and returns either
+a `Verdict` or a list of messages, one for each violation.
 
-Rules of this module
-    1. What it answers otherwise is no verdict: the result is ``unknown``, and says what to return.
-    2. Nothing that was checked is never a pass.
-    3. What it raises is its author's to mend: the result is ``unknown``, and names the line.
-    4. If a run did not make its final reads, the result is ``unknown``, unless the checker sets
-       `needs_final_reads = False`.
+The result is ``unknown``, never a pass, if
+    1. the checker returns anything else (the message says what to return);
+    2. it returns no messages, but the history has no operations;
+    3. it raises an exception (the message names the line); or
+    4. the run did not make its final reads, unless the checker sets `needs_final_reads = False`.
 """
 
 from __future__ import annotations
@@ -22,22 +22,22 @@ from splitbrain.checkers.history import CheckerCall, CheckerCallError, History, 
 from splitbrain.checkers.plugins.own_code import OwnCodeError, made, short
 from splitbrain.checkers.verdict import Verdict
 
-EVIDENCE_LINES = 20
+EVIDENCE_LINES = 20  # the most messages that a verdict shows
 MANUAL = "docs/own-workload.md"
-NO_FINAL_READS = "no-final-reads"  # the `f` of the last line in the history of such a run
+NO_FINAL_READS = "no-final-reads"  # the `f` of the last event of a run that did not make its final reads
 
 
 class CheckerObject(CheckerCall, frozen=True):
-    """A checker that a program gives as an object, and not by name."""
+    """A checker that a program passes as an object, rather than by name."""
 
     check: Callable[..., Any] | None = None
 
 
 def given_checker(checker: Any) -> CheckerObject:
-    """The call of that object or function.
+    """Wrap a checker object or function in a `CheckerObject`.
 
     Raises:
-        CheckerCallError: it is none that checks.
+        CheckerCallError: it is a class, or cannot be called with a history.
     """
     if isinstance(checker, type):
         name = checker.__name__
@@ -47,7 +47,7 @@ def given_checker(checker: Any) -> CheckerObject:
 
 
 def is_own(text: str) -> bool:
-    """Whether that is the place of a checker, rather than one of ours with options.
+    """Whether the text is the import spec of a user's checker, rather than a built-in checker with options.
 
     >>> is_own("mine.py:Check"), is_own("package.mine:Check"), is_own("list-append:model=serializable"), is_own("set")
     (True, True, False, False)
@@ -61,10 +61,10 @@ def is_own(text: str) -> bool:
 
 
 def check_at(place: str) -> Callable[..., Any]:
-    """The function that checks.
+    """Load the checker that an import spec names, and return its check function.
 
     Raises:
-        CheckerCallError: there is nothing like that.
+        CheckerCallError: it cannot be loaded, or cannot be called with a history.
     """
     try:
         checker = made("--checker", place, MANUAL)
@@ -73,26 +73,26 @@ def check_at(place: str) -> Callable[..., Any]:
     return _check_of(checker, f"--checker {place}")
 
 
-def _check_of(checker: Any, what: str) -> Callable[..., Any]:
+def _check_of(checker: Any, subject: str) -> Callable[..., Any]:
     check: Any = getattr(checker, "check", checker)
     if not callable(check):
-        raise CheckerCallError(f"{what}: it has no method check; see {MANUAL}")
+        raise CheckerCallError(f"{subject}: it has no method check; see {MANUAL}")
     try:
         inspect.signature(check).bind_partial(None)
     except TypeError:
         raise CheckerCallError(
-            f"{what}: its check method has no history parameter; write check(self, history), see {MANUAL}"
+            f"{subject}: its check method has no history parameter; write check(self, history), see {MANUAL}"
         ) from None
-    except ValueError:  # a function in C, which does not say what it takes
+    except ValueError:  # a C function without a signature
         pass
     return check  # type: ignore[no-any-return]
 
 
 def run_own(call: CheckerCall, history: History) -> Verdict:
-    """What it says of the history.
+    """Run a user-defined checker on the history, and return its verdict.
 
     Raises:
-        CheckerCallError: there is nothing like that.
+        CheckerCallError: the checker cannot be loaded.
         HistoryError: the history is malformed.
     """
     name = short(call.name)
@@ -105,23 +105,23 @@ def run_own(call: CheckerCall, history: History) -> Verdict:
         )
         return Verdict(valid="unknown", checker=name, cause=cause)
     try:
-        answer = check(history, **call.options)
+        result = check(history, **call.options)
     except HistoryError:
         raise
     except Exception as error:  # noqa: BLE001 - a checker that crashes is never a pass
-        place = line_of(error, {getattr(getattr(check, "__code__", None), "co_filename", "")})
-        cause = f"the checker {name} raised {type(error).__name__}: {error}{place and f' ({place})'}; fix it"
+        location = line_of(error, {getattr(getattr(check, "__code__", None), "co_filename", "")})
+        cause = f"the checker {name} raised {type(error).__name__}: {error}{location and f' ({location})'}; fix it"
         return Verdict(valid="unknown", checker=name, cause=cause)
-    return _verdict(answer, name, len(history.operations))
+    return _verdict(result, name, len(history.operations))
 
 
 def is_malfunction(verdict: Verdict) -> bool:
-    """Return whether `run_own` made this verdict for a checker that raised, or returned something else."""
+    """Whether `run_own` made this verdict because the checker raised, or returned a value of the wrong type."""
     return verdict.valid == "unknown" and (verdict.cause or "").startswith(f"the checker {verdict.checker} ")
 
 
 def line_of(error: BaseException, files: Container[str]) -> str:
-    """The last line in one of these files that the error came through, as ``line 3 of mine.py``; "" for none."""
+    """Return the innermost traceback line in one of these files, as ``line 3 of mine.py``; "" if there is none."""
     lines = [frame for frame in extract_tb(error.__traceback__) if frame.filename in files]
     return f"line {lines[-1].lineno} of {Path(lines[-1].filename).name}" if lines else ""
 

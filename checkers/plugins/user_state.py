@@ -6,7 +6,7 @@ import contextlib
 import os
 from pathlib import Path
 
-#: The number of records of each kind; those that were written longest ago are removed.
+#: The most records of each kind; beyond that, the least recently written ones are removed.
 RECORDS_MAX = 1_000
 
 
@@ -51,6 +51,6 @@ def write(kind: str, name: str, content: bytes) -> bool:
     except OSError:
         return False
     with contextlib.suppress(OSError):  # another process is removing them
-        for old in sorted(directory.iterdir(), key=lambda one: one.stat().st_mtime)[:-RECORDS_MAX]:
+        for old in sorted(directory.iterdir(), key=lambda record: record.stat().st_mtime)[:-RECORDS_MAX]:
             old.unlink()
     return True
