@@ -1,1 +1,1 @@
-"""Nemesis: what can go wrong, as plain values; when it does, drawn from a seed; and how to do and undo it."""
+"""Fault injection: faults as values and their seeded schedules (`plan`), and their injection (`live`, `linux`)."""

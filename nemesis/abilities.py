@@ -1,9 +1,8 @@
-"""What a cluster may be able to do to itself, by name: what faults need, and clusters offer.
+"""The names of the capabilities ("abilities") that faults need and clusters offer.
 
-Rules of this module
-    1. One name for each thing that some cluster can do and another cannot. Those of the network are the fields of
-       a `LinkRule`, those of the process the verbs of a `Target`.
-    2. A fault that needs what its cluster does not offer is an error before the run, never a quiet run.
+There is one name for each thing that some clusters can do and others cannot. Network capabilities are named after the
+fields of `LinkRule`, and process capabilities after the methods of `Target`. A fault that needs a capability which its
+cluster lacks is an error before the run, so that a run never passes without its faults.
 """
 
 from __future__ import annotations
@@ -30,50 +29,52 @@ MEMBERSHIP = ("membership", "wipe")
 OF_ADAPTERS = ("upgrade", "custom")  # only systems that an adapter describes have these
 CLIENT_LINKS = "client-links"
 OF_SERVERS = ("stop", CLIENT_LINKS)  # the simulator has neither
-ALL = (*NETWORK, *PROCESS, *CLOCK, *DISK, *DAMAGE, *MEMBERSHIP)  # that the simulator has
+ALL = (*NETWORK, *PROCESS, *CLOCK, *DISK, *DAMAGE, *MEMBERSHIP)  # the simulator's capabilities
 
 
 def of_links(rules: Iterable[LinkRule]) -> tuple[str, ...]:
-    """What these rules need of a network.
+    """Return the network capabilities that these rules need.
 
     >>> of_links([LinkRule(delay_ms=5, distribution="normal")])
     ('delay_ms', 'distribution')
     """
-    healthy, sick = LinkRule(), list(rules)
+    healthy, faulty = LinkRule(), list(rules)
     return tuple(
-        name for name in NETWORK if any(getattr(rule, name) != getattr(healthy, name) for rule in sick)
+        name for name in NETWORK if any(getattr(rule, name) != getattr(healthy, name) for rule in faulty)
     )
 
 
 def of_clocks(rules: Iterable[ClockRule]) -> tuple[str, ...]:
-    """What these rules need of a cluster's clocks.
+    """Return the clock capabilities that these rules need.
 
     >>> of_clocks([ClockRule(offset_ms=5, drift_ppm=100)])
     ('clock', 'clock-drift')
     """
-    wrong = list(rules)
-    asked: Mapping[str, bool] = {
-        "clock": any(rule.offset_ms for rule in wrong),
-        "clock-drift": any(rule.drift_ppm for rule in wrong),
-        "clock-strobe": any(rule.strobe_period_ms for rule in wrong),
-        "clock-timers": any(rule.timer_drift_ppm for rule in wrong),
+    faulty = list(rules)
+    is_needed: Mapping[str, bool] = {
+        "clock": any(rule.offset_ms for rule in faulty),
+        "clock-drift": any(rule.drift_ppm for rule in faulty),
+        "clock-strobe": any(rule.strobe_period_ms for rule in faulty),
+        "clock-timers": any(rule.timer_drift_ppm for rule in faulty),
     }
-    return tuple(name for name in CLOCK if asked[name])
+    return tuple(name for name in CLOCK if is_needed[name])
 
 
 def of_disks(rules: Iterable[DiskRule]) -> tuple[str, ...]:
-    """What these rules need of a cluster's disks: `disk` for slow, failing and full, a name for each other field.
+    """Return the disk capabilities that these rules need: `disk` for `DISK_SIMPLE`, and one for each other field.
 
     >>> of_disks([DiskRule(sync_error=1, lying_sync=0.5)])
     ('disk', 'disk-lying-sync')
     """
-    sick = list(rules)
-    named = [one.name for one in fields(DiskRule) if any(getattr(rule, one.name) for rule in sick)]
-    names = {"disk" if name in DISK_SIMPLE else f"disk-{name.replace('_', '-')}" for name in named}
+    faulty = list(rules)
+    set_fields = [
+        field.name for field in fields(DiskRule) if any(getattr(rule, field.name) for rule in faulty)
+    ]
+    names = {"disk" if name in DISK_SIMPLE else f"disk-{name.replace('_', '-')}" for name in set_fields}
     return tuple(name for name in (*DISK, BEFORE_SYNC) if name in names)
 
 
 def of_damages(damages: Iterable[Damage]) -> tuple[str, ...]:
-    """What these need of what lies on the disks."""
+    """Return the capabilities that these kinds of file damage need."""
     kinds = {damage.kind for damage in damages}
     return tuple(f"damage-{kind}" for kind in get_args(DamageKind) if kind in kinds)

@@ -62,7 +62,7 @@ class Write(NamedTuple):
 
     @property
     def sectors(self) -> range:
-        """The numbers of the sectors that it touches."""
+        """The numbers of the sectors that the write touches."""
         return range(self.at // SECTOR_BYTES, -(-self.end // SECTOR_BYTES))
 
     def within(self, start: int, end: int) -> Write:
@@ -164,15 +164,19 @@ def _with_ordered_sizes(size: int, parts: Iterator[tuple[Change, bool]]) -> Iter
 
 def discarded(file: str, changes: Sequence[Change], kept: Sequence[Change]) -> Iterator[Discard]:
     """Describe the parts of a file's changes that are not among its survivors."""
-    parts = {at_ns: list(own) for at_ns, own in itertools.groupby(kept, lambda part: part.at_ns)}
+    parts = {
+        at_ns: list(kept_parts) for at_ns, kept_parts in itertools.groupby(kept, lambda part: part.at_ns)
+    }
     for change in changes:
-        own = parts.get(change.at_ns, [])
+        kept_parts = parts.get(change.at_ns, [])
         if isinstance(change, Write):
-            inner = (offset for part in own if isinstance(part, Write) for offset in (part.at, part.end))
+            inner = (
+                offset for part in kept_parts if isinstance(part, Write) for offset in (part.at, part.end)
+            )
             borders = [change.at, *inner, change.end]
             gaps = zip(borders[::2], borders[1::2], strict=True)
             yield from (Discard(file, change.at_ns, start, end) for start, end in gaps if start < end)
-        elif not own:
+        elif not kept_parts:
             yield Discard(file, change.at_ns, change.size, kind="truncation")
 
 
@@ -199,8 +203,10 @@ class DroppedWrites(Generic[T]):
             return [part for sector in change.sectors for part in self._sectors.pop(sector, ())]
         for sector in [sector for sector in self._sectors if sector >= change.size // SECTOR_BYTES]:
             parts = self._sectors.pop(sector)
-            if left := [(one.within(0, change.size), value) for one, value in parts if one.at < change.size]:
-                self._sectors[sector] = left
+            if remaining := [
+                (write.within(0, change.size), value) for write, value in parts if write.at < change.size
+            ]:
+                self._sectors[sector] = remaining
         return []
 
     def parts(self) -> list[tuple[Write, T]]:
@@ -209,7 +215,7 @@ class DroppedWrites(Generic[T]):
 
     def discarded(self, file: str) -> list[Discard]:
         """Describe the dropped parts."""
-        return [Discard(file, one.at_ns, one.at, one.end, "dropped write") for one, _ in self.parts()]
+        return [Discard(file, part.at_ns, part.at, part.end, "dropped write") for part, _ in self.parts()]
 
 
 def surviving_changes(

@@ -13,7 +13,7 @@ from typing import Literal
 import msgspec
 from msgspec.structs import replace
 
-DISCARDS_MAX = 20  # that are recorded of one power loss or restart
+DISCARDS_MAX = 20  # the most that are recorded for one power loss or restart
 Kind = Literal["write", "dropped write", "truncation", "creation", "rename", "removal"]
 
 
@@ -47,15 +47,15 @@ class Discard(msgspec.Struct, frozen=True):
 def summarize(discards: Iterable[Discard]) -> tuple[Discard, ...]:
     """Merge adjacent writes, and sort by time. Of more than `DISCARDS_MAX`, keep the earliest and the latest."""
     merged: list[Discard] = []
-    for one in sorted(discards, key=lambda one: (one.file, one.kind, one.start)):
+    for item in sorted(discards, key=lambda item: (item.file, item.kind, item.start)):
         last = merged[-1] if merged else None
-        if last and one.end and (last.file, last.kind) == (one.file, one.kind) and one.start <= last.end:
-            at_ns = min(last.at_ns, one.at_ns)
-            until_ns = max(last.at_ns + last.span_ns, one.at_ns + one.span_ns)
-            merged[-1] = replace(last, end=max(last.end, one.end), at_ns=at_ns, span_ns=until_ns - at_ns)
+        if last and item.end and (last.file, last.kind) == (item.file, item.kind) and item.start <= last.end:
+            at_ns = min(last.at_ns, item.at_ns)
+            until_ns = max(last.at_ns + last.span_ns, item.at_ns + item.span_ns)
+            merged[-1] = replace(last, end=max(last.end, item.end), at_ns=at_ns, span_ns=until_ns - at_ns)
         else:
-            merged.append(one)
-    merged.sort(key=lambda one: one.at_ns)
+            merged.append(item)
+    merged.sort(key=lambda item: item.at_ns)
     del merged[DISCARDS_MAX // 2 : -DISCARDS_MAX // 2]
     # A file name need not be valid UTF-8, but JSON must be.
-    return tuple(replace(one, file=one.file.encode(errors="backslashreplace").decode()) for one in merged)
+    return tuple(replace(item, file=item.file.encode(errors="backslashreplace").decode()) for item in merged)

@@ -1,10 +1,7 @@
-"""Draws from a seeded generator, on top of `Random.random()` alone.
+"""Random choices that use only `Random.random()`, so that a seed gives the same plan in every version of Python.
 
-Rules of this module
-    1. Only `.random()` is called: its sequence for a seed is the same in every version of Python, while
-       `shuffle`, `choice` and `uniform` may change how many numbers they take and what they do with them.
-    2. Each function takes a fixed count of numbers for its arguments, so that a drawn plan stays readable
-       as a sequence of choices.
+Python guarantees the sequence of `.random()` for a seed, whereas `shuffle`, `choice` and `uniform` may change between
+versions. Each function here consumes a fixed count of random numbers for given arguments.
 
 >>> from random import Random
 >>> dice = Random(7)
@@ -23,32 +20,32 @@ T = TypeVar("T")
 
 
 def chance(random: Random, probability: float) -> bool:
-    """True with the given probability."""
+    """Return True with the given probability."""
     return random.random() < probability
 
 
 def uniform(random: Random, low: float, high: float) -> float:
-    """A number in [low, high), each as likely as another."""
+    """Return a uniformly distributed number in [low, high)."""
     return low + (high - low) * random.random()
 
 
 def log_uniform(random: Random, low: float, high: float) -> float:
-    """A number in [low, high) whose logarithm is uniform: 1 to 10 is as likely as 10 to 100."""
+    """Return a number in [low, high) whose logarithm is uniform: 1 to 10 is as likely as 10 to 100."""
     return math.exp(uniform(random, math.log(low), math.log(high)))
 
 
 def integer(random: Random, low: int, high: int) -> int:
-    """A whole number in [low, high], both ends included."""
+    """Return an integer in [low, high], both ends included."""
     return low + int(random.random() * (high - low + 1))
 
 
 def pick(random: Random, items: Sequence[T]) -> T:
-    """One of the items."""
+    """Return a random item."""
     return items[int(random.random() * len(items))]
 
 
 def shuffled(random: Random, items: Sequence[T]) -> tuple[T, ...]:
-    """All items in a drawn order (Fisher and Yates, from the back)."""
+    """Return the items in random order (a Fisher-Yates shuffle)."""
     order = list(items)
     for last in range(len(order) - 1, 0, -1):
         other = int(random.random() * (last + 1))
@@ -57,7 +54,7 @@ def shuffled(random: Random, items: Sequence[T]) -> tuple[T, ...]:
 
 
 def deck(random: Random, cards: Sequence[T]) -> Iterator[T]:
-    """All cards in a drawn order, then all again in another: nothing is left out for long."""
+    """Yield the cards endlessly, reshuffling after each full pass, so that no card is left out for long."""
     assert cards, "a deck without cards would never yield"
     while True:
         yield from shuffled(random, cards)

@@ -1,13 +1,14 @@
-"""The shapes of delay and loss: how chance becomes milliseconds and bursts, the same for simulator and queue.
+"""The distributions of delay and loss on a link, shared by the simulator and the packet queue (`linux.nfqueue`).
 
-Rules of this module
-    1. Pure, on numbers in [0, 1) that somebody drew; `netem` in the kernel means the same by the same rule, within
-       the tolerances that `tests/system` states.
-    2. A correlated delay is mixed of the drawn number and the one before, by the correlation, which narrows its
-       spread. netem says that it does the same, and does not (measured: no correlation at all).
-    3. A correlated loss keeps its share: with probability `loss_correlation` the fate of a message is that of
-       the one before it, otherwise it is drawn. For netem that is a Gilbert chain (`netem_loss`). What netem
-       itself calls correlation of loss is not used: 20 % at a correlation of 75 % lose well below 1 % there.
+The functions are pure: the caller supplies a random number `u` in [0, 1). The kernel's `netem` gives a `LinkRule` the
+same meaning, within the tolerances that `tests/system` states.
+
+Correlation
+    - A correlated delay interpolates between the new random number and the previous one, which narrows its spread.
+      netem is documented to do the same, but measurements show no correlation at all.
+    - A correlated loss keeps its loss rate. With probability `loss_correlation` a message shares the fate of the
+      previous one; otherwise its fate is drawn anew. For netem this is expressed as a Gilbert model (`netem_loss`).
+      netem's own loss correlation is unusable: 20 % loss at a correlation of 75 % drops well below 1 % of packets.
 
 >>> extra_ms(LinkRule(jitter_ms=20), 0.25)
 5.0
@@ -25,26 +26,26 @@ from statistics import NormalDist
 from splitbrain.nemesis.target import LinkRule
 
 _NORMAL = NormalDist()
-# Pareto with the shape 3, as in netem's table, brought to mean 0 and deviation 1; both tables end at 4 deviations.
+# A Pareto distribution of shape 3, as in netem's table, normalized to mean 0 and standard deviation 1.
 _PARETO_SHAPE, _PARETO_MEAN, _PARETO_DEVIATION = 3.0, 1.5, math.sqrt(0.75)
-_DEVIATIONS_MAX = 4.0
-_U_MIN = 1e-6
+_DEVIATIONS_MAX = 4.0  # netem's tables end at this many standard deviations
+_U_MIN = 1e-6  # keeps `u` away from 0 and 1, where the inverse distribution functions are infinite
 
 
 def extra_ms(rule: LinkRule, u: float) -> float:
-    """The jitter that the drawn number u makes; with a distribution it may be below zero."""
+    """Return the jitter for the random number `u`. It may be negative unless the distribution is uniform."""
     if rule.distribution == "uniform":
         return rule.jitter_ms * u
     return rule.jitter_ms * (0.5 + 0.25 * _deviations(rule.distribution, u))
 
 
 def mixed(u: float, last_u: float, correlation: float) -> float:
-    """A drawn number pulled towards the one before it."""
+    """Return the random number `u`, moved towards the previous one in proportion to the correlation."""
     return u + (last_u - u) * correlation
 
 
 def netem_loss(rule: LinkRule) -> str:
-    """The loss of the rule in netem's words."""
+    """Return the rule's loss as an argument of netem's `loss` option."""
     if not rule.loss_correlation:
         return f"{plain(rule.loss * 100)}%"
     fresh = 1 - rule.loss_correlation
@@ -52,11 +53,12 @@ def netem_loss(rule: LinkRule) -> str:
 
 
 def plain(value: float) -> str:
-    """The number without an exponent, which tc would not read everywhere."""
+    """Format a number without an exponent, which `tc` does not accept everywhere."""
     return f"{value:.6f}".rstrip("0").rstrip(".")
 
 
 def _deviations(distribution: str, u: float) -> float:
+    """Return the `u` quantile of a distribution, in standard deviations from its mean."""
     u = min(max(u, _U_MIN), 1 - _U_MIN)
     normal = _NORMAL.inv_cdf(u)
     if distribution == "normal":

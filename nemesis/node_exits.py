@@ -1,6 +1,7 @@
 """The rule that decides whether a fault excuses the exit of a node, on every kind of cluster and in scenarios.
 
-An exit is excused only by a fault that reached that incarnation of the node, and that can explain its cause.
+An incarnation is one process of a node, from its start to its exit. An exit is excused only by a fault that reached
+that incarnation and can explain the exit's cause (`EXCUSES`). Any other exit is reported as a failure.
 
 >>> NodeExit("n1", 2, "status", "n1 ended with exit code 3").excuse is None
 True
@@ -18,7 +19,7 @@ from typing import Literal
 
 import msgspec
 
-#: What has reached an incarnation.
+#: The faults and circumstances to which an incarnation can be exposed.
 Exposure = Literal[
     "crash-point",  # it got to an armed crash point
     "disk-error",  # one of its writes or syncs failed
@@ -27,7 +28,7 @@ Exposure = Literal[
     "clock-skew",  # the clock of some node was wrong during its life
     "network",  # a fault was active during its life, which can delay or break its connections
     "dependency",  # a restart policy covers the exit, and another node or a link had a fault or was still starting
-    "hang-up",  # a peer closed a connection, and only a task ended of it; that needs no fault
+    "hang-up",  # a peer closed a connection, which ended only a task; that needs no fault
     "declared",  # the test expects this exception
 ]
 Cause = Literal[
@@ -61,13 +62,13 @@ def excuse_of(cause: Cause, faults: Iterable[Exposure]) -> Exposure | None:
 
 
 class NodeExit(msgspec.Struct, frozen=True):
-    """A node, or one of its tasks, ended although the nemesis did not kill it.
+    """The end of a node, or of one of its tasks, that the nemesis did not kill.
 
     Attributes:
         incarnation: 1 for the node's first process, and one more for each restart.
-        message: what is reported if nothing excuses it.
-        faults: those that had reached this incarnation.
-        at_ns: when it was noticed.
+        message: the text to report if nothing excuses the exit.
+        faults: the faults that had reached this incarnation.
+        at_ns: when the exit was noticed.
         is_fatal: whether the process ended, and not only a task, a callback or a thread.
         error: its exception or its last output, if `message` does not end with that on a line of its own.
         function: where the exception was raised.
@@ -87,15 +88,15 @@ class NodeExit(msgspec.Struct, frozen=True):
 
     @property
     def excuse(self) -> Exposure | None:
-        """The fault that explains it; None if it is a finding."""
+        """The fault that explains the exit; None if the exit is a failure."""
         return excuse_of(self.cause, self.faults)
 
 
 def unexcused(exits: Iterable[NodeExit]) -> list[str]:
     """Return the messages of the exits that no fault explains."""
-    return [one.message for one in exits if one.excuse is None]
+    return [node_exit.message for node_exit in exits if node_exit.excuse is None]
 
 
 def count_excused(exits: Iterable[NodeExit]) -> Counter[Exposure]:
     """Count the exits of processes by the fault that explains them."""
-    return Counter(one.excuse for one in exits if one.excuse is not None and one.is_fatal)
+    return Counter(ended.excuse for ended in exits if ended.excuse is not None and ended.is_fatal)

@@ -13,7 +13,7 @@ SITES_MAX = 5000
 
 @dataclass(slots=True)
 class Visit:
-    """A thread of a node is about to make a call.
+    """The arrival of a node's thread at a site, just before it makes the call.
 
     Attributes:
         call: such as `rename(state.tmp, state)`.

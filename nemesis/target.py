@@ -1,15 +1,15 @@
-"""What a nemesis may do to a cluster: the one protocol between faults and the ways to cause them.
+"""The interface between the nemesis, which decides on faults, and a cluster (a "target"), which causes them.
 
-Rules of this module
-    1. The network is desired state. `Target.set_network` replaces all rules by the given `Ruleset`; an empty
-       one heals everything. Writing the same state twice is the same as writing it once. So are disks, clocks,
-       the pace of a process and the point at which it is to crash.
-    2. `kill`, `start`, `pause` and `resume` are idempotent: killing a dead node does nothing, and neither
-       does pausing or resuming one. A paused node can be killed, and what `start` starts is running.
-    3. All verbs are coroutines, so that one runner serves the simulator and real clusters alike.
-    4. A rule names a direction: `(src, dst)` is traffic from src to dst. `CLIENTS` may be one end.
-    5. What not every cluster can do is a protocol of its own, found by `isinstance`. What such a cluster can do
-       of it is said before the run, by the names of `nemesis.abilities`.
+Contract
+    1. Faults are set as desired state. `Target.set_network` replaces all rules with the given `Ruleset`, and an empty
+       one heals the network. Setting the same state twice equals setting it once. The same holds for disks, clocks,
+       process speed and crash points.
+    2. `kill`, `start`, `pause` and `resume` are idempotent: killing, pausing or resuming a dead node does nothing.
+       A paused node can be killed, and a node that `start` starts is not paused.
+    3. All actions are coroutines, so that one runner serves both the simulator and real clusters.
+    4. Links are directed: `(src, dst)` is the traffic from src to dst. One end may be `CLIENTS`.
+    5. Each optional feature is a separate protocol, detected with `isinstance`. Before the run, a cluster declares
+       which parts it supports, by the names in `nemesis.abilities`.
 """
 
 from __future__ import annotations
@@ -26,26 +26,25 @@ Distribution = Literal["uniform", "normal", "pareto", "paretonormal"]
 
 @dataclass(frozen=True, slots=True)
 class LinkRule:
-    """What is wrong with one direction of one link; the defaults are a healthy link.
+    """The faults of one direction of one link. The defaults describe a healthy link.
 
     Attributes:
-        blocked: nothing passes.
-        delay_ms: added to each message, one way.
-        jitter_ms: extra delay; reorders messages where the transport allows it. `uniform` lies in
-            [0, jitter_ms]; the other distributions have the mean jitter_ms / 2 and the standard deviation
-            jitter_ms / 4, and what would be below no delay at all is none.
-        loss: probability in [0, 1] that a message is lost.
-        duplicate: probability in [0, 1] that a message arrives twice.
-        reorder: probability in [0, 1] that a message skips the delay and so overtakes those before it.
-        corrupt: probability in [0, 1] that a message arrives with a bit flipped; with TCP or UDP their
-            checksum turns that into a loss.
-        rate_kbit: no more than this passes per second, in kilobits; 0 is no limit.
-        distribution: of the jitter.
-        delay_correlation: in [0, 1]: how much the jitter of a message is that of the one before it.
-        loss_correlation: in [0, 1]: how much the fate of a message is that of the one before it: losses come in bursts.
-        reset: probability in [0, 1] that a message breaks the connection that carries it: whoever should have
-            received it sees a reset, whoever sent it does not know until it sends again, and what was under
-            way is lost. Where messages need no connection, those under way both ways on the link are lost.
+        blocked: whether all traffic is dropped.
+        delay_ms: the one-way delay added to each message.
+        jitter_ms: a random extra delay, which reorders messages if the transport allows it. `uniform` jitter lies in
+            [0, jitter_ms]. The other distributions have mean jitter_ms / 2 and standard deviation jitter_ms / 4; a
+            negative total delay counts as 0.
+        loss: the probability that a message is lost.
+        duplicate: the probability that a message arrives twice.
+        reorder: the probability that a message skips the delay, and so overtakes earlier ones.
+        corrupt: the probability that a bit of a message is flipped. TCP and UDP checksums turn that into a loss.
+        rate_kbit: the bandwidth limit in kilobits per second; 0 for none.
+        distribution: the distribution of the jitter.
+        delay_correlation: the correlation between the jitter of consecutive messages, from 0 to 1.
+        loss_correlation: the probability that a message shares the fate of the previous one, so losses come in bursts.
+        reset: the probability that a message breaks its connection. The receiver sees a reset, the sender notices at
+            its next send, and data in flight is lost. Without connections, the link's messages in flight are lost in
+            both directions.
     """
 
     blocked: bool = False
@@ -64,7 +63,7 @@ class LinkRule:
 
 @dataclass(frozen=True, slots=True)
 class Ruleset:
-    """The whole desired state of the network between nodes; a link that is not named is healthy."""
+    """The desired state of the whole network. A link that is not listed is healthy."""
 
     links: Mapping[Link, LinkRule] = field(default_factory=lambda: MappingProxyType({}))
 
@@ -74,19 +73,19 @@ HEALTHY = Ruleset()
 
 @dataclass(frozen=True, slots=True)
 class DiskRule:
-    """What is wrong with the disk of a node; the defaults are a healthy one.
+    """The faults of a node's disk. The defaults describe a healthy disk.
 
-    The fields from `lying_sync` on only show when the process is killed.
+    The fields from `lying_sync` on have a visible effect only when the process is killed.
 
     Attributes:
-        sync_delay_ms: each fsync takes this much longer.
-        sync_error: probability in [0, 1] that an fsync fails (EIO); what it should have synced is not.
-        write_error: probability in [0, 1] that a write fails because the disk is full (ENOSPC).
-        stalled: writes and fsyncs begin and do not end before the fault does.
-        misdirect: probability in [0, 1] that a write lands where something older lies.
-        lying_sync: probability in [0, 1] that an fsync says that it is done and has made nothing durable.
+        sync_delay_ms: the extra time that each fsync takes.
+        sync_error: the probability that an fsync fails with EIO, leaving its data unsynced.
+        write_error: the probability that a write fails with ENOSPC, as on a full disk.
+        stalled: whether writes and fsyncs block until the fault ends.
+        misdirect: the probability that a write overwrites older data in the wrong place.
+        lying_sync: the probability that an fsync reports success without making anything durable.
         lose_unsynced: when the process dies, unsynced data is lost as in a power failure; see `nemesis.crash_model`.
-        torn_write: probability in [0, 1] that of the first write that is lost so, the beginning is kept.
+        torn_write: the probability that the beginning of the first lost write survives.
         before_sync: the process is killed just before the sync with this number, counted from 1; 0 for any time.
         sync_path: only syncs of files that match this pattern are counted; empty for all.
     """
@@ -104,7 +103,7 @@ class DiskRule:
 
 
 HEALTHY_DISK = DiskRule()
-# Of troubles: how often a machine lost power, and how much that was not synced went with it, where that is counted.
+# Keys of the counters that `ProbeTarget.probe_troubles` returns, on the clusters that count them.
 POWER_LOSSES, BYTES_LOST = "power losses", "bytes lost"
 NAMES_LOST, WRITE_BACKS = "name changes lost", "early write-backs"
 SYNC_MISSED = "sync missed"  # the node did not reach the sync before which its last power loss was due
@@ -113,14 +112,14 @@ BYPASSED = "bypassed: "  # followed by a file whose unsynced writes a power loss
 
 @dataclass(frozen=True, slots=True)
 class ClockRule:
-    """What is wrong with the clocks of a node; the defaults are right ones.
+    """The faults of a node's clocks. The defaults describe correct clocks.
 
     Attributes:
-        offset_ms: the wall clock is this far ahead, or behind below zero.
-        drift_ppm: the wall clock gains this many microseconds a second, from when the rule is set.
-        strobe_ms: every other `strobe_period_ms` the wall clock is ahead by this as well.
-        strobe_period_ms: how long it stays; 0 for no strobe.
-        timer_drift_ppm: the monotonic clock, and so all time-outs, runs that much too fast.
+        offset_ms: how far the wall clock is ahead; negative if it is behind.
+        drift_ppm: the microseconds that the wall clock gains per second, from when the rule is set.
+        strobe_ms: an additional offset that applies during every other strobe period.
+        strobe_period_ms: the length of a strobe period; 0 for no strobe.
+        timer_drift_ppm: the drift of the monotonic clock, and so of all timeouts.
     """
 
     offset_ms: float = 0.0
@@ -130,7 +129,7 @@ class ClockRule:
     timer_drift_ppm: float = 0.0
 
     def offset_at_ms(self, elapsed_ms: float) -> float:
-        """How far the wall clock is ahead, so long after the rule was set.
+        """Return how far the wall clock is ahead, `elapsed_ms` after the rule was set.
 
         >>> ClockRule(offset_ms=5, drift_ppm=1000, strobe_ms=100, strobe_period_ms=10).offset_at_ms(15_000)
         20.0
@@ -150,13 +149,13 @@ DamageKind = Literal["bit-flip", "truncate"]
 
 @dataclass(frozen=True, slots=True)
 class Damage:
-    """What happens once to what lies on the disk of a node that is down; every choice is in the value.
+    """One-time damage to the files of a node that is down. The value contains all random choices.
 
     Attributes:
-        kind: `bit-flip` inverts bits, `truncate` cuts off the end.
-        amount: how many bits, or how many bytes.
-        places: numbers in [0, 1): where, as a share of what there is; one for each bit, none for `truncate`.
-        path: a pattern of file names (`*.wal`), where the disk has files; empty for all files.
+        kind: `bit-flip` inverts bits; `truncate` removes the end of a file.
+        amount: the number of bits to flip, or of bytes to remove.
+        places: for `bit-flip`, the position of each bit, as a fraction in [0, 1) of the total size.
+        path: a file name pattern such as `*.wal`, if the disk has files; empty for all files.
     """
 
     kind: DamageKind
@@ -166,18 +165,18 @@ class Damage:
 
 
 CrashPoint = Literal["before-sync", "after-sync", "snapshot", "membership"]
-"""Where a process is to die: it has written and not yet synced; it has synced and not yet told anybody; it
-writes a snapshot, or receives one; it has a change of membership in its log that is not finished."""
+"""Where a process is to crash: between a write and its sync; between a sync and the messages that follow it; while it
+writes or receives a snapshot; or while its log has an unfinished membership change."""
 
 
 @dataclass(frozen=True, slots=True)
 class Members:
-    """A cluster's own view of who belongs to it, as one of its nodes sees it.
+    """The membership of a cluster, as one of its nodes sees it.
 
     Attributes:
-        voters, learners: names, sorted.
-        outgoing: the old voters, while a change by joint consensus is under way.
-        is_settled: no change is under way.
+        voters, learners: node names, sorted.
+        outgoing: the old voters, during a change by joint consensus.
+        is_settled: whether no change is in progress.
     """
 
     voters: tuple[str, ...]
@@ -188,11 +187,11 @@ class Members:
 
 @dataclass(frozen=True, slots=True)
 class LinkProbe:
-    """What became of probes from one node to another, in the direction named and back.
+    """The result of round-trip probes from one node to another.
 
     Attributes:
-        sent, answered: how many; a probe that is not answered in time counts as lost.
-        rtt_ms: round trips of those that were answered, in the order of sending.
+        sent, answered: the numbers of probes. A probe that is not answered in time counts as lost.
+        rtt_ms: the round-trip times of the answered probes, in the order of sending.
     """
 
     sent: int
@@ -210,16 +209,16 @@ EventKind = Literal[
 
 @dataclass(frozen=True, slots=True)
 class ClusterEvent:
-    """Something that the system under test did, as one node saw it.
+    """An event in the system under test, as one node saw it.
 
     Attributes:
-        kind: `leader` and `deposed` for the beginning and end of leadership, `candidate` for a campaign,
-            `truncated` for entries taken back from a log, `snapshot-taken` for one of the node's own,
-            `snapshot-receiving` and `snapshot-installed` for a leader's, `joint` and `configured` for the beginning
-            and end of a change of membership, `crashed` for a process that reached its crash point.
-        node: who.
-        at_ms: when, in milliseconds of the run.
-        details: what else is known: the term, the index, the voters.
+        kind: `leader` and `deposed` begin and end leadership; `candidate` starts an election; `truncated` removes log
+            entries; `snapshot-taken` is for the node's own snapshot, and `snapshot-receiving` and `snapshot-installed`
+            for a leader's; `joint` and `configured` begin and end a membership change; `crashed` means that the
+            process reached its crash point.
+        node: the node on which it happened.
+        at_ms: the time since the start of the run.
+        details: further facts, such as the term, the index or the voters.
     """
 
     kind: EventKind
@@ -232,83 +231,83 @@ Listener = Callable[[ClusterEvent], None]
 
 
 class Target(Protocol):
-    """A cluster as the nemesis sees it."""
+    """The actions that every cluster offers to the nemesis."""
 
     @property
     def nodes(self) -> Sequence[str]:
         """Names of all nodes, in a fixed order."""
 
     async def leader(self) -> str | None:
-        """The node that most recently became leader and still thinks it is, where the system can tell."""
+        """Return the most recently elected node that still claims to be leader; None if none is known."""
 
     async def set_network(self, rules: Ruleset) -> None:
-        """Make the network between the nodes exactly this."""
+        """Replace all network rules with these."""
 
     async def kill(self, node: str) -> None:
-        """Stop the node's process at once (SIGKILL); what it had not synced may be lost."""
+        """Kill the node's process (SIGKILL). Its unsynced data may be lost."""
 
     async def start(self, node: str) -> None:
-        """Start the node's process again on its disk as the kill left it."""
+        """Restart the node's process, on its disk as the kill left it."""
 
     async def pause(self, node: str) -> None:
-        """Stop the process without telling anyone (SIGSTOP)."""
+        """Suspend the node's process without warning (SIGSTOP)."""
 
     async def resume(self, node: str) -> None:
-        """Let it run on (SIGCONT)."""
+        """Resume the node's process (SIGCONT)."""
 
 
 @runtime_checkable
 class ClockTarget(Protocol):
-    """A cluster that can also make the clocks of its nodes wrong."""
+    """A cluster that supports clock faults."""
 
     async def set_clock(self, node: str, rule: ClockRule) -> None:
-        """Make the node's clocks exactly this, from now on."""
+        """Replace the rule for the node's clocks, from now on."""
 
 
 @runtime_checkable
 class DiskTarget(Protocol):
-    """A cluster that can also make the disks of its nodes slow, failing, full or forgetful."""
+    """A cluster whose disks can be slow, fail, fill up or lose data."""
 
     async def set_disk(self, node: str, rule: DiskRule) -> None:
-        """Make the node's disk exactly this."""
+        """Replace the rule for the node's disk."""
 
 
 @runtime_checkable
 class DamageTarget(Protocol):
-    """A cluster that can also damage what lies on a disk."""
+    """A cluster that can damage the files of its nodes."""
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
-        """Damage the disk of a node that is down, once; says what was damaged, for the record.
+        """Damage the disk of a node that is down, and return a description of the damage for the history.
 
-        Raises whatever it likes where there was nothing to damage: that is told, and not a quiet success.
+        If there is nothing to damage, raise an exception of any type, so that the fault is reported as failed.
         """
 
 
 @runtime_checkable
 class SlowTarget(Protocol):
-    """A cluster that can also make processes slow."""
+    """A cluster that can slow its processes down."""
 
     async def set_slowness(self, node: str, factor: float) -> None:
-        """Let the node's process, and those started later, take `factor` times as long; 1 is its own pace."""
+        """Make the node's current and future processes `factor` times slower; 1 restores normal speed."""
 
 
 @runtime_checkable
 class CrashTarget(Protocol):
-    """A cluster that can also let a process die at a chosen point of what it does."""
+    """A cluster that can crash a process at a chosen point in its work."""
 
     async def set_crash_point(self, node: str, point: CrashPoint | None) -> None:
-        """Let the process die when it next gets there, once; None takes it back.
+        """Arm a crash point, at which the node's process crashes once; None disarms it.
 
-        `kill` and `start` leave it armed. Who crashed so is down until `start`, and is no death to be told of.
+        `kill` and `start` leave it armed. After the crash the node is down until `start`, and its exit is expected.
         """
 
 
 @runtime_checkable
 class PrimariesTarget(Protocol):
-    """A cluster that can also say of each node whether it thinks that it leads."""
+    """A cluster that knows which of its nodes claim to be leader."""
 
     async def primaries(self) -> Sequence[str]:
-        """All nodes that think they lead, in the order of `nodes`."""
+        """Return all nodes that claim to be leader, in the order of `nodes`."""
 
 
 @runtime_checkable
@@ -316,16 +315,16 @@ class MembershipTarget(Protocol):
     """A cluster whose membership can be changed while it runs."""
 
     async def members(self) -> Members | None:
-        """What the leader says; None where nobody leads or answers."""
+        """Return the membership according to the leader; None if there is no leader or it does not respond."""
 
     async def change_members(self, voters: Sequence[str], learners: Sequence[str] = ()) -> None:
-        """Ask the leader to begin the change; raises where it refuses, and says why."""
+        """Ask the leader to begin a membership change; raise with the reason if it rejects the request."""
 
     async def transfer(self, node: str) -> None:
-        """Ask the leader to hand over to this node; raises where it refuses."""
+        """Ask the leader to transfer leadership to this node; raise if it rejects the request."""
 
     async def wipe(self, node: str) -> None:
-        """Forget all that is on the disk of a node that is down: it comes back as a new one that joins."""
+        """Erase the disk of a node that is down, so that it restarts as a new node that joins the cluster."""
 
 
 @runtime_checkable
@@ -384,30 +383,30 @@ class CustomTarget(Protocol):
 
 @runtime_checkable
 class ProbeTarget(Protocol):
-    """A cluster that can be looked at as the faults should have left it, without the system's help."""
+    """A cluster on which the effect of faults can be measured, independently of the system under test."""
 
     async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
         """Send `count` probes from the machine of one node to that of another, and wait for the answers."""
 
     async def probe_process(self, node: str) -> ProcessState:
-        """What the operating system says of the node's process."""
+        """Return the state of the node's process, according to the operating system."""
 
     async def probe_clock(self, node: str) -> float:
-        """How far the wall clock that the node's process reads is ahead now, in milliseconds."""
+        """Return how many milliseconds the wall clock of the node's process is ahead."""
 
     async def probe_troubles(self, node: str) -> Mapping[str, int]:
-        """How often what is wrong with a node has struck so far: by fields of `DiskRule`, `slow` for its pace."""
+        """Return how often each fault of a node has taken effect, keyed by the field of `DiskRule` or by `slow`."""
 
     async def probe_met(self) -> Mapping[Link, int]:
-        """How many packets or messages other than probes have met each link while it had a fault.
+        """Return the number of packets or messages, other than probes, that each link has seen while it had a fault.
 
-        What met it since the last `set_network` may be missing.
+        Those since the last `set_network` may be missing.
         """
 
 
 @runtime_checkable
 class EventTarget(Protocol):
-    """A cluster that tells what the system does while it does it."""
+    """A cluster that reports the events of the system under test as they happen."""
 
     def subscribe(self, listener: Listener) -> None:
-        """Call the listener for every event from now on, in order; it returns at once and never raises."""
+        """Call the listener for every event from now on, in order. The listener must neither block nor raise."""

@@ -1,1 +1,1 @@
-"""The means of Linux: namespaces, tc, packet queues, and libraries in front of the C library."""
+"""Fault injection on Linux: network namespaces, tc, packet queues, `LD_PRELOAD` shims, FUSE and a ptrace tracer."""

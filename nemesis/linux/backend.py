@@ -1,21 +1,17 @@
-"""What a machine can do to the network of its nodes, and which means a run uses.
+"""Detects which network faults a machine supports, and chooses the mechanism ("means") for each.
 
-Rules of this module
-    1. Nothing is assumed: a script tries each means on an interface of its own, where the node is, and says
-       what happened. It leaves nothing behind.
-    2. The choice is a value, and goes into the record of the run.
-    3. A fault for which there is no means is refused before the run starts, with the reason the kernel gave.
-       A fault that would quietly do nothing is worse than none.
+    fault                                              first choice         fallback
+    blocked                                            tc: htb, blackhole   iptables DROP (nfqueue)
+    rate                                               tc: htb
+    delay, jitter, loss, duplicate, reorder, corrupt   tc: netem            nfqueue
+    reset, correlated delays                           nfqueue
 
-Theory of operation
-        what                                               first choice         else
-        blocked                                            tc: htb, blackhole   iptables DROP (nfqueue)
-        rate                                               tc: htb
-        delay, jitter, loss, duplicate, reorder, corrupt   tc: netem            nfqueue
-        reset, delays that are correlated                  nfqueue
+A shell script on the node tries each mechanism on a temporary interface, and cleans up after itself. The resulting
+`Backend` is stored with the run. A fault without a mechanism is rejected before the run, with the kernel's error, since
+a fault that silently does nothing would be worse than none.
 
-    Newer kernels refuse netem that duplicates packets where there is another netem in the tree, as there is for each
-    peer. There the queue duplicates, and does the other shapes of such a link as well.
+Newer kernels reject a netem that duplicates packets if the tree has another netem, and we have one for each peer. There
+the packet queue does the duplication, and also the other shaping of that link.
 """
 
 from __future__ import annotations
@@ -68,32 +64,32 @@ exit 0
 
 
 class Abilities(msgspec.Struct, frozen=True):
-    """What was tried: None where it works, else the reason why not."""
+    """The result of the probe script: for each name in `PROBES`, None if it works, or else the error."""
 
     refusals: Mapping[str, str | None]
 
     def can(self, *names: str) -> bool:
-        """Whether all of these work."""
+        """Whether all of the named probes succeeded."""
         return all(self.refusals.get(name, "not tried") is None for name in names)
 
     def why_not(self, *names: str) -> str:
-        """The reasons of those that do not."""
+        """Return the errors of those of the named probes that failed."""
         return "; ".join(
             f"{name}: {self.refusals.get(name, 'not tried')}" for name in names if not self.can(name)
         )
 
 
 class Backend(msgspec.Struct, frozen=True):
-    """The means of a run, by what they do; None where there is none, and then why.
+    """The mechanism for each class of network fault; None if the machine has none.
 
     Attributes:
-        blocked: what blocks links.
-        rate: what limits rates.
-        shapes: what does delay, jitter, loss, duplicates, reordering and corruption.
-        resets: what breaks connections, and correlates delays: netem has a word for that, and does not do it, for it
-            takes a correlated number modulo the size of its table.
-        reasons: for what is None: why.
-        duplicates: what duplicates packets.
+        blocked: blocks links.
+        rate: limits bandwidth.
+        shapes: does delay, jitter, loss, reordering and corruption.
+        resets: breaks connections, and correlates delays. netem's own delay correlation has no effect, because it takes
+            the correlated number modulo the size of its table.
+        reasons: for each field that is None, the reason.
+        duplicates: duplicates packets.
     """
 
     blocked: Means | None
@@ -104,7 +100,7 @@ class Backend(msgspec.Struct, frozen=True):
     duplicates: Means | None = None
 
     def means(self, name: str) -> Means | None:
-        """What does this field of a `LinkRule`."""
+        """Return the mechanism for a field of `LinkRule`, or for `client-links`."""
         others = {
             "blocked": self.blocked,
             "rate_kbit": self.rate,
@@ -116,7 +112,7 @@ class Backend(msgspec.Struct, frozen=True):
         return others.get(name, self.shapes)
 
     def reason(self, name: str) -> str:
-        """Why nothing does it."""
+        """Return why there is no mechanism for a field of `LinkRule`, or for `client-links`."""
         others = {
             "blocked": "blocked", "rate_kbit": "rate", "reset": "resets", "delay_correlation": "resets",
             "duplicate": "duplicates", abilities.CLIENT_LINKS: "resets",
@@ -125,12 +121,12 @@ class Backend(msgspec.Struct, frozen=True):
 
 
 def probe_script(python: str = "python3") -> str:
-    """The shell script to run on a node, in its namespace, with the right to change its network."""
+    """Return the probe script, which must run in a node's namespace with the right to change its network."""
     return _PROBE_SCRIPT.format(python=python)
 
 
 def parse(said: str) -> Abilities:
-    r"""What the probe script printed.
+    r"""Parse the output of the probe script.
 
     >>> parse("htb yes\nnetem no Error: Specified qdisc kind is unknown.").refusals["netem"]
     'Error: Specified qdisc kind is unknown.'
@@ -144,7 +140,7 @@ def parse(said: str) -> Abilities:
 
 
 def choose(abilities: Abilities) -> Backend:
-    r"""The best means for each thing.
+    r"""Choose the best available mechanism for each class of fault.
 
     >>> choose(parse("htb yes\nu32 yes\nblackhole yes\nnetem yes")).shapes
     'netem'
@@ -182,34 +178,33 @@ def choose(abilities: Abilities) -> Backend:
 
 
 def needs(fault: Fault, nodes: Sequence[str]) -> tuple[str, ...]:
-    """What a cluster must do for this fault: names of `nemesis.abilities`.
+    """Return the capabilities (`nemesis.abilities`) that a cluster needs for this fault.
 
     >>> from splitbrain.nemesis.plan.faults import Latency
     >>> needs(Latency(aim="one", nodes=("n1",), delay_ms=5), ("n1", "n2"))
     ('delay_ms',)
     """
     impact = resolve(fault, nodes)
-    wanted = abilities.of_links(impact.rules.links.values())
+    needed = abilities.of_links(impact.rules.links.values())
     kills = impact.killed or impact.dies_at_end or impact.wiped
     changes = impact.removed or impact.transfer_to
-    wanted += ("kill",) * bool(kills) + ("pause",) * bool(impact.paused) + ("slow",) * bool(impact.slowed)
-    wanted += tuple(dict.fromkeys(f"crash-{point}" for point in impact.crash_points.values()))
-    wanted += abilities.of_clocks(impact.clocks.values()) + abilities.of_disks(impact.disks.values())
-    wanted += abilities.of_damages(impact.damages.values())
-    wanted += ("upgrade",) * bool(impact.versions) + ("custom",) * bool(impact.custom)
-    wanted += ("stop",) * bool(impact.stopped)
-    of_clients = [rule for link, rule in impact.rules.links.items() if CLIENTS in link]
-    wanted += (abilities.CLIENT_LINKS,) * bool(of_clients)
-    wanted += ("client-link-shaping",) * any(
-        rule.rate_kbit or rule.duplicate for rule in of_clients
-    )  # no cluster has it
-    return wanted + ("membership",) * bool(changes) + ("wipe",) * bool(impact.wiped)
+    needed += ("kill",) * bool(kills) + ("pause",) * bool(impact.paused) + ("slow",) * bool(impact.slowed)
+    needed += tuple(dict.fromkeys(f"crash-{point}" for point in impact.crash_points.values()))
+    needed += abilities.of_clocks(impact.clocks.values()) + abilities.of_disks(impact.disks.values())
+    needed += abilities.of_damages(impact.damages.values())
+    needed += ("upgrade",) * bool(impact.versions) + ("custom",) * bool(impact.custom)
+    needed += ("stop",) * bool(impact.stopped)
+    client_rules = [rule for link, rule in impact.rules.links.items() if CLIENTS in link]
+    needed += (abilities.CLIENT_LINKS,) * bool(client_rules)
+    # No cluster has this capability, so such a fault is always rejected.
+    needed += ("client-link-shaping",) * any(rule.rate_kbit or rule.duplicate for rule in client_rules)
+    return needed + ("membership",) * bool(changes) + ("wipe",) * bool(impact.wiped)
 
 
 def check_supported(
     faults: Iterable[Fault], nodes: Sequence[str], supported: Container[str], reasons: Mapping[str, str]
 ) -> None:
-    """Refuses faults that a cluster cannot do, before the run; `reasons` may say why not."""
+    """Raise `FaultError` if a fault needs a capability that is not supported; `reasons` may explain why it is not."""
     for fault in faults:
         for name in needs(fault, nodes):
             if name not in supported:
@@ -229,7 +224,7 @@ def check_faults(
     others: Collection[str],
     reasons: Mapping[str, str] = MappingProxyType({}),
 ) -> None:
-    """Refuses faults that neither the backend has means for nor the cluster, which can do the `others`."""
+    """Raise `FaultError` if a fault needs a capability that neither the backend nor `others` provides."""
     names = (*NETWORK_FIELDS, abilities.CLIENT_LINKS)
     supported = [name for name in names if backend.means(name)]
     why = {name: backend.reason(name) for name in names} | dict(reasons)
@@ -239,9 +234,9 @@ def check_faults(
 
 
 def only(rules: Ruleset, names_of: Callable[[Link], Iterable[str]]) -> Ruleset:
-    """The ruleset reduced to some fields of each link; links that become healthy are left out."""
-    kept = {
+    """Keep only the fields that `names_of` returns for each link, and drop the links that become healthy."""
+    reduced = {
         link: LinkRule(**{name: getattr(rule, name) for name in names_of(link)})
         for link, rule in rules.links.items()
     }
-    return Ruleset({link: rule for link, rule in kept.items() if rule != LinkRule()})
+    return Ruleset({link: rule for link, rule in reduced.items() if rule != LinkRule()})

@@ -1,9 +1,7 @@
-"""Processes that an event loop starts, and their end.
+"""Starts asyncio subprocesses, and makes sure that they end before their event loop is closed.
 
-Rules of this module
-    1. If whoever waits for a process is cancelled, the process runs on. `finish` ends it, and `finish_all` ends every
-       process that was started here on this loop, before the loop is closed.
-    2. The pipes of a process are closed with it, also where a process of its own still holds them.
+A subprocess keeps running if the task that waits for it is cancelled. `finish` ends one, and `finish_all` ends every
+process that `start` started on this loop. Its pipes are closed too, even if a grandchild still holds them.
 """
 
 from __future__ import annotations
@@ -19,23 +17,23 @@ _running: WeakKeyDictionary[asyncio.AbstractEventLoop, list[Process]] = WeakKeyD
 
 
 async def start(*argv: str, **options: Any) -> Process:
-    """As `asyncio.create_subprocess_exec`, for a process that `finish_all` knows."""
+    """Start a process like `asyncio.create_subprocess_exec`, and register it for `finish_all`."""
     starting = asyncio.ensure_future(asyncio.create_subprocess_exec(*argv, **options))
     try:
         process = await asyncio.shield(starting)
     except asyncio.CancelledError:
-        await _give_up(starting)
+        await _abort_start(starting)
         raise
     loop = asyncio.get_running_loop()
-    _running[loop] = [one for one in _running.get(loop, ()) if one.returncode is None] + [process]
+    _running[loop] = [other for other in _running.get(loop, ()) if other.returncode is None] + [process]
     return process
 
 
-async def _give_up(starting: asyncio.Future[Process]) -> None:
-    """End a process that is half started.
+async def _abort_start(starting: asyncio.Future[Process]) -> None:
+    """End a process whose start was cancelled.
 
-    asyncio kills it, and waits until its pipes are closed. If the loop is about to end, nobody opens them any more:
-    that wait has no end, and is cancelled too.
+    asyncio kills it and waits until its pipes are closed. If the loop is about to end, the pipes are never connected
+    and that wait would hang, so it is cancelled too.
     """
     while not starting.done():
         await asyncio.wait([starting], timeout=PIPES_S_MAX)
@@ -50,15 +48,15 @@ async def finish(process: Process) -> None:
     if process.returncode is None:
         with contextlib.suppress(ProcessLookupError):
             process.kill()
-        for number in range(3):  # asyncio waits for their end, too, and a process of its own may hold them
+        for number in range(3):  # asyncio also waits for the pipes to close, and a grandchild may hold them
             pipe = transport.get_pipe_transport(number)
             if pipe is not None:
-                with contextlib.suppress(AttributeError):  # one that is closed has no loop any more
+                with contextlib.suppress(AttributeError):  # a closed pipe has no loop
                     getattr(pipe, "abort", pipe.close)()
         await process.wait()
     transport.close()
 
 
 async def finish_all() -> None:
-    """The same for all that were started on this loop."""
+    """End all processes that `start` started on the running loop."""
     await asyncio.gather(*map(finish, _running.pop(asyncio.get_running_loop(), ())))

@@ -1,22 +1,21 @@
-/* Shifts the wall clock of one process: LD_PRELOAD this, and name a file that holds `struct rule` in
- * SPLITBRAIN_CLOCK_FILE.
+/* An LD_PRELOAD shim that shifts the wall clock of a process. SPLITBRAIN_CLOCK_FILE names a file with a `struct rule`.
  *
- * It is mapped, so a new value counts from the next reading of the clock on. While the version is odd the rule is
- * being written; aligned 8-byte reads are not torn on the machines that Linux runs on.
+ * The file is mapped, so a new rule takes effect at the next reading of the clock. The version is odd while the rule
+ * is being written, as in a seqlock; aligned 8-byte reads are not torn on the machines that Linux runs on.
  *
- * The clock is ahead by offset_ns; by drift_ppb more for each second since since_ns of the true time; and by
- * strobe_ns more in every other strobe_period_ns since then.
+ * The clock is ahead by offset_ns; plus drift_ppb for each second of real time since since_ns; plus strobe_ns during
+ * every other strobe_period_ns since then.
  *
  * Only CLOCK_REALTIME moves. CLOCK_MONOTONIC must not: sleeps, timeouts and event loops are measured by it, and
  * a program whose monotonic clock jumps hangs in ways that no skewed machine ever shows.
  *
- * Programs of the system under test have SPLITBRAIN_CLOCK_FELT in their environment. When one of them asks for the
- * time, the version of the rule that it was told by is noted in the same file: then the system felt it.
+ * Programs of the system under test have SPLITBRAIN_CLOCK_FELT in their environment. When one of them reads the time,
+ * the version of the rule is stored in the field `felt`, as evidence that the fault reached the system.
  *
  * Programs that do not call the C library for the time (static binaries, Go) are started after
  * splitbrain_trace_clock; see tracer/clock_skew.c.
  *
- * Limits: the kernel sees the true time, and with it absolute deadlines on CLOCK_REALTIME and the times of files.
+ * Limits: the kernel keeps the real time, which applies to absolute deadlines on CLOCK_REALTIME and to file times.
  */
 #define _GNU_SOURCE
 #include <dlfcn.h>
@@ -33,12 +32,12 @@
 
 struct rule {
   int64_t version, offset_ns, since_ns, drift_ppb, strobe_ns, strobe_period_ns;
-  int64_t felt; /* the last version by which the system was told the time */
+  int64_t felt; /* the version of the last rule under which the system read the time */
 };
 
 static const struct rule right;
 static const volatile struct rule *rule = &right;
-static volatile int64_t *felt; /* where that is noted, if it is */
+static volatile int64_t *felt; /* points to rule->felt, if this process records it */
 static int (*real_clock_gettime)(clockid_t, struct timespec *);
 
 __attribute__((constructor)) static void begin(void) {
@@ -48,7 +47,7 @@ __attribute__((constructor)) static void begin(void) {
   int notes = getenv("SPLITBRAIN_CLOCK_FELT") != NULL;
   int file = notes ? open(path, O_RDWR | O_CLOEXEC) : -1;
   if (file < 0) {
-    notes = 0; /* where it may only be read, nobody is told what was felt */
+    notes = 0; /* a read-only file cannot record `felt` */
     file = open(path, O_RDONLY | O_CLOEXEC);
   }
   if (file < 0) return;
@@ -59,10 +58,10 @@ __attribute__((constructor)) static void begin(void) {
   if (notes) felt = &((struct rule *)map)->felt;
 }
 
-/* How far the clock is ahead at this true time. */
+/* Returns how far the clock is ahead at this real time. */
 static int64_t ahead_ns(const struct timespec *now) {
   struct rule here;
-  int tries = 0; /* whoever writes takes microseconds, unless it was killed in the middle */
+  int tries = 0; /* a write takes microseconds, unless the writer was killed in the middle */
   do {
     here.version = rule->version;
     __sync_synchronize();

@@ -1,18 +1,14 @@
-"""The wall clock of a process, shifted while it runs, without touching the machine's.
+"""Shifts the wall clock of running processes, through the control file of the `LD_PRELOAD` shim `clock.c`.
 
-Rules of this module
-    1. The clock of the machine is never set: it is everybody's. The library `clock.c` adds an offset to what
-       one process reads.
-    2. Only CLOCK_REALTIME moves; see `clock.c` for why, and for what the library cannot reach. So a rule that lets
-       time-outs drift is not for here.
+The machine's clock is shared, so it is never set; the shim adds an offset to the time that a process reads. Only
+CLOCK_REALTIME moves, so timer drift is unsupported. `clock.c` gives the reason, and the shim's other limits.
 
-Theory of operation
-    Start the process with `shim.preload([shim.build("clock", directory)])` and `environment(file)`, where
-    the file exists. `write_rule` moves the clock of all processes so started, from their next reading on. A drift
-    counts from the true time of the writing, so that a process that is started later has gained as much.
+Create the file, and start the process with `shim.preload([shim.build("clock", directory)])` and `environment(file)`.
+`write_rule` then takes effect at the next clock reading of every such process. A drift counts from the real time at
+which the rule was written, so a process that starts later has the same offset.
 
-    A process that has `FELT_VARIABLE` too notes by which rule it was told the time: `is_felt` says whether one was told
-    by the last. Only what the system under test runs has it, so that no probe is taken for the system.
+A process that also has `FELT_VARIABLE` records in the file which rule it last used, and `is_felt` reads that. Only the
+system under test gets that variable, so that our own probes do not count.
 
 >>> import tempfile
 >>> directory = Path(tempfile.mkdtemp())
@@ -35,19 +31,19 @@ FILE_VARIABLE = "SPLITBRAIN_CLOCK_FILE"
 NS_PER_MS = 1_000_000
 PPB_PER_PPM = 1000
 FELT_VARIABLE = "SPLITBRAIN_CLOCK_FELT"
-# struct rule of clock.c, and what comes after that
+# `struct rule` of clock.c, followed by the version of the rule that was last used.
 _RULE = struct.Struct("=qqqqqq")
 _VERSION = _FELT = struct.Struct("=q")
 _versions = itertools.count(2, 2)
 
 
 def environment(file: Path) -> dict[str, str]:
-    """Tells the library which file to follow."""
+    """Return the environment variable that points the shim at its control file."""
     return {FILE_VARIABLE: str(file)}
 
 
 def write_rule(file: Path, rule: ClockRule) -> None:
-    """Makes the clock exactly this, from now on."""
+    """Replace the clock rule. The version is odd during the write, as in a seqlock, so that readers retry."""
     if not file.exists() or file.stat().st_size < _RULE.size + _FELT.size:
         file.write_bytes(bytes(_RULE.size + _FELT.size))
     version = next(_versions)
@@ -64,12 +60,12 @@ def write_rule(file: Path, rule: ClockRule) -> None:
 
 
 def write_offset(file: Path, offset_ms: float) -> None:
-    """Sets how far the clock is ahead (or, below zero, behind)."""
+    """Set how far the clock is ahead; negative if it is behind."""
     write_rule(file, ClockRule(offset_ms=offset_ms))
 
 
 def is_felt(file: Path) -> bool:
-    """Whether a program of the system under test asked for the time since the clock was last changed."""
+    """Whether the system under test has read the clock since the rule last changed."""
     data = file.read_bytes()
     if len(data) < _RULE.size + _FELT.size:
         return False
@@ -78,7 +74,7 @@ def is_felt(file: Path) -> bool:
 
 
 def read_rule(file: Path) -> ClockRule:
-    """What the clock is like; right where there is no file."""
+    """Return the current clock rule; a correct clock if the file does not exist."""
     try:
         _, offset_ns, _, drift_ppb, strobe_ns, period_ns = _RULE.unpack(file.read_bytes()[: _RULE.size])
     except FileNotFoundError:

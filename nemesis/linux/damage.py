@@ -1,12 +1,11 @@
-"""Damage to what lies on a disk: bits turned around, ends cut off.
+"""Damages the files of a node by flipping bits or truncating.
 
-Rules of this module
-    1. Every choice is in the `Damage`; which byte of which file that is follows from the files as they are found, in
-       the order of their names.
-    2. Only regular files below one directory are touched, and none is made or removed.
-    3. Zeros at the end of a file are room that was made ahead: it ends before them, or damage would do none.
+1. The `Damage` contains all random choices. Its positions refer to the existing files, concatenated in name order.
+   A truncation hits the most recently modified file.
+2. Only regular files below one directory are changed, and none is created or removed.
+3. Trailing zeros are treated as preallocated space and ignored, since damage there would have no effect.
 
-`python -m splitbrain.nemesis.linux.damage DIRECTORY DAMAGE` does it where the files are; the damage is JSON.
+On another machine, run `python -m splitbrain.nemesis.linux.damage DIRECTORY DAMAGE`, where the damage is JSON.
 
 >>> import tempfile
 >>> directory = Path(tempfile.mkdtemp())
@@ -34,32 +33,32 @@ from splitbrain.nemesis.target import Damage
 
 
 class NothingToDamageError(RuntimeError):
-    """There is no such file, or nothing in it."""
+    """No matching file exists, or all are empty."""
 
 
 def written_bytes(file: Path) -> int:
-    """How long a file is without the zeros at its end."""
+    """Return the length of a file without its trailing zeros."""
     return len(file.read_bytes().rstrip(b"\0"))
 
 
 def inflict(directory: Path, damage: Damage) -> str:
-    """Damages files below a directory; says what was damaged.
+    """Damage files below a directory, and return a description of the damage.
 
     Raises:
-        NothingToDamageError: there was nothing.
+        NothingToDamageError: no matching file has any data.
         OSError: a file could not be changed.
     """
     pattern = damage.path or "*"
-    found = [file for file in sorted(directory.rglob(pattern)) if file.is_file() and not file.is_symlink()]
-    sizes = {file: written_bytes(file) for file in found}
-    files = [file for file in found if sizes[file]]
+    matching = [file for file in sorted(directory.rglob(pattern)) if file.is_file() and not file.is_symlink()]
+    sizes = {file: written_bytes(file) for file in matching}
+    files = [file for file in matching if sizes[file]]
     if not files:
         raise NothingToDamageError(f"no non-empty file {pattern} below {directory.name}")
     if damage.kind == "truncate":
-        last = max(files, key=lambda file: (file.stat().st_mtime_ns, file))
-        left = max(0, sizes[last] - damage.amount)
-        os.truncate(last, left)
-        return f"{last.relative_to(directory)} cut from {sizes[last]} to {left} bytes"
+        newest = max(files, key=lambda file: (file.stat().st_mtime_ns, file))
+        new_size = max(0, sizes[newest] - damage.amount)
+        os.truncate(newest, new_size)
+        return f"{newest.relative_to(directory)} cut from {sizes[newest]} to {new_size} bytes"
     total_bits = 8 * sum(sizes[file] for file in files)
     return ", ".join(
         _flip(files, sizes, int(place * total_bits), directory) for place in damage.places[: damage.amount]
@@ -67,6 +66,7 @@ def inflict(directory: Path, damage: Damage) -> str:
 
 
 def _flip(files: list[Path], sizes: dict[Path, int], bit: int, directory: Path) -> str:
+    """Flip the bit at this position of the concatenated files, and describe it."""
     for file in files:
         if bit < 8 * sizes[file]:
             break
@@ -80,7 +80,7 @@ def _flip(files: list[Path], sizes: dict[Path, int], bit: int, directory: Path) 
 
 
 def argv(directory: Path, damage: Damage) -> list[str]:
-    """The command line that inflicts it on another machine."""
+    """Return the command line that inflicts the damage on another machine."""
     return [
         "python3",
         "-m",
@@ -91,14 +91,14 @@ def argv(directory: Path, damage: Damage) -> list[str]:
 
 
 def main(arguments: list[str]) -> int:
-    """Inflict, and say what was damaged."""
+    """Inflict the damage given on the command line, and print its description."""
     directory, damage = arguments
     try:
-        said = inflict(Path(directory), msgspec.json.decode(damage, type=Damage))
+        description = inflict(Path(directory), msgspec.json.decode(damage, type=Damage))
     except (NothingToDamageError, OSError) as error:
         sys.stderr.write(f"{error}\n")
         return 1
-    sys.stdout.write(f"{said}\n")
+    sys.stdout.write(f"{description}\n")
     return 0
 
 

@@ -1,33 +1,33 @@
-/* Makes the disk of one process slow, failing, full or still, and lets it die at a chosen point: LD_PRELOAD this, and set
- *   SPLITBRAIN_DISK_FILE  a file that holds `struct rule`, mapped, so that a change counts from the next call on;
- *   SPLITBRAIN_DISK_DIR   only files below this directory are concerned: its real path, without a final slash.
+/* An LD_PRELOAD shim that makes a process's disk slow, failing, full or stalled, or crashes the process at a chosen point.
+ *   SPLITBRAIN_DISK_FILE  a file with a `struct rule`. It is mapped, so a change takes effect at the next call.
+ *   SPLITBRAIN_DISK_DIR   only files below this directory are affected: its real path, without a final slash.
  *
- * Concerned are fsync, fdatasync, write, writev, pwrite, pwritev and pwritev2. A write with O_SYNC, O_DSYNC, RWF_SYNC
- * or RWF_DSYNC counts as a write and a sync. sync and syncfs are noted, and never fail. A sync that fails has not synced. A write
- * that fails with ENOSPC has written nothing. While the disk stands still, calls begin and do not end. Counts of what
- * struck follow the rule in the same file.
+ * Faults affect fsync, fdatasync, write, writev, pwrite, pwritev and pwritev2. A write with O_SYNC, O_DSYNC, RWF_SYNC or
+ * RWF_DSYNC counts as a write and a sync. sync and syncfs are logged, and never fail. A failed sync has synced nothing, and
+ * a write that fails with ENOSPC has written nothing. While the disk is stalled, calls block. The same file counts how
+ * often each fault took effect.
  *
- * Where SPLITBRAIN_DISK_SYNCED names a file, all that is needed to let the disk forget what was not synced is noted there, a
- * line each, of files by their inode:
- *   c INODE                     it was made
- *   w INODE PLACE LENGTH OLD NS so much was written there, over these bytes: in hex, or zN for N zeros; LENGTH 0 where
- *                               these bytes were cut off; NS is the monotonic time
- *   s INODE SIZE MTIME          it was synced, and is so long: what is above outlives the machine; MTIME in nanoseconds
+ * If SPLITBRAIN_DISK_SYNCED names a file, the shim logs there ("notes") all that is needed to undo unsynced changes, with
+ * one line for each event:
+ *   c INODE                     the file was created
+ *   w INODE PLACE LENGTH OLD NS LENGTH bytes were written at the offset PLACE, over OLD: in hex, or zN for N zeros.
+ *                               LENGTH is 0 if OLD was truncated away. NS is the monotonic time.
+ *   s INODE SIZE MTIME          it was synced at this size, so its earlier lines are durable; MTIME is in nanoseconds
  *   m INODE                     it was mapped for writing, so its writes and syncs cannot be followed
  *   o INODE                     it was opened with O_SYNC or O_DSYNC
  *   d INODE                     this directory was synced
  *   u CALL                      the process uses this call, which can sync any file without a line
- * A sync that lies says that it is done, does nothing and adds no line.
+ * A lying sync reports success, does nothing and adds no line.
  *
- * The process dies (SIGKILL), once, before a sync, after one, or when it renames a file below the directory, which is
- * how programs finish a snapshot that they have written aside.
+ * A crash point kills the process (SIGKILL) once: before a sync, after one, or when it renames a file below the directory,
+ * which is how programs finish a snapshot that they have written under a temporary name.
  *
  * A shim needs no privileges, can change during a run and counts its effects. strace fixes its errors at startup and stops
  * the process at each call; a small tmpfs has no fsync; the FUSE disk, which has none of the limits below, needs /dev/fuse.
  *
- * Limits: programs that do not call the C library for these (static binaries, Go, io_uring) and memory-mapped
- * files see a healthy disk. Data that were never synced are not lost when the process dies, since the kernel outlives it:
- * nemesis/power.py takes them away then, by what is noted. Names are not forgotten.
+ * Limits: programs that do not call the C library for these (static binaries, Go, io_uring) and memory-mapped files see a
+ * healthy disk. Unsynced data survives the death of the process in the kernel's cache, so power.py discards it afterwards,
+ * using the notes. Renames and removals are not undone.
  */
 #define _GNU_SOURCE
 #include <aio.h>
@@ -55,10 +55,10 @@ struct rule {
   uint32_t sync_delay_us;         /* each sync takes this much longer */
   uint32_t sync_error_per_million;  /* this share of syncs fails with EIO */
   uint32_t write_error_per_million; /* this share of writes fails with ENOSPC */
-  uint32_t stalled;                 /* nothing ends while this is not 0 */
-  uint32_t crash;                   /* where to die, one of the points below */
-  uint32_t lying_per_million;       /* this share of syncs does nothing and says that it is done */
-  uint64_t struck[6];               /* how often: delay, sync error, write error, stalled, crash, lie */
+  uint32_t stalled;                 /* calls block while this is not 0 */
+  uint32_t crash;                   /* the armed crash point; see below */
+  uint32_t lying_per_million;       /* this share of syncs reports success without syncing */
+  uint64_t struck[6];               /* counts of effects: delay, sync error, write error, stalled, crash, lie */
 };
 
 enum { BEFORE_SYNC = 1, AFTER_SYNC = 2, SNAPSHOT = 3 };
@@ -76,14 +76,14 @@ __attribute__((constructor)) static void begin(void) {
   const char *path = getenv("SPLITBRAIN_DISK_FILE");
   directory = getenv("SPLITBRAIN_DISK_DIR");
   if (path == NULL || directory == NULL) return;
-  /* Programs that show what they do in `ps`, as PostgreSQL and Redis, write over their environment. */
+  /* Programs that show their status in `ps`, such as PostgreSQL and Redis, overwrite their environment. */
   directory = strdup(directory);
   if (directory == NULL) return;
   directory_length = strlen(directory);
   const char *synced_path = getenv("SPLITBRAIN_DISK_SYNCED");
   if (synced_path != NULL) synced_log = open(synced_path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0644);
   int file = open(path, O_RDWR | O_CLOEXEC);
-  /* Where it may only be read, what struck is counted for nobody. */
+  /* If the file is read-only, effects are not counted. */
   int sharing = file >= 0 ? MAP_SHARED : MAP_PRIVATE;
   if (file < 0) file = open(path, O_RDONLY | O_CLOEXEC);
   if (file < 0) return;
@@ -114,7 +114,7 @@ static void wait_while_stalled(void) {
   while (rule->stalled != 0) nanosleep(&rest, NULL);
 }
 
-/* Whether the descriptor is a file below the directory. Costs one readlink, and only while something is wrong. */
+/* Whether the descriptor is a file below the directory. Costs one readlink, and only while a fault is active. */
 static int is_concerned(int descriptor) {
   char link[32], path[PATH_MAX];
   snprintf(link, sizeof link, "/proc/self/fd/%d", descriptor);
@@ -136,7 +136,7 @@ static int happens(uint32_t per_million) {
   return (mixed ^ (mixed >> 31)) % MILLION < per_million;
 }
 
-/* 0, or the error that the sync ends with, or LIES. */
+/* Applies the faults to a sync. Returns 0, the error with which it must fail, or LIES. */
 static int sync_trouble(int descriptor) {
   uint32_t delay_us = rule->sync_delay_us, errors = rule->sync_error_per_million;
   uint32_t lies = rule->lying_per_million;
@@ -158,7 +158,7 @@ static int sync_trouble(int descriptor) {
   return EIO;
 }
 
-/* Adds a line to the notes, past our own stand-in; one that cannot be written makes the disk forget less. */
+/* Appends a line to the notes, bypassing our own wrapper of write. If that fails, a power loss discards less. */
 static void note(const char *line, size_t size) {
   if (syscall(SYS_write, synced_log, line, size) < 0) return;
 }
@@ -167,7 +167,7 @@ static long long nanoseconds(struct timespec time) { return (long long)time.tv_s
 
 static int is_noted(int descriptor) { return synced_log >= 0 && is_concerned(descriptor); }
 
-/* Notes that `length` bytes are about to be written at a place, and what of the old ones, up to `end`, that replaces. */
+/* Notes that `length` bytes are about to be written at an offset, with the old bytes, up to `end`, that they replace. */
 static void note_change(int descriptor, const struct stat *file, off_t place, size_t length, off_t end) {
   size_t size = end > place ? (size_t)(end - place) : 0, got = 0;
   char *line = malloc(2 * size + 128), *old = malloc(size + 1), link[32];
@@ -193,7 +193,7 @@ static void note_change(int descriptor, const struct stat *file, off_t place, si
       }
     }
     struct timespec now;
-    syscall(SYS_clock_gettime, CLOCK_MONOTONIC, &now); /* past the clock shim */
+    syscall(SYS_clock_gettime, CLOCK_MONOTONIC, &now); /* bypasses the clock shim */
     head += snprintf(line + head, 24, " %lld\n", nanoseconds(now));
     note(line, (size_t)head);
   }
@@ -201,7 +201,7 @@ static void note_change(int descriptor, const struct stat *file, off_t place, si
   free(old);
 }
 
-/* Before a write; a place below 0 is where the descriptor stands. */
+/* Notes a write before it happens; a negative offset means the descriptor's current position. */
 static void note_write(int descriptor, off_t place, size_t length) {
   struct stat file;
   if (length == 0 || !is_noted(descriptor) || fstat(descriptor, &file) != 0 || !S_ISREG(file.st_mode)) return;
@@ -214,7 +214,7 @@ static void note_write(int descriptor, off_t place, size_t length) {
   note_change(descriptor, &file, place, length, end < file.st_size ? end : file.st_size);
 }
 
-/* Before a file is cut to a size. */
+/* Notes a truncation before it happens. */
 static void note_cut(int descriptor, off_t size) {
   struct stat file;
   if (!is_noted(descriptor) || fstat(descriptor, &file) != 0 || size >= file.st_size) return;
@@ -275,7 +275,7 @@ static void note_file(char what, int descriptor) {
   note(line, (size_t)snprintf(line, sizeof line, "%c %llu\n", what, (unsigned long long)file.st_ino));
 }
 
-/* Opens, for a program that may make a file by that, or empty one. */
+/* Opens a file, and notes whether that creates or truncates it. */
 static int open_noted(int directory_fd, const char *path, int flags, mode_t mode) {
   int was_there = synced_log < 0 || syscall(SYS_faccessat, directory_fd, path, F_OK) == 0;
   int cuts = synced_log >= 0 && was_there && (flags & O_TRUNC) && (flags & O_ACCMODE) != O_RDONLY;
@@ -327,7 +327,7 @@ static void renaming(const char *path) {
   if (rule->crash == SNAPSHOT && is_below(path)) crash_at(SNAPSHOT);
 }
 
-/* The body of a stand-in: the trouble, if there is one, else what the C library does. */
+/* The body of a wrapper: inject the fault if there is one, or else call the C library. */
 #define FIND(name)                                                            \
   static __typeof__(&name) real_##name;                                       \
   if (!real_##name) real_##name = (__typeof__(&name))dlsym(RTLD_NEXT, #name)
@@ -491,7 +491,7 @@ void *mmap(void *address, size_t size, int rights, int flags, int fd, off_t plac
   return mmap64(address, size, rights, flags, fd, place);
 }
 
-/* The mode is there only where a file may be made. */
+/* The mode argument is present only if the call may create a file. */
 #define OPEN_STAND_IN(directory_fd, path, flags, large)                       \
   mode_t mode = 0;                                                            \
   if (((flags) & O_CREAT) || ((flags) & O_TMPFILE) == O_TMPFILE) {            \

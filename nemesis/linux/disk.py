@@ -1,13 +1,11 @@
-"""The disk of a process, made slow, failing or full while it runs.
+"""Makes the disk of running processes slow, failing or full, through the control file of the shim `disk.c`.
 
-Rules of this module
-    1. Only files below one directory are concerned, the data of a node; all else of the process is healthy.
-    2. `disk.c` says what exactly fails, and what it cannot reach. What was not synced is lost by
-       `nemesis.linux.power`: the kernel outlives the process and keeps it.
+Only files below the node's data directory are affected. `disk.c` lists the calls that fail, and those that the shim
+cannot intercept. Unsynced data survives a kill in the kernel's cache, so `nemesis.linux.power` discards it separately.
 
-Theory of operation
-    Start the process with `shim.preload([shim.build("disk", directory)])` and `environment(file, data)`,
-    where the file exists. `write_rule` changes the disk of all processes so started, from their next call on.
+Create the file, and start the process with `shim.preload([shim.build("disk", directory)])` and
+`environment(file, data)`. `write_rule` then takes effect at the next call of every such process. In the same file, the
+shim counts how often each fault has taken effect ("struck").
 
 >>> import tempfile
 >>> directory = Path(tempfile.mkdtemp())
@@ -34,7 +32,7 @@ SYNCED_VARIABLE = "SPLITBRAIN_DISK_SYNCED"
 MILLION = 1_000_000
 US_PER_MS = 1000
 DELAY_US_MAX = 2**32 - 1  # 71 minutes
-# struct rule of disk.c
+# The layout of `struct rule` in disk.c: the faults, the crash point, the rate of lying syncs, and the counters.
 _RULE = struct.Struct("=IIII")
 _CRASH = struct.Struct("=I")
 _LIES = struct.Struct("=I")
@@ -46,13 +44,13 @@ CRASH_POINTS: Mapping[CrashPoint | None, int] = {None: 0, "before-sync": 1, "aft
 
 
 def environment(file: Path, data: Path) -> dict[str, str]:
-    """Tells the library which file to follow and which directory is the disk."""
+    """Return the environment variables that give the shim its control file and the data directory."""
     return {FILE_VARIABLE: str(file), DIRECTORY_VARIABLE: str(data.resolve())}
 
 
 def write_rule(file: Path, rule: DiskRule) -> None:
-    """Makes the disk exactly this, as far as it is done here; what struck before stays counted."""
-    _make_whole(file)
+    """Replace the fields of the disk rule that the shim implements. The counters keep their values."""
+    _ensure_full_size(file)
     delay_us = round(rule.sync_delay_ms * US_PER_MS)
     shares = (round(rule.sync_error * MILLION), round(rule.write_error * MILLION))
     write_in_place(file, _RULE.pack(min(delay_us, DELAY_US_MAX), *shares, int(rule.stalled)))
@@ -60,13 +58,13 @@ def write_rule(file: Path, rule: DiskRule) -> None:
 
 
 def write_crash_point(file: Path, point: CrashPoint | None) -> None:
-    """Lets the process die when it next gets there, or no more."""
-    _make_whole(file)
+    """Arm a crash point, or disarm it with None."""
+    _ensure_full_size(file)
     write_in_place(file, _CRASH.pack(CRASH_POINTS[point]), _RULE.size)
 
 
 def read_rule(file: Path) -> DiskRule:
-    """What the disk is like; healthy where there is no file."""
+    """Return the current disk rule; a healthy disk if the file does not exist."""
     try:
         return _decode(file.read_bytes())
     except FileNotFoundError:
@@ -74,7 +72,7 @@ def read_rule(file: Path) -> DiskRule:
 
 
 def read_struck(file: Path) -> dict[str, int]:
-    """How often what is wrong has struck, by fields of a `DiskRule`; `crash` for a crash point."""
+    """Return how often each fault has taken effect, keyed by the field of `DiskRule` or by `crash`."""
     try:
         counts = _STRUCK.unpack(file.read_bytes()[_STRUCK_AT : _STRUCK_AT + _STRUCK.size])
     except (FileNotFoundError, struct.error):
@@ -83,7 +81,7 @@ def read_struck(file: Path) -> dict[str, int]:
 
 
 class MappedRule:
-    """The rule file as a FUSE disk follows it: mapped, like the shim does."""
+    """The control file, mapped into memory for the FUSE disk, which uses it as the shim does."""
 
     def __init__(self, file: Path) -> None:
         with file.open("r+b") as opened:
@@ -106,7 +104,7 @@ class MappedRule:
         _CRASH.pack_into(self._memory, _RULE.size, 0)
 
     def count(self, name: str) -> None:
-        """Count one effect of the fault that `STRUCK` names so."""
+        """Increment the counter with this name from `STRUCK`."""
         at = _STRUCK_AT + _COUNT.size * STRUCK.index(name)
         self._memory[at : at + _COUNT.size] = _COUNT.pack(_COUNT.unpack_from(self._memory, at)[0] + 1)
 
@@ -123,8 +121,8 @@ def _decode(raw: bytes) -> DiskRule:
     )
 
 
-def _make_whole(file: Path) -> None:
-    """What is beyond the end of a mapped file reaches nobody."""
+def _ensure_full_size(file: Path) -> None:
+    """Create the file at its full size, since a process that maps it cannot see data beyond its end."""
     size = _STRUCK_AT + _STRUCK.size
     if not file.exists() or file.stat().st_size < size:
         file.write_bytes(bytes(size))

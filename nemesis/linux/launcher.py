@@ -3,7 +3,8 @@
     launcher ORDER                    runs the order, as `nemesis.linux.programs` does
     launcher --inspect ORDER...       prints, as JSON, what the image lacks for these orders and for faults
 
-The image may hold nothing but the server, so this runs on the Python of `nemesis.linux.launcher_files`.
+An order is the specification of a node's programs (`nemesis.linux.programs.Order`). The image may hold nothing but the
+server, so this runs on the Python that `nemesis.linux.launcher_files` collects.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ from splitbrain.nemesis.linux.programs import ENTRY_POINT, Order
 
 ROOT = Path("/opt/splitbrain/launcher")
 IMAGE_CONFIG = ROOT / "image.json"  # the `Config` of `docker image inspect`
-#: An entry point stands for a server, and never for one of these.
+#: A command that starts with one of these is never replaced by the image's entry point.
 INTERPRETERS = ("sh", "bash", "env", "python3", "java")
 LOADER_TIMEOUT_S = 30
 #: If the launcher's working directory has this file, the programs run as the user and group `ORDINARY_ID`.
@@ -77,8 +78,8 @@ def in_image(
     is_found = "/" in program or is_installed(program, order, is_file)
     if entry_point and program not in INTERPRETERS and not is_found and not order.timeout_s:
         order = replace(order, commands=[[*entry_point, *arguments], *others])
-    beside = [str(Path(directory, word).parent) for word in (*entry_point[:1], *default[:1])]
-    return replace(order, last_path=[*order.last_path, *beside, directory])
+    entry_directories = [str(Path(directory, word).parent) for word in (*entry_point[:1], *default[:1])]
+    return replace(order, last_path=[*order.last_path, *entry_directories, directory])
 
 
 def is_installed(program: str, order: Order, is_file: Callable[[str], bool]) -> bool:
@@ -88,22 +89,22 @@ def is_installed(program: str, order: Order, is_file: Callable[[str], bool]) -> 
 
 def inspect(orders: Sequence[Order]) -> dict[str, Any]:
     """Return the image's users, the missing programs, whether one bypasses libc, and why each shim cannot be loaded."""
-    found = {
+    resolved = {
         line[0]: shutil.which(line[0], path=order.search_path())
         for order in orders
         for line in (*order.prepare, *order.commands)
-        if "/" not in line[0]
-        or not Path(order.directory, line[0]).is_relative_to(order.directory)  # else made later
+        # A program inside the node's directory is created later.
+        if "/" not in line[0] or not Path(order.directory, line[0]).is_relative_to(order.directory)
     }
     texts = [word for order in orders for line in (*order.prepare, *order.commands) for word in line]
-    texts += map(_script_in, {*texts, *filter(None, found.values())})
+    texts += map(_script_in, {*texts, *filter(None, resolved.values())})
     texts += (text for order in orders for text in order.files.values())
     return {
         "lacks_python": any(map(_CALLS_PYTHON.search, texts))
         and not shutil.which("python3", path=orders[0].search_path()),
         "users": [line.partition(":")[0] for line in _accounts().splitlines()],
-        "missing": [name for name, path in found.items() if path is None],
-        "bypasses_libc": any(programs.bypasses_libc(Path(path)) for path in found.values() if path),
+        "missing": [name for name, path in resolved.items() if path is None],
+        "bypasses_libc": any(programs.bypasses_libc(Path(path)) for path in resolved.values() if path),
         "shims": {
             library.stem.removeprefix("libsb"): _load_error(library)
             for library in ROOT.parent.glob("shims/*.so")

@@ -1,18 +1,15 @@
-r"""A small network of our own: one namespace for each node, joined by a bridge.
+r"""A private network on one machine: a network namespace for each node, joined by a bridge.
 
-Rules of this module
-    1. Nothing outside is touched: no interface, no route and no named namespace appears on the host. All of
-       it hangs on one holder process in its own network and mount namespaces (and, without root, its own
-       user namespace).
-    2. It ends with its owner on every way out. The holder waits at the end of a pipe; when the owner closes
-       it, or dies in whatever way, the holder ends, and the kernel removes namespaces, interfaces and rules.
-    3. What runs inside carries a label in its environment. `sweep` finds labelled processes whose owner is
-       gone, stopped ones too, and kills them, and them only.
+1. No interface, route or named namespace appears on the host. Everything belongs to one "holder" process, which has its
+   own network and mount namespaces and, without root, its own user namespace.
+2. The network ends with its owner, the process that created it. The holder blocks on a pipe. When the owner closes that
+   or dies, the holder exits, and the kernel removes the namespaces, interfaces and rules.
+3. Every process inside has its owner's identity in its environment. `sweep` kills exactly the labelled processes whose
+   owner is gone, including stopped ones.
 
-Theory of operation
-    The namespaces are bind-mounted as files in a directory that only the holder sees, and that others reach
-    through /proc/HOLDER/root. `command` puts `nsenter` in front of a command line; nsenter and env replace
-    themselves, so the process started is the program itself, and signals sent to it arrive there.
+The namespaces are bind-mounted as files in a directory that only the holder sees, and that other processes reach
+through /proc/HOLDER/root. `command` prefixes a command line with `nsenter`. Both nsenter and env call exec, so the
+started process is the program itself, and receives signals directly.
 
         node n1  eth0 10.91.0.1 --- sb1 \
         node n2  eth0 10.91.0.2 --- sb2 -- bridge br0, 10.91.0.254: the side of the clients
@@ -87,11 +84,11 @@ rmdir "$directory"
 
 
 class NetnsError(RuntimeError):
-    """The machine did not let us have namespaces; the message says what it answered and what helps."""
+    """Creating or using a namespace failed. The message has the system's error and, if known, a remedy."""
 
 
 class Netns:
-    """Namespaces for these nodes, from `open` until `close` or the end of this process.
+    """The namespaces of some nodes, which exist from construction until `close` or the end of this process.
 
     Attributes:
         addresses: IPv4 address of each node.
@@ -113,11 +110,11 @@ class Netns:
 
     @property
     def pid(self) -> int:
-        """The holder, whose private mount namespace ends with this network."""
+        """The process id of the holder, whose private mount namespace ends with this network."""
         return self._holder.pid
 
     def command(self, node: str | None, argv: Sequence[str], *, sees_mounts: bool = False) -> list[str]:
-        """The command line that runs another one in the namespace of a node, or for None of the clients.
+        """Return a command line that runs `argv` in a node's namespace, or in the clients' if `node` is None.
 
         With `sees_mounts` it also enters the holder's mount namespace.
         """
@@ -129,7 +126,7 @@ class Netns:
         return ["nsenter", f"--target={target}", *user, *mounts, f"--net={inside}", "--", "env", label, *argv]
 
     def run(self, node: str | None, argv: Sequence[str], stdin: str = "") -> str:
-        """Runs a command to its end and returns what it printed."""
+        """Run a command in a namespace and return its output; raise `NetnsError` if it fails."""
         done = subprocess.run(  # noqa: S603 - the caller's command, without a shell
             self.command(node, argv), input=stdin, capture_output=True, text=True, check=False, timeout=60
         )
@@ -138,15 +135,15 @@ class Netns:
         return done.stdout
 
     def socket(self) -> socket.socket:
-        """A TCP socket on the clients' side, for this process to connect to a node."""
+        """Return a TCP socket in the clients' namespace, with which this process can connect to a node."""
         if self._door is None:
             self._door = Door(lambda argv: self.command(None, argv))
         return self._door.socket()
 
     def close(self) -> None:
-        """Kills what still runs inside and lets the kernel remove the rest. May be called twice."""
+        """Kill all processes inside, and let the kernel remove the rest. Idempotent."""
         if self._holder.poll() is None:
-            for pid in self._inhabitants():
+            for pid in self._processes_inside():
                 _kill(pid)
         if self._door is not None:
             self._door.close()
@@ -163,7 +160,7 @@ class Netns:
         self.close()
 
     def _start_holder(self, nodes: Sequence[str]) -> subprocess.Popen[str]:
-        missing = [tool for tool in TOOLS if shutil.which(tool, path=_path()) is None]
+        missing = [tool for tool in TOOLS if shutil.which(tool, path=_search_path()) is None]
         if missing:
             self._directory.rmdir()
             raise NetnsError(
@@ -178,8 +175,8 @@ class Netns:
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             text=True,
-            start_new_session=True,  # a Ctrl-C is for the owner, who still needs the namespaces to heal
-            env=os.environ | {"PATH": _path(), OWNER_VARIABLE: identity(os.getpid())},
+            start_new_session=True,  # Ctrl-C must reach only the owner, which still needs the namespaces to heal
+            env=os.environ | {"PATH": _search_path(), OWNER_VARIABLE: identity(os.getpid())},
         )
         assert holder.stdout, "stdout was asked for as a pipe"
         if holder.stdout.readline() != "ready\n":
@@ -199,8 +196,8 @@ class Netns:
             self._holder.kill()
             self._holder.communicate()
 
-    def _inhabitants(self) -> Iterator[int]:
-        """Processes in one of our network namespaces, but the holder itself."""
+    def _processes_inside(self) -> Iterator[int]:
+        """Yield the processes in our network namespaces, except the holder and its children."""
         names = [f"/proc/{self._holder.pid}/root{self._directory}/{node}" for node in self.addresses]
         ours = {_inode(Path(name)) for name in (*names, f"/proc/{self._holder.pid}/ns/net")} - {None}
         for pid in _pids():
@@ -210,52 +207,54 @@ class Netns:
 
 
 def sweep() -> list[str]:
-    """Kills what is left of owners that are gone and removes their directories.
+    """Kill the processes and remove the directories of owners that no longer exist.
 
-    Returns what it did, and as `could not ...` what it could not do.
+    Return a message for each action. Those of failures begin with `could not`.
     """
-    found: list[str] = []
-    ours = space()
+    messages: list[str] = []
+    our_pid_namespace = space()
     for pid in _pids():
         owner = _owner(pid)
-        # One in a container has an owner with a number of that container, which here is nobody's or somebody else's.
-        if owner and space(pid) == ours and not is_alive(owner):
+        # In another PID namespace, such as a container, the owner's pid means a different process or none.
+        if owner and space(pid) == our_pid_namespace and not is_alive(owner):
             name = _read(Path(f"/proc/{pid}/comm")).decode(errors="replace").strip() or "?"
-            what = f"process {pid} ({name}), left by process {owner.partition(':')[0]}"
+            process = f"process {pid} ({name}), left by process {owner.partition(':')[0]}"
             try:
                 os.kill(pid, signal.SIGKILL)
             except ProcessLookupError:
                 continue
             except PermissionError:
-                found.append(f"could not kill {what}: it is another user's; run as that user or as root")
+                messages.append(
+                    f"could not kill {process}: it is another user's; run as that user or as root"
+                )
                 continue
-            found.append(f"killed {what}")
+            messages.append(f"killed {process}")
     for directory in sorted(Path(tempfile.gettempdir()).glob(f"{DIRECTORY_PREFIX}*")):
         if _is_abandoned(directory):
-            found += remove_directory(directory)
-    return found
+            messages += remove_directory(directory)
+    return messages
 
 
 def remove_directory(directory: Path) -> list[str]:
-    """Removes a directory of leftovers; returns a sentence on what became of it, none where it was gone before."""
+    """Remove a leftover directory. Return a message about the outcome, or none if it did not exist."""
     errors: list[str] = []
 
-    def note(_call: object, _path: object, error: tuple[object, BaseException, object]) -> None:
+    def note(_call: object, _search_path: object, error: tuple[object, BaseException, object]) -> None:
         if not isinstance(error[1], FileNotFoundError):
             errors.append(str(getattr(error[1], "strerror", "") or error[1]))
 
-    there = directory.exists()
+    existed = directory.exists()
     shutil.rmtree(directory, onerror=note)
     if directory.exists():
         return [f"could not remove {directory}: {errors[0] if errors else 'it is still there'}"]
-    return [f"removed {directory}"] if there else []
+    return [f"removed {directory}"] if existed else []
 
 
 def _is_abandoned(directory: Path) -> bool:
-    """Neither the process that made it, whose number is in its name, nor a holder lives any more."""
-    maker = directory.name.removeprefix(DIRECTORY_PREFIX).partition("-")[0]
+    """Whether both the directory's creator, whose pid is in its name, and its holder have ended."""
+    creator_pid = directory.name.removeprefix(DIRECTORY_PREFIX).partition("-")[0]
     name = str(directory).encode()
-    if maker.isdigit() and runs(int(maker)):
+    if creator_pid.isdigit() and runs(int(creator_pid)):
         return False
     return not any(name in _read(Path(f"/proc/{pid}/cmdline")).split(b"\0") for pid in _pids())
 
@@ -268,13 +267,13 @@ def _check_nodes(nodes: Sequence[str]) -> None:
             raise FaultError(f"node name {node!r} cannot name a namespace; use letters, digits, '-' and '_'")
 
 
-def _path() -> str:
-    """The search path with the directories of ip and tc, which an ordinary user's may lack."""
+def _search_path() -> str:
+    """Return PATH plus the directories of `ip` and `tc`, which an ordinary user's PATH may lack."""
     return f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
 
 
 def _owner(pid: int) -> str | None:
-    """From its environment, or from the command line of one that was stopped before `env` had put it there."""
+    """Return a process's owner label: from its environment, or its command line if it was stopped before `env` ran."""
     for source, pattern in _LABEL_IN.items():
         if label := pattern.search(_read(Path(f"/proc/{pid}/{source}"))):
             return label[1].decode(errors="replace")
@@ -287,7 +286,7 @@ def _parent(pid: int) -> int:
 
 
 def _pids() -> list[int]:
-    """Of all processes; none where there is no `/proc`, and so no namespaces either."""
+    """Return the ids of all processes; none without `/proc`, where there are no namespaces either."""
     return sorted(int(entry.name) for entry in PROC.glob("[0-9]*") if entry.name.isdigit())
 
 
@@ -299,7 +298,7 @@ def _inode(path: Path) -> int | None:
 
 
 def _read(path: Path) -> bytes:
-    """The file, or nothing where the process has ended or is not ours."""
+    """Return a file of `/proc`; empty if the process has ended or belongs to another user."""
     try:
         return path.read_bytes()
     except OSError:

@@ -1,10 +1,8 @@
-"""Sockets of another network namespace, for a process that stays outside.
+"""Creates sockets in another network namespace, for a process that stays outside it.
 
-Rules of this module
-    1. A socket belongs for good to the namespace in which it was made. So a helper inside makes it and hands
-       it over (SCM_RIGHTS); from then on the helper has no part in it.
-    2. One byte asks for one TCP socket, not connected. The helper ends when its asker does.
-    3. Nothing but the standard library is imported: the helper starts in a few dozen milliseconds.
+A socket belongs permanently to the namespace in which it was created. So a helper process inside creates it and passes
+the descriptor out (SCM_RIGHTS). Each request byte yields one unconnected TCP socket, and the helper exits when its
+parent closes the channel. Only the standard library is imported, so the helper starts in a few dozen milliseconds.
 """
 
 from __future__ import annotations
@@ -19,36 +17,36 @@ ASK = b"s"
 
 
 class Door:
-    """Hands out sockets of the namespace that `command` enters."""
+    """A source of sockets in the namespace that `command` enters."""
 
     def __init__(self, command: Callable[[Sequence[str]], Sequence[str]]) -> None:
-        self._here, there = socket.socketpair()
-        with there:
+        self._channel, helper_end = socket.socketpair()
+        with helper_end:
             argv = command([sys.executable, "-m", "splitbrain.nemesis.linux.netns_sockets"])
-            self._helper = subprocess.Popen(argv, stdin=there.fileno(), start_new_session=True)  # noqa: S603 - nsenter, by Netns
-        self._here.settimeout(30)
+            self._helper = subprocess.Popen(argv, stdin=helper_end.fileno(), start_new_session=True)  # noqa: S603 - nsenter, by Netns
+        self._channel.settimeout(30)
 
     def socket(self) -> socket.socket:
-        """A TCP socket of that namespace, not connected and blocking."""
-        self._here.sendall(ASK)
-        _, descriptors, _, _ = socket.recv_fds(self._here, len(ASK), 1)
+        """Return an unconnected, blocking TCP socket of that namespace."""
+        self._channel.sendall(ASK)
+        _, descriptors, _, _ = socket.recv_fds(self._channel, len(ASK), 1)
         if not descriptors:
             raise ConnectionError("the helper that makes sockets in the clients' namespace has ended")
         return socket.socket(fileno=descriptors[0])
 
     def close(self) -> None:
-        """Ends the helper; sockets it made live on."""
-        self._here.close()
+        """End the helper. The sockets that it created stay usable."""
+        self._channel.close()
         self._helper.wait()
 
 
 def serve() -> None:
-    """The helper: standard input is the other end of the pair."""
-    # The other end may be reset where its process was killed.
-    with socket.socket(fileno=0) as asker, contextlib.suppress(ConnectionError):
-        while asker.recv(len(ASK)):
-            with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as one:
-                socket.send_fds(asker, [ASK], [one.fileno()])
+    """Run the helper, whose standard input is one end of a socket pair."""
+    # The connection may be reset if the parent is killed.
+    with socket.socket(fileno=0) as channel, contextlib.suppress(ConnectionError):
+        while channel.recv(len(ASK)):
+            with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as new_socket:
+                socket.send_fds(channel, [ASK], [new_socket.fileno()])
 
 
 if __name__ == "__main__":

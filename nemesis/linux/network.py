@@ -1,19 +1,16 @@
-"""Writes a ruleset to real nodes: the part of a cluster that breaks its network.
+"""Applies a `Ruleset` to real nodes: with `tc` on the sender, and with the packet queue (`nfqueue`) on the receiver.
 
-Rules of this module
-    1. How a node is reached (a namespace, `docker exec`, ssh) is a `Reach`; everything else is the same for
-       all of them.
-    2. The device of a node is found by its address, each time the node starts: its name may change when a
-       container is reconnected.
-    3. All nodes are written at once. A node for which nothing changed is left alone.
-    4. A namespace that ends with its process (a stopped container) takes the rules with it. The cluster says
-       so: `leave` when the node stops, `refresh` when it was started again.
-    5. `heal` removes all that `apply` may have set up, also what an earlier process left, and only that.
-    6. One change at a time: a node that is started while a fault is written gets what is wanted last.
-    7. The programs on nodes hear from us every few seconds: where that ends, so do they, and their rules.
-    8. Nodes that others have deployed may reach each other by several paths. For them, rules cover every device,
-       every address and every published port. The receiver then drops blocked traffic too, which stops multicast
-       and broadcast, and what a restarted node sends before it has its own rules.
+1. A `Reach` is the way to run commands on a node: a namespace, `docker exec` or ssh. Everything else is shared.
+2. A node's device is looked up by its address after each start, since reconnecting a container may rename it.
+3. All nodes are written concurrently, and unchanged nodes are skipped.
+4. A namespace that ends with its process, such as a stopped container's, loses its rules. The cluster calls `leave`
+   when such a node stops, and `refresh` when it has restarted.
+5. `heal` removes exactly what `apply` may have set up, including the leftovers of an earlier process.
+6. Changes are serialized, so a node that starts while a fault is being written gets the latest rules.
+7. Our helper programs on the nodes get a heartbeat every few seconds. Without it they remove their rules and exit.
+8. Nodes that others have deployed may reach each other by several paths. For them, rules cover every device, every
+   address and every published port. The receiver then drops blocked traffic too, which stops multicast and broadcast,
+   and what a restarted node sends before it has its own rules.
 """
 
 from __future__ import annotations
@@ -38,39 +35,45 @@ from splitbrain.nemesis.target import CLIENTS, HEALTHY, Link, LinkRule, Ruleset
 
 ANSWER_S_MAX = 30.0
 LINE_BYTES_MAX = 1 << 16
-NOBODY = nfqueue.State({})
+IDLE_QUEUE = nfqueue.State({})
 #: Nothing listens there, so a probe is one packet each way, and the system does not see it.
 PROBE_PORT = 4
 
 
 class NetworkError(RuntimeError):
-    """A node refused a rule; the message names node, command and answer."""
+    """A command on a node failed. The message names the node, the command and its error."""
 
 
 @runtime_checkable
 class Staying(Protocol):
-    """A reach that stays on the nodes, and so has to leave."""
+    """A `Reach` that keeps a process on each node, which has to be ended."""
 
     async def leave(self, node: str) -> None:
-        """Leaves a node."""
+        """End the process on a node."""
 
     async def leave_all(self) -> None:
-        """Leaves all."""
+        """End the processes on all nodes."""
 
 
 class Reach(Protocol):
-    """How to run something on a node, with the right to change its network."""
+    """A way to run commands on a node, with the right to change its network."""
 
     async def run(self, node: str, argv: Sequence[str], stdin: str = "") -> str:
-        """Runs a command to its end; raises `NetworkError` where it fails."""
+        """Run a command and return its output; raise `NetworkError` if it fails."""
 
     async def talk(self, node: str, argv: Sequence[str]) -> Conversation:
-        """Starts a program that answers lines."""
+        """Start a program that responds to each line with a line."""
 
 
 @dataclass(frozen=True, slots=True)
-class _Written:
-    """What a node was brought to: by tc (None where it was never touched), and by the queue."""
+class _NodeState:
+    """The network state of one node.
+
+    Attributes:
+        rules: the rules that tc implements; None if tc has never been used on the node.
+        state: the state of its packet queue.
+        counts_by_tc: whether tc has a faulty link, whose packet counters must be read.
+    """
 
     rules: Ruleset | None
     state: nfqueue.State
@@ -78,7 +81,7 @@ class _Written:
 
 
 class Network:
-    """The network of some nodes, broken and healed through a backend.
+    """The network between real nodes, on which faults are set with the mechanisms of a `Backend`.
 
     `published_ports` returns the ports of the host that lead to a node. With it, faults cover every path (rule 8).
     `client_port` is needed for faults on the links of clients.
@@ -101,34 +104,35 @@ class Network:
         self._rules = HEALTHY
         self._published_ports = published_ports
         self._client_port = client_port
-        self._probes: list[
-            tuple[Link, int, float]
-        ] = []  # their packets on a link, and until when they may travel
+        #: For recent probes: the link, their number of packets, and the time until which they may be in flight.
+        self._probes: list[tuple[Link, int, float]] = []
         self._devices: dict[str, list[str]] = {}
         #: The addresses and published ports that lead to each node.
         self._paths: dict[str, list[str | int]] = {node: [address] for node, address in addresses.items()}
-        self._written: dict[str, _Written] = {}
+        self._written: dict[str, _NodeState] = {}
         self._daemons: dict[str, Conversation] = {}
-        self._probers = Probers(lambda node: self._talk(node, "splitbrain.nemesis.linux.prober"))
-        self._counted: dict[tuple[Link, str], int] = {}  # when it was last asked, by whom
-        self._told: Counter[str] = Counter()
-        self._has_tree: dict[str, bool] = dict.fromkeys(addresses, False)
-        self._is_gone: dict[str, bool] = dict.fromkeys(addresses, False)
+        self._probers = Probers(lambda node: self._start_helper(node, "splitbrain.nemesis.linux.prober"))
+        #: The last reading of each packet counter, by link and name.
+        self._last_readings: dict[tuple[Link, str], int] = {}
+        #: How often each node's chain was rewritten, which resets its counters.
+        self._chain_versions: Counter[str] = Counter()
+        self._has_tree: dict[str, bool] = dict.fromkeys(addresses, False)  # whether our tc tree is installed
+        self._is_gone: dict[str, bool] = dict.fromkeys(addresses, False)  # whether the namespace has ended
         self._lock = asyncio.Lock()
-        self._beating: asyncio.Task[None] | None = None
+        self._heartbeat_task: asyncio.Task[None] | None = None
 
     async def open(self) -> None:
-        """Finds devices and starts what takes long to start, so that the first fault comes on time. Twice is once."""
-        await _all(self._open(node) for node in self._present())
+        """Find the devices and start the slow helpers, so that the first fault is on time. Idempotent."""
+        await _gather_all(self._open(node) for node in self._present_nodes())
 
     async def apply(self, rules: Ruleset) -> None:
-        """Makes the network between the nodes exactly this."""
+        """Replace all network rules with these."""
         async with self._lock:
             self._rules = rules
             await self._write_all()
 
     async def leave(self, node: str) -> None:
-        """Leaves a node out whose namespace is gone."""
+        """Forget a node whose namespace has ended, and skip it until `refresh`."""
         async with self._lock:
             await self._leave(node)
 
@@ -143,7 +147,7 @@ class Network:
             await self._reach.leave(node)
 
     async def refresh(self, node: str, address: str | None = None) -> None:
-        """Writes a node again that was started anew; where its address changed, the other nodes as well."""
+        """Rewrite the rules of a restarted node, and those of the others if its address has changed."""
         async with self._lock:
             await self._leave(node)
             self._is_gone[node] = False
@@ -151,40 +155,42 @@ class Network:
             before = self._paths[node]
             await self._devices_of(node)
             if self._paths[node] != before:  # the filters of the others name the old addresses
-                await _all(self._remove_tree(other) for other in self._present() if self._has_tree[other])
+                await _gather_all(
+                    self._remove_tree(other) for other in self._present_nodes() if self._has_tree[other]
+                )
             await self._write_all()
 
     async def evidence(self) -> dict[Link, int]:
-        """How many packets met each link that something is wrong with now, since this was last asked or since it is.
+        """Return the number of packets on each faulty link, since the last call or the start of its fault.
 
-        Probes of `PROBE_PORT` are subtracted; if in doubt, too many.
+        Probes to `PROBE_PORT` are subtracted; if in doubt, too many.
         """
-        asked_s = time.monotonic()
-        sick = list(self._rules.links)
-        counts = dict.fromkeys(sick, 0)
-        concerned = {node for link in sick for node in link}
+        started_s = time.monotonic()
+        faulty = list(self._rules.links)
+        counts = dict.fromkeys(faulty, 0)
+        concerned = {node for link in faulty for node in link}
         async with self._lock:
             results = await asyncio.gather(
-                *(self._met(node) for node in self._present() if node in concerned)
+                *(self._read_counters(node) for node in self._present_nodes() if node in concerned)
             )
-        before, self._counted = self._counted, {}
-        for link, counter, count in (one for result in results for one in result):
-            self._counted[link, counter] = count
-            if link in counts:  # on both ways at once it is the same packets
+        before, self._last_readings = self._last_readings, {}
+        for link, counter, count in (reading for result in results for reading in result):
+            self._last_readings[link, counter] = count
+            if link in counts:  # if both tc and the queue count a link, they see the same packets
                 counts[link] = max(counts[link], count - before.get((link, counter), 0))
         for link, packets, _ in self._probes:
             if link in counts:
                 counts[link] = max(0, counts[link] - packets)
-        self._probes = [probe for probe in self._probes if probe[2] > asked_s]
+        self._probes = [probe for probe in self._probes if probe[2] > started_s]
         return counts
 
-    async def _met(self, node: str) -> list[tuple[Link, str, int]]:
-        """What met the leaves of tc on the way out of a node, and our chain on the way in, and who counted it."""
+    async def _read_counters(self, node: str) -> list[tuple[Link, str, int]]:
+        """Return (link, counter name, packets) for tc's leaves on a node's output and our chain on its input."""
         counts: list[tuple[Link, str, int]] = []
         written = self._written.get(node)
         if self._has_tree[node] and (written is None or written.counts_by_tc):
             rules = written.rules if written and written.rules else HEALTHY
-            counts += await self._met_by_tc(node, tc.rated(rules, node))
+            counts += await self._read_tc_counters(node, tc.rated(rules, node))
         if written is not None and written.state.peers:
             script = "".join(
                 f"{tool} -w -t mangle -nvxL {nfqueue.CHAIN} 2>/dev/null || true\n"
@@ -192,16 +198,16 @@ class Network:
             )
             met = nfqueue.met(await self._reach.run(node, ["sh"], script))
             for peer, paths in self._paths.items():
-                if found := [count for address, count in met.items() if address in paths]:
-                    counts.append(((peer, node), f"queue {self._told[node]}", sum(found)))
+                if matching := [count for address, count in met.items() if address in paths]:
+                    counts.append(((peer, node), f"queue {self._chain_versions[node]}", sum(matching)))
             counts += [
-                (link, f"queue {self._told[node]}", met[way])
-                for way, link in _client_links(node).items()
-                if way in met
+                (link, f"queue {self._chain_versions[node]}", met[direction])
+                for direction, link in _client_links(node).items()
+                if direction in met
             ]
         return counts
 
-    async def _met_by_tc(self, node: str, rated: frozenset[str]) -> list[tuple[Link, str, int]]:
+    async def _read_tc_counters(self, node: str, rated: frozenset[str]) -> list[tuple[Link, str, int]]:
         counts = []
         for device in await self._devices_of(node):
             output = await self._reach.run(node, ["tc", "-s", "-j", "qdisc", "show", "dev", device])
@@ -212,7 +218,7 @@ class Network:
         return counts
 
     async def probe(self, src: str, dst: str, port: int, count: int, timeout_ms: float) -> list[float | None]:
-        """How long connections from one node to a port of another took to be answered; None for those that were not."""
+        """Connect `count` times from one node to a port of another; return each time in ms, or None for a timeout."""
         if self._is_gone[src] or self._is_gone[dst]:
             raise NetworkError(f"the machine of {src if self._is_gone[src] else dst} is down")
         is_cut = any(self._rules.links.get(link, LinkRule()).blocked for link in ((src, dst), (dst, src)))
@@ -228,6 +234,7 @@ class Network:
             raise NetworkError(f"the prober of {src} answered {answer or 'nothing'!r}") from None
 
     def _note_probes(self, src: str, dst: str, count: int, timeout_ms: float) -> None:
+        """Record the packets of a probe, so that `evidence` can subtract them."""
         until_s = time.monotonic() + 2 * timeout_ms / 1000  # an earlier probe may have to end first
         for link in ((src, dst), (dst, src)):
             rule = self._rules.links.get(link, LinkRule())
@@ -236,38 +243,40 @@ class Network:
             self._probes.append((link, count, until_s))
 
     async def prepare_to_probe(self) -> None:
-        """Starts what the first probe would wait for."""
-        await _all(self._probers.open(node) for node in self._present())
+        """Start the probers, so that the first probe does not wait for that."""
+        await _gather_all(self._probers.open(node) for node in self._present_nodes())
 
     async def heal(self) -> None:
-        """Removes every rule of ours from every node."""
+        """Remove all our rules from every node."""
         async with self._lock:
-            if self._beating is not None:
-                self._beating.cancel()
-                self._beating = None
+            if self._heartbeat_task is not None:
+                self._heartbeat_task.cancel()
+                self._heartbeat_task = None
             self._rules = HEALTHY
             try:
-                await _all([self._probers.leave_all(), *(self._heal(node) for node in self._present())])
+                await _gather_all(
+                    [self._probers.leave_all(), *(self._heal(node) for node in self._present_nodes())]
+                )
             finally:
                 if isinstance(self._reach, Staying):
                     await self._reach.leave_all()
 
     async def _write_all(self) -> None:
         if self._published_ports is not None:  # the rules of each node name the paths of all
-            await _all(map(self._devices_of, self._present()))
-        await _all(self._write(node) for node in self._present())
+            await _gather_all(map(self._devices_of, self._present_nodes()))
+        await _gather_all(self._write(node) for node in self._present_nodes())
 
-    def _present(self) -> list[str]:
+    def _present_nodes(self) -> list[str]:
         return [node for node in self._addresses if not self._is_gone[node]]
 
     async def _open(self, node: str) -> None:
         await self._devices_of(node)
         if self._uses_daemons and node not in self._written:
-            await self._tell(node, NOBODY)
-            self._written[node] = _Written(None, NOBODY)
+            await self._set_queue_state(node, IDLE_QUEUE)
+            self._written[node] = _NodeState(None, IDLE_QUEUE)
 
     def _fields_of_queue(self, rule: LinkRule) -> tuple[str, ...]:
-        """What of a rule is done on the receiver's side; what netem cannot do takes the other shapes with it."""
+        """Return the fields of a rule that the receiver's queue handles: all shaping, if netem cannot do part of it."""
         is_beyond_netem = rule.delay_correlation or (rule.duplicate and self._backend.duplicates == "nfqueue")
         shapes = SHAPES if self._backend.shapes == "nfqueue" or is_beyond_netem else ()
         blocked = ("blocked",) if self._backend.blocked == "iptables" else ()
@@ -275,7 +284,7 @@ class Network:
 
     @property
     def _uses_daemons(self) -> bool:
-        """Whether the usual faults need them; only for resets they are started when the first comes."""
+        """Whether ordinary faults need the queue daemons. If only resets do, they are started on first use."""
         return self._backend.shapes == "nfqueue" or self._backend.blocked == "iptables" or self._blocks_twice
 
     @property
@@ -284,16 +293,16 @@ class Network:
         return self._published_ports is not None and self._backend.resets == "nfqueue"
 
     async def _write(self, node: str) -> None:
-        wanted = self._wanted(node)
+        wanted = self._desired_state(node)
         before = self._written.get(node)
         if before == wanted:
             return
         self._written.pop(node, None)
-        # The queue first: between the two steps a link is slower than it should be rather than open. One that had
-        # nothing to do and gets nothing to do need not be told.
+        # Write the queue first, so that between the two steps a link is too slow rather than open. A queue that is
+        # idle both before and after needs no update.
         is_idle = before is not None and not before.state.peers and not wanted.state.peers
         if (wanted.state.peers or node in self._daemons) and not is_idle:
-            await self._tell(node, wanted.state)
+            await self._set_queue_state(node, wanted.state)
         if wanted.rules is not None and (before is None or before.rules != wanted.rules):
             write = tc.change_script if self._has_tree[node] else tc.script
             for device in await self._devices_of(node):
@@ -303,26 +312,26 @@ class Network:
         self._written[node] = wanted
 
     async def _begin_counting(self, node: str, rules: Ruleset, before: Ruleset | None) -> None:
-        """A leaf that has a rate from now on has counted already, when it was healthy."""
+        """Take a baseline for newly rate-limited leaves, which already counted packets while they were healthy."""
         new = tc.rated(rules, node) - (tc.rated(before, node) if before is not None else frozenset())
         if new:
-            for link, counter, count in await self._met_by_tc(node, new):
+            for link, counter, count in await self._read_tc_counters(node, new):
                 if link[1] in new:
-                    self._counted[link, counter] = count
+                    self._last_readings[link, counter] = count
 
-    def _wanted(self, node: str) -> _Written:
-        """What tc and what the queue should do on a node. A node that was never touched stays so."""
+    def _desired_state(self, node: str) -> _NodeState:
+        """Return the desired state of tc and the queue on a node. tc is not set up until a fault needs it."""
         by_queue = {link: self._fields_of_queue(rule) for link, rule in self._rules.links.items()}
         rules = only(
             self._rules, lambda link: [n for n in backends.NETWORK_FIELDS if n not in by_queue[link]]
         )
         state = self._queue_state(node, by_queue)
-        mine = Ruleset(
+        outgoing = Ruleset(
             {link: rule for link, rule in rules.links.items() if link[0] == node and CLIENTS not in link}
         )
-        if not self._has_tree[node] and not mine.links:
-            return _Written(None, state)
-        return _Written(mine, state, counts_by_tc=tc.is_sick(mine, node))
+        if not self._has_tree[node] and not outgoing.links:
+            return _NodeState(None, state)
+        return _NodeState(outgoing, state, counts_by_tc=tc.is_sick(outgoing, node))
 
     def _queue_state(self, node: str, fields: Mapping[Link, tuple[str, ...]]) -> nfqueue.State:
         """Return what the queue of a node does to the packets from each address of its peers."""
@@ -334,15 +343,16 @@ class Network:
         ).peers.items():
             for address in self._paths[peer]:
                 if isinstance(address, str):
-                    is_ipv6_alias = (
-                        ":" in address and address != self._addresses[peer]
-                    )  # see `nemesis.linux.packet`
+                    # `nemesis.linux.packet` can duplicate and reset only IPv4 packets.
+                    is_ipv6_alias = ":" in address and address != self._addresses[peer]
                     by_address[address] = replace(rule, duplicate=0.0, reset=0.0) if is_ipv6_alias else rule
         links = self._rules.links
-        if of_clients := {way: links[link] for way, link in _client_links(node).items() if link in links}:
+        if client_rules := {
+            direction: links[link] for direction, link in _client_links(node).items() if link in links
+        }:
             nodes = tuple(str(path) for paths in self._paths.values() for path in paths if "." in str(path))
             return nfqueue.State(
-                by_address | of_clients, nfqueue.ClientPort(self._addresses[node], self._client_port, nodes)
+                by_address | client_rules, nfqueue.ClientPort(self._addresses[node], self._client_port, nodes)
             )
         return nfqueue.State(by_address)
 
@@ -360,26 +370,27 @@ class Network:
         await self._run_script(node, script)
         self._has_tree[node] = False
 
-    async def _tell(self, node: str, state: nfqueue.State) -> None:
+    async def _set_queue_state(self, node: str, state: nfqueue.State) -> None:
+        """Send a state to the node's queue daemon, which is started if necessary."""
         if node not in self._daemons:
-            self._daemons[node] = await self._talk(node, "splitbrain.nemesis.linux.nfqueue", node)
+            self._daemons[node] = await self._start_helper(node, "splitbrain.nemesis.linux.nfqueue", node)
         answer = await self._daemons[node].ask(msgspec.json.encode(state).decode())
-        self._told[node] += 1  # its chain is written anew, and counts from nothing
+        self._chain_versions[node] += 1
         if answer != "ok":
             await self._close_daemon(node)
             raise NetworkError(f"the packet queue of {node} answered {answer or 'nothing'!r}")
 
-    async def _talk(self, node: str, module: str, *arguments: str) -> Conversation:
-        """Starts a program of ours on a node, and sees to it that it hears from us."""
-        if self._beating is None:
-            self._beating = asyncio.create_task(self._beat())
+    async def _start_helper(self, node: str, module: str, *arguments: str) -> Conversation:
+        """Start one of our helper programs on a node, and make sure that it gets heartbeats."""
+        if self._heartbeat_task is None:
+            self._heartbeat_task = asyncio.create_task(self._send_heartbeats())
         return await self._reach.talk(node, [self._python, "-m", module, *arguments])
 
-    async def _beat(self) -> None:
+    async def _send_heartbeats(self) -> None:
         while True:
             await asyncio.sleep(prober.BEAT_S)
-            everybody = (*self._daemons.values(), *self._probers.all)
-            await asyncio.gather(*(one.beat() for one in everybody), return_exceptions=True)
+            helpers = (*self._daemons.values(), *self._probers.all)
+            await asyncio.gather(*(helper.beat() for helper in helpers), return_exceptions=True)
 
     async def _close_daemon(self, node: str) -> None:
         daemon = self._daemons.pop(node, None)
@@ -390,8 +401,8 @@ class Network:
         """Return the devices that get rules; the first call after a node's start also finds its paths."""
         if node not in self._devices:
             address = self._addresses[node]
-            chosen = ["to", address] if self._published_ports is None else []
-            output = await self._reach.run(node, ["ip", "-o", "addr", "show", *chosen])
+            selector = ["to", address] if self._published_ports is None else []
+            output = await self._reach.run(node, ["ip", "-o", "addr", "show", *selector])
             rows = [line.split() for line in output.splitlines() if len(line.split()) > 1]
             if not rows:
                 raise NetworkError(f"{node} has no device with the address {address}")
@@ -420,13 +431,13 @@ def _client_links(node: str) -> dict[str, Link]:
 
 
 class CommandReach:
-    """Reaches a node by putting something in front of a command line, such as `docker exec -i NAME`."""
+    """A `Reach` that adds a prefix to each command line, such as `docker exec -i NAME`."""
 
     def __init__(self, command: Callable[[str, Sequence[str]], Sequence[str]]) -> None:
         self._command = command
 
     async def run(self, node: str, argv: Sequence[str], stdin: str = "") -> str:
-        """Runs a command to its end; raises `NetworkError` where it fails."""
+        """Run a command and return its output; raise `NetworkError` if it fails."""
         process = await self._start(node, argv)
         try:
             out, error = await asyncio.wait_for(process.communicate(stdin.encode()), ANSWER_S_MAX)
@@ -439,7 +450,7 @@ class CommandReach:
         return out.decode()
 
     async def talk(self, node: str, argv: Sequence[str]) -> Conversation:
-        """Starts a program that greets with `ready` and then answers lines."""
+        """Start a program that prints `ready` and then responds to lines."""
         process = await self._start(node, argv)
         conversation = _ProcessConversation(process)
         try:
@@ -463,6 +474,8 @@ class CommandReach:
 
 
 class _ProcessConversation:
+    """A `Conversation` over the standard input and output of a subprocess."""
+
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         self._process = process
 
@@ -498,8 +511,8 @@ class _ProcessConversation:
                 await finish(self._process)
 
 
-async def _all(steps: Iterable[Awaitable[object]]) -> None:
-    """Runs all coroutines to their end, whatever becomes of the others, then raises what went wrong."""
+async def _gather_all(steps: Iterable[Awaitable[object]]) -> None:
+    """Run all steps to completion, even if some fail, and then raise their errors."""
     results = await asyncio.gather(*steps, return_exceptions=True)
     errors = [result for result in results if isinstance(result, BaseException)]
     if len(errors) == 1:

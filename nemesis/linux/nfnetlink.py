@@ -1,13 +1,8 @@
-"""The messages of the kernel's packet queue (nfnetlink_queue), as bytes.
+"""Pure functions that encode and decode the netlink messages of the kernel's packet queue (nfnetlink_queue).
 
-Rules of this module
-    1. Pure functions, no socket.
-    2. Netlink speaks the byte order of the machine in its own headers and network order in the fields of the
-       queue subsystem; both occur in one message.
-
-Theory of operation
-    A message is a netlink header (16 bytes: length, type, flags, sequence, port), a header of the subsystem
-    (4 bytes: family, version, number of the queue) and attributes (length, type, value, padded to 4 bytes).
+A message consists of a netlink header (16 bytes: length, type, flags, sequence, port), a subsystem header (4 bytes:
+family, version, queue number) and attributes (length, type, value, padded to 4 bytes). Netlink's own headers use host
+byte order and the queue's fields use network byte order, so both occur in one message.
 """
 
 from __future__ import annotations
@@ -35,7 +30,7 @@ _VERDICT = struct.Struct("=IHHII BBH HHII")
 
 
 def messages(buffer: bytearray, size: int) -> Iterator[tuple[int, int, int]]:
-    """Type, start and end of each message in what was received."""
+    """Yield the type, start and end of each message in the first `size` bytes of the buffer."""
     start = 0
     while start + HEADER_BYTES <= size:
         length, kind = struct.unpack_from("=IH", buffer, start)
@@ -44,30 +39,30 @@ def messages(buffer: bytearray, size: int) -> Iterator[tuple[int, int, int]]:
 
 
 def packet(buffer: bytearray, start: int) -> tuple[int, int]:
-    """Number of the queue and id of the packet of a packet message; its header attribute stands first."""
+    """Return the queue number and packet id of a packet message, whose first attribute is its header."""
     number, _, _, packet_id = _PACKET.unpack_from(buffer, start + HEADER_BYTES)
     return number, packet_id
 
 
 def payload(buffer: bytearray, start: int, end: int) -> bytes:
-    """The packet itself, where the kernel was asked to copy it; else nothing."""
-    place = start + HEADER_BYTES + 4
-    while place + _ATTRIBUTE.size <= end:
-        length, kind = _ATTRIBUTE.unpack_from(buffer, place)
+    """Return the packet in a packet message; empty unless the kernel was asked to copy it."""
+    offset = start + HEADER_BYTES + 4
+    while offset + _ATTRIBUTE.size <= end:
+        length, kind = _ATTRIBUTE.unpack_from(buffer, offset)
         if kind & 0x3FFF == ATTR_PAYLOAD:
-            return bytes(buffer[place + 4 : place + length])
-        place += max(_ATTRIBUTE.size, (length + 3) & ~3)
+            return bytes(buffer[offset + 4 : offset + length])
+        offset += max(_ATTRIBUTE.size, (length + 3) & ~3)
     return b""
 
 
 def error(buffer: bytearray, start: int) -> int:
-    """The error number of an answer, 0 for an acknowledgement."""
+    """Return the errno of an error message; 0 for an acknowledgement."""
     (code,) = struct.unpack_from("=i", buffer, start + HEADER_BYTES)
     return -int(code)
 
 
 def verdict(number: int, packet_id: int, decision: int, replacement: bytes = b"") -> bytes:
-    """What becomes of a packet; with a replacement it goes on as that."""
+    """Encode the decision `ACCEPT` or `DROP` for a packet, optionally with new content."""
     extra = _attribute(ATTR_PAYLOAD, replacement) if replacement else b""
     flags, sequence, port, family, version = NLM_F_REQUEST, 0, 0, 0, 0
     head = (
@@ -85,14 +80,14 @@ def verdict(number: int, packet_id: int, decision: int, replacement: bytes = b""
 
 
 def configuration(number: int, attributes: dict[int, bytes]) -> bytes:
-    """Changes what a queue is like, and asks for an acknowledgement."""
+    """Encode a message that configures a queue and requests an acknowledgement."""
     body = struct.pack(">BBH", 0, 0, number)
     body += b"".join(_attribute(kind, value) for kind, value in attributes.items())
     return _HEADER.pack(HEADER_BYTES + len(body), MSG_CONFIG, NLM_F_REQUEST | NLM_F_ACK, 0, 0) + body
 
 
 def bind(size_max: int) -> list[dict[int, bytes]]:
-    """The configurations that make a queue ours: bind it, bound it, take large segments as they are."""
+    """Return the configurations that bind a queue, limit its length, and accept large (GSO) segments unsplit."""
     return [
         {CFG_CMD: struct.pack(">BBH", CMD_BIND, 0, socket.AF_INET)},
         {CFG_QUEUE_MAXLEN: struct.pack(">I", size_max)},
@@ -101,7 +96,7 @@ def bind(size_max: int) -> list[dict[int, bytes]]:
 
 
 def copy_mode(*, needs_payload: bool) -> dict[int, bytes]:
-    """The configuration that asks for packets with or without their content."""
+    """Return the configuration that requests packets with or without their content."""
     mode, size = (COPY_PACKET, 0xFFFF) if needs_payload else (COPY_META, 0)
     return {CFG_PARAMS: struct.pack(">IB", size, mode)}
 

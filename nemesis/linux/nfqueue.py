@@ -1,30 +1,29 @@
-"""Delay, jitter, loss, duplicates, reordering and corruption in user space, on the node that receives.
+"""A daemon that delays, drops, duplicates, reorders, corrupts and resets packets in user space, on the receiving node.
 
-For kernels without netem. Packets from a peer are handed to this process by an iptables rule (NFQUEUE), wait
-in a heap until their time has come, and get their verdict.
+It serves kernels without netem, and faults that netem lacks. An iptables rule (NFQUEUE) hands it the packets from a
+peer. They wait in a heap until they are due, and then get their netfilter verdict: accept or drop.
 
-Rules of this module
+Invariants
     1. Only packets from the addresses of peers or of `ClientPort` reach the queue, and none over loopback.
-    2. The receiver delays, not the sender: a queued packet still counts as unsent for its socket, and a
-       sender so throttled is far slower than a slow link.
-    3. If this process dies, packets pass (`--queue-bypass`); if its input ends, or nothing comes for `SILENCE_S`, it
-       removes its rules and goes. So nobody is left cut off by a forgotten daemon. An empty line says that somebody is
-       there.
-    4. All rules live in one chain of our own in the mangle table, replaced whole and at once. No other chain
-       is changed but for a jump.
-    5. When a rule is lifted, packets that wait are let through at once, in order.
+    2. The receiver delays packets. On the sender, a queued packet would still count as unsent for its socket, which
+       throttles the sender far more than a slow link does.
+    3. A forgotten daemon leaves no node cut off. If it dies, packets pass (`--queue-bypass`). If its input ends or is
+       silent for `SILENCE_S`, it removes its rules and exits. An empty line is a heartbeat.
+    4. All rules are in our own chain in the mangle table, which is replaced atomically. Other chains only get a jump.
+    5. When a rule is removed, its waiting packets are released at once, in order.
 
-Theory of operation
-    Run as `python -m splitbrain.nemesis.linux.nfqueue`. A line of JSON on standard input is the whole desired state,
+Protocol
+    Run as `python -m splitbrain.nemesis.linux.nfqueue`. Each line of JSON on standard input is the whole desired state,
 
         {"peers": {"10.91.0.2": {"delay_ms": 50, "jitter_ms": 10}}}
 
-    and is answered by `ok` or `error: ...` on standard output. Each peer gets a queue number of its own, so
-    that the number in a packet's message tells the rule, and the kernel need not copy the packet itself
-    unless it may be duplicated or corrupted. Verdicts that fall due together go in one system call.
+    and the response on standard output is `ok` or `error: ...`.
 
-    A duplicate is sent to ourselves through a raw socket, with its checksum made good: the original may have
-    none yet where the sender leaves that to hardware that, between namespaces, is not there.
+Each peer has its own queue number, which identifies the rule for a packet. So the kernel copies the packet itself only
+if it may be duplicated, corrupted or reset. Verdicts that are due together are sent in one system call.
+
+A duplicate is sent to this node through a raw socket, with a recomputed checksum. The original may have none yet,
+because the sender offloads checksums to hardware, which does not exist between namespaces.
 """
 
 from __future__ import annotations
@@ -56,6 +55,7 @@ from splitbrain.nemesis.target import CLIENTS, Link, LinkRule, Ruleset
 CHAIN = "SPLITBRAIN"
 REQUESTS, RESPONSES = "requests", "responses"  # in place of a peer's address: the links from and to clients
 FIRST_QUEUE = 0x5B00
+#: The faults for which packets must pass through the queue.
 DONE_HERE = ("delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt", "reset")
 QUEUE_PACKETS_MAX = 100_000
 VERDICTS_PER_CALL_MAX = 200
@@ -64,14 +64,14 @@ POLL_S_MAX = 0.5
 RECEIVE_BUFFER_BYTES = 8 << 20
 ANSWER_S_MAX = 5.0
 NICENESS = -15
-# After packets, wait for more of them before looking again: waking up for each one costs three times as much.
+# After a batch of packets, sleep this long to collect more: waking up for each packet costs three times as much.
 COALESCE_S = 0.0002
 # From the kernel's headers; the socket module does not have them.
 NETLINK_NETFILTER, SOL_NETLINK, NETLINK_NO_ENOBUFS, SO_RCVBUFFORCE = 12, 270, 5, 33
 
 
 class QueueError(RuntimeError):
-    """The kernel or iptables refused; the message says what and what helps."""
+    """The kernel or iptables rejected a request. The message has the error and, if known, a remedy."""
 
 
 class ClientPort(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -98,7 +98,7 @@ class ClientPort(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class State(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The whole desired state of one node: what is wrong with what arrives from each peer's address."""
+    """The desired state of one node: the rule for the packets from each peer address."""
 
     peers: dict[str, LinkRule]
     client_port: ClientPort | None = None  # needed if `peers` has `REQUESTS` or `RESPONSES`
@@ -107,7 +107,7 @@ class State(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 def state(
     rules: Ruleset, node: str, peers: Mapping[str, str], fields_of: Callable[[Link], Collection[str]]
 ) -> State:
-    """The part of a ruleset that is done on this node, by fields of a `LinkRule`; a blocked link is nothing else.
+    """Return the given fields of the rules for a node's incoming links. A blocked link keeps only `blocked`.
 
     >>> peers = {"n1": "10.0.0.1", "n2": "10.0.0.2"}
     >>> state(Ruleset({("n1", "n2"): LinkRule(loss=0.5)}), "n2", peers, lambda link: ["loss"]).peers
@@ -117,15 +117,15 @@ def state(
     for (src, dst), rule in rules.links.items():
         if dst == node and src != CLIENTS:
             fields = fields_of((src, dst))
-            kept = ("blocked",) if rule.blocked else fields
-            here = LinkRule(**{name: getattr(rule, name) for name in kept if name in fields})
-            if here.blocked or any(getattr(here, name) for name in DONE_HERE):
-                arriving[peers[src]] = here
+            candidates = ("blocked",) if rule.blocked else fields
+            local_rule = LinkRule(**{name: getattr(rule, name) for name in candidates if name in fields})
+            if local_rule.blocked or any(getattr(local_rule, name) for name in DONE_HERE):
+                arriving[peers[src]] = local_rule
     return State(arriving)
 
 
 def chain(verdicts: Mapping[str, int | None], client_port: ClientPort | None = None) -> str:
-    """Input for `iptables-restore --noflush`: our chain, whole, one rule per address: its queue, or drop.
+    """Return our chain as input for `iptables-restore --noflush`: a queue number for each address, or None to drop.
 
     >>> print(chain({"10.0.0.1": 23296, "10.0.0.2": None}), end="")
     *mangle
@@ -146,12 +146,16 @@ def chain(verdicts: Mapping[str, int | None], client_port: ClientPort | None = N
     ]
     if client_port and actions.keys() & matches.keys():
         lines += [f"-A {CHAIN} {match} -j RETURN" for match in client_port.exemptions()]
-        lines += [f"-A {CHAIN} {match} -j {actions[way]}" for way, match in matches.items() if way in actions]
+        lines += [
+            f"-A {CHAIN} {match} -j {actions[direction]}"
+            for direction, match in matches.items()
+            if direction in actions
+        ]
     return "\n".join(("*mangle", f":{CHAIN} - [0:0]", *lines, "COMMIT", ""))
 
 
 def heal_script() -> str:
-    """A shell script that removes our chain wherever it is, and does nothing where it is not."""
+    """Return a shell script that removes our chain, if it exists."""
     return "".join(
         f"if {tool} -w -t mangle -S {CHAIN} >/dev/null 2>&1; then\n"
         f"  while {tool} -w -t mangle -D PREROUTING -j {CHAIN} 2>/dev/null; do :; done\n"
@@ -163,7 +167,7 @@ def heal_script() -> str:
 
 
 def tools(addresses: Iterable[str]) -> tuple[str, ...]:
-    """The commands that have something to do with these addresses: most clusters have no IPv6.
+    """Return the iptables commands that these addresses need. Most clusters have no IPv6.
 
     >>> tools(["10.0.0.1"]), tools(["10.0.0.1", "fe80::1"])
     (('iptables',), ('iptables', 'ip6tables'))
@@ -178,7 +182,7 @@ def needs_payload(rule: LinkRule) -> bool:
 
 
 def met(said: str) -> dict[str, int]:
-    r"""How many packets from each address met our chain, from `iptables -nvxL SPLITBRAIN`.
+    r"""Parse the output of `iptables -nvxL SPLITBRAIN` into the number of packets from each address.
 
     >>> met("pkts bytes target prot opt in out source dest\n 7 99 DROP 0 -- !lo * 10.0.0.1 0.0.0.0/0\n")
     {'10.0.0.1': 7}
@@ -186,7 +190,7 @@ def met(said: str) -> dict[str, int]:
     counts: dict[str, int] = {}
     for line in said.splitlines():
         words = line.split()
-        # The source is the first address of a row; ip6tables has one column less before it.
+        # The source is the first address of a row; ip6tables has one column fewer before it.
         addresses = [word for word in words if ":" in word or word.count(".") == 3]
         if addresses and words[0].isdigit() and "RETURN" not in words:
             counts[REQUESTS if "dpt:" in line else RESPONSES if "spt:" in line else addresses[0]] = int(
@@ -196,24 +200,25 @@ def met(said: str) -> dict[str, int]:
 
 
 @dataclass(slots=True)
-class _Before:
-    """What became of the packet before, for correlations."""
+class _PreviousPacket:
+    """The jitter's random number and the fate of a queue's previous packet, for correlated delays and losses."""
 
     u: float
     was_lost: bool
 
 
 class Queue:
-    """The packets that wait, and the netlink socket they come from."""
+    """The waiting packets of all queue numbers, and the netlink socket from which they come."""
 
     def __init__(self, random: Random) -> None:
         self._random = random
         self._rules: dict[int, LinkRule] = {}
-        self._before: dict[int, _Before] = {}
+        self._previous: dict[int, _PreviousPacket] = {}
         self._bound: set[int] = set()
+        #: A heap of (due time, sequence number, queue number, verdict message, packet to send as a duplicate).
         self._waiting: list[tuple[float, int, int, bytes, bytes]] = []
         self._count = 0
-        self._raw: socket.socket | None = None
+        self._raw: socket.socket | None = None  # sends duplicates
         self._buffer = bytearray(1 << 17)
         self.socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER)
         self.socket.bind((0, 0))
@@ -224,10 +229,10 @@ class Queue:
         self.socket.setsockopt(SOL_NETLINK, NETLINK_NO_ENOBUFS, 1)
 
     def set_rules(self, rules: Mapping[int, LinkRule]) -> None:
-        """What becomes of the packets of each queue from now on; those of queues without a rule go free."""
+        """Set the rule of each queue number. Waiting packets of queues without a rule become due at once."""
         for number, rule in rules.items():
             self._bind(number, needs_payload=needs_payload(rule))
-            self._before.setdefault(number, _Before(u=0.5, was_lost=False))
+            self._previous.setdefault(number, _PreviousPacket(u=0.5, was_lost=False))
             if rule.duplicate and self._raw is None:
                 self._raw = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW)
         self._rules = dict(rules)
@@ -235,13 +240,13 @@ class Queue:
         heapq.heapify(self._waiting)
 
     def wait_s(self) -> float:
-        """How long until the next packet is due."""
+        """Return the time until the next packet is due, at most `POLL_S_MAX`."""
         if not self._waiting:
             return POLL_S_MAX
         return min(POLL_S_MAX, max(0.0, self._waiting[0][0] - time.monotonic()))
 
     def receive(self) -> bool:
-        """Takes what the kernel has queued, as far as it fits one round; whether there was anything."""
+        """Read one batch of packets from the kernel, and return whether there were any."""
         buffer, receive_into = self._buffer, self.socket.recv_into
         for number in range(PACKETS_PER_ROUND_MAX):
             try:
@@ -250,11 +255,11 @@ class Queue:
                 return number > 0
             for kind, start, end in nfnetlink.messages(buffer, size):
                 if kind == nfnetlink.MSG_PACKET:
-                    self._packet(start, end)
+                    self._schedule_packet(start, end)
         return True
 
     def release(self, now_s: float) -> None:
-        """Gives the verdict on every packet that is due."""
+        """Send the verdicts and duplicates that are due."""
         waiting = self._waiting
         verdicts: list[bytes] = []
         while waiting and waiting[0][0] <= now_s:
@@ -268,22 +273,22 @@ class Queue:
         self._send_verdicts(verdicts)
 
     def close(self) -> None:
-        """Lets everything through that still waits."""
+        """Release all waiting packets, and close the sockets."""
         self.release(float("inf"))
         self.socket.close()
         if self._raw:
             self._raw.close()
 
-    def _packet(self, start: int, end: int) -> None:
-        """Decides when the packet of the message in the buffer goes on."""
+    def _schedule_packet(self, start: int, end: int) -> None:
+        """Decide the verdict and the due time for the packet whose message is at this position of the buffer."""
         number, packet_id = nfnetlink.packet(self._buffer, start)
         rule = self._rules.get(number)
         now_s, random = time.monotonic(), self._random.random
         if rule is None:
             self._push(0.0, number, verdict(number, packet_id, nfnetlink.ACCEPT))
             return
-        before = self._before[number]
-        if rule.loss and self._is_lost(rule, before):
+        previous = self._previous[number]
+        if rule.loss and self._is_lost(rule, previous):
             self._push(0.0, number, verdict(number, packet_id, nfnetlink.DROP))
             return
         decision = verdict(number, packet_id, nfnetlink.ACCEPT)
@@ -292,24 +297,24 @@ class Queue:
             decision = verdict(number, packet_id, nfnetlink.ACCEPT, as_reset(packet))
         if rule.corrupt and random() < rule.corrupt:
             decision = verdict(number, packet_id, nfnetlink.ACCEPT, with_bit_flipped(packet, random()))
-        self._push(now_s + self._delay_s(rule, before), number, decision)
+        self._push(now_s + self._delay_s(rule, previous), number, decision)
         if rule.duplicate and random() < rule.duplicate:
-            self._push(now_s + self._delay_s(rule, before), number, b"", packet)
+            self._push(now_s + self._delay_s(rule, previous), number, b"", packet)
 
-    def _is_lost(self, rule: LinkRule, before: _Before) -> bool:
+    def _is_lost(self, rule: LinkRule, previous: _PreviousPacket) -> bool:
         random = self._random.random
         if not (rule.loss_correlation and random() < rule.loss_correlation):
-            before.was_lost = random() < rule.loss
-        return before.was_lost
+            previous.was_lost = random() < rule.loss
+        return previous.was_lost
 
-    def _delay_s(self, rule: LinkRule, before: _Before) -> float:
+    def _delay_s(self, rule: LinkRule, previous: _PreviousPacket) -> float:
         random = self._random.random
         if rule.reorder and random() < rule.reorder:
             return 0.0
         if not rule.jitter_ms:
             return rule.delay_ms / 1000
-        before.u = mixed(random(), before.u, rule.delay_correlation)
-        return max(0.0, rule.delay_ms + extra_ms(rule, before.u)) / 1000
+        previous.u = mixed(random(), previous.u, rule.delay_correlation)
+        return max(0.0, rule.delay_ms + extra_ms(rule, previous.u)) / 1000
 
     def _push(self, due_s: float, number: int, verdict: bytes, copy: bytes = b"") -> None:
         self._count += 1
@@ -320,10 +325,10 @@ class Queue:
             self.socket.send(b"".join(verdicts[first : first + VERDICTS_PER_CALL_MAX]))
 
     def _send_copy(self, packet: bytes) -> None:
-        good = with_checksum(packet)
-        if good and self._raw:
+        checksummed = with_checksum(packet)
+        if checksummed and self._raw:
             with contextlib.suppress(OSError):  # a full buffer: then it is not duplicated
-                self._raw.sendto(good, (socket.inet_ntoa(packet[16:20]), 0))
+                self._raw.sendto(checksummed, (socket.inet_ntoa(packet[16:20]), 0))
 
     def _bind(self, number: int, *, needs_payload: bool) -> None:
         if number not in self._bound:
@@ -333,7 +338,7 @@ class Queue:
         self._configure(number, nfnetlink.copy_mode(needs_payload=needs_payload))
 
     def _configure(self, number: int, attributes: dict[int, bytes]) -> None:
-        """Sends one configuration message and waits for its acknowledgement; packets may come in between."""
+        """Send one configuration message and wait for its acknowledgement, handling any packets that arrive first."""
         self.socket.send(nfnetlink.configuration(number, attributes))
         deadline_s = time.monotonic() + ANSWER_S_MAX
         while time.monotonic() < deadline_s:
@@ -342,16 +347,16 @@ class Queue:
             size = self.socket.recv_into(self._buffer)
             for kind, start, end in nfnetlink.messages(self._buffer, size):
                 if kind == nfnetlink.MSG_PACKET:
-                    self._packet(start, end)
+                    self._schedule_packet(start, end)
                 elif kind == nfnetlink.NLMSG_ERROR:
                     code = nfnetlink.error(self._buffer, start)
                     if code:
-                        raise QueueError(_refusal(number, code))
+                        raise QueueError(_error_message(number, code))
                     return
         raise QueueError(f"the kernel did not answer the configuration of queue {number}; try again")
 
 
-def _refusal(number: int, code: int) -> str:
+def _error_message(number: int, code: int) -> str:
     hints = {
         1: "it needs CAP_NET_ADMIN in the namespace of the node",
         2: "the kernel has no CONFIG_NETFILTER_NETLINK_QUEUE",
@@ -361,21 +366,21 @@ def _refusal(number: int, code: int) -> str:
 
 
 class Daemon:
-    """Reads states, keeps the chain and serves the queue until its input ends."""
+    """The main loop, which reads states from standard input, maintains the iptables chain and serves the queue."""
 
     def __init__(self, random: Random) -> None:
         self._queue = Queue(random)
-        self._numbers: dict[str, int] = {}
+        self._queue_numbers: dict[str, int] = {}
         self._pending = b""
         self._has_rules = False
         self._jumps: set[tuple[str, str]] = set()  # the commands and hooks that jump to our chain
-        self._heard_s = time.monotonic()
+        self._last_input_s = time.monotonic()
 
     def serve(self) -> None:
-        """Runs until standard input ends or falls silent, or SIGTERM comes; then removes the rules, and packets go."""
+        """Run until standard input ends or falls silent, or SIGTERM comes; then remove the rules and free packets."""
         queue, stdin = self._queue, sys.stdin.fileno()
         os.set_blocking(stdin, False)
-        # Nothing here makes cycles, and a collection would be jitter that nobody asked for.
+        # This code creates no reference cycles, and a collection would add unwanted jitter.
         gc.disable()
         try:
             while True:
@@ -384,7 +389,7 @@ class Daemon:
                 queue.release(time.monotonic())
                 if stdin in ready and not self._read_states(stdin):
                     return
-                if time.monotonic() - self._heard_s > SILENCE_S:
+                if time.monotonic() - self._last_input_s > SILENCE_S:
                     return
                 if had_packets:
                     time.sleep(COALESCE_S)
@@ -395,9 +400,9 @@ class Daemon:
             queue.close()
 
     def _read_states(self, stdin: int) -> bool:
-        """Takes each complete line as the new state; False when the input has ended."""
+        """Apply each complete line as the new state. Return False at the end of the input."""
         data = os.read(stdin, 1 << 16)
-        self._heard_s = time.monotonic()
+        self._last_input_s = time.monotonic()
         *lines, self._pending = (self._pending + data).split(b"\n")
         for line in filter(None, lines):
             try:
@@ -413,20 +418,22 @@ class Daemon:
                 raise QueueError(
                     f"{address}: the queue duplicates and resets IPv4 packets only; use a kernel with netem"
                 )
-            self._numbers.setdefault(address, FIRST_QUEUE + len(self._numbers))
+            self._queue_numbers.setdefault(address, FIRST_QUEUE + len(self._queue_numbers))
         queues = {
-            address: self._numbers[address] for address, rule in state.peers.items() if not rule.blocked
+            address: self._queue_numbers[address] for address, rule in state.peers.items() if not rule.blocked
         }
         self._queue.set_rules({number: state.peers[address] for address, number in queues.items()})
         self._write_chain({address: queues.get(address) for address in state.peers}, state.client_port)
 
     def _write_chain(self, verdicts: Mapping[str, int | None], client_port: ClientPort | None) -> None:
-        """One command for each change, once all is there: an empty chain costs nothing, and stays to the end."""
-        for tool in tools(self._numbers) if self._has_rules else tools(verdicts):
-            mine = {address: number for address, number in verdicts.items() if tools([address]) == (tool,)}
+        """Rewrite the chain. It and its jumps stay until the end, so a later change takes only one command."""
+        for tool in tools(self._queue_numbers) if self._has_rules else tools(verdicts):
+            family_verdicts = {
+                address: number for address, number in verdicts.items() if tools([address]) == (tool,)
+            }
             self._has_rules = True
-            _run([f"{tool}-restore", "-w", "--noflush"], chain(mine, client_port))
-            for hook in ("PREROUTING", "POSTROUTING") if RESPONSES in mine else ("PREROUTING",):
+            _run([f"{tool}-restore", "-w", "--noflush"], chain(family_verdicts, client_port))
+            for hook in ("PREROUTING", "POSTROUTING") if RESPONSES in family_verdicts else ("PREROUTING",):
                 if (tool, hook) not in self._jumps:
                     self._jump(tool, hook)
                     self._jumps.add((tool, hook))
@@ -460,7 +467,7 @@ def _run(argv: Iterable[str], stdin: str = "") -> None:
 
 
 def main() -> int:
-    """`python -m splitbrain.nemesis.linux.nfqueue [SEED]`, or with `--check` only to see whether it could."""
+    """Run `python -m splitbrain.nemesis.linux.nfqueue [SEED]`; with `--check`, only test that a queue can be bound."""
 
     def stop(_signal: int, _frame: object) -> None:
         raise SystemExit(0)

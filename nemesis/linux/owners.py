@@ -1,10 +1,8 @@
-"""Which process owns what a run has made, so that leftovers are told from what is in use.
+"""Identifies the process that owns a run's resources, so that leftovers can be distinguished from resources in use.
 
-Rules of this module
-    1. A process is named by its number and the time of its start: another one with the same number is not taken for it.
-    2. One that has ended and waits for its parent to notice (a zombie) owns nothing any more.
-    3. Without `/proc`, as on macOS, `ps` is asked. Where nobody can tell, an owner counts as alive: what is in use must
-       never be removed.
+An owner is identified by its pid and its start time, so a reused pid is not mistaken for it. A zombie owns nothing.
+Without `/proc`, as on macOS, `ps` is used. If in doubt an owner counts as alive, since a resource in use must never be
+removed.
 """
 
 from __future__ import annotations
@@ -16,17 +14,17 @@ from pathlib import Path
 
 PROC = Path("/proc")
 GONE = "gone"
-UNTOLD = "untold"  # it runs, and nobody can say since when
+UNTOLD = "untold"  # in place of the start time of a running process, if that is unknown
 PS_TIMEOUT_S = 10
 
 
 def identity(pid: int) -> str:
-    """The process and when it started, as `PID:START`; `PID:gone` where there is none."""
-    return f"{pid}:{_started(pid)}"
+    """Return `PID:START` for a process, or `PID:gone` if it does not exist."""
+    return f"{pid}:{_start_time(pid)}"
 
 
 def is_alive(owner: str) -> bool:
-    """Whether the process of that identity still runs.
+    """Whether the process with this identity is still running.
 
     >>> is_alive(identity(os.getpid())), is_alive("nonsense"), is_alive(f"{os.getpid()}:{GONE}")
     (True, False, False)
@@ -34,22 +32,22 @@ def is_alive(owner: str) -> bool:
     pid, _, started = owner.partition(":")
     if not pid.isdigit():
         return False
-    now = _started(int(pid))
+    now = _start_time(int(pid))
     if GONE in (now, started):
         return False
-    # What was told in another way cannot be compared: as long as something has that number it may be the owner.
+    # Start times from `/proc` and from `ps` cannot be compared, so then any process with that pid may be the owner.
     return now == started or now.isdigit() != started.isdigit() or UNTOLD in (now, started)
 
 
 def runs(pid: int) -> bool:
-    """Whether there is a process with that number."""
-    return _started(pid) != GONE
+    """Whether a process with this pid is running."""
+    return _start_time(pid) != GONE
 
 
 def space(pid: int | str = "self") -> str:
-    """The space of process numbers that a process lives in: only there its number, and that of its owner, mean it.
+    """Return the id of a process's PID namespace, which is the only one where its pid and its owner's are valid.
 
-    Empty where nobody can tell: another user's, or a system with one space only.
+    The id is empty if it is unknown: for another user's process, or on a system without namespaces.
     """
     try:
         return re.sub(r"\D", "", str((PROC / str(pid) / "ns" / "pid").readlink()))
@@ -57,7 +55,8 @@ def space(pid: int | str = "self") -> str:
         return ""
 
 
-def _started(pid: int) -> str:
+def _start_time(pid: int) -> str:
+    """Return the start time of a process as opaque text, or `GONE` or `UNTOLD`."""
     if (PROC / "self" / "stat").exists():
         try:
             fields = (PROC / str(pid) / "stat").read_bytes().rpartition(b")")[2].split()
@@ -72,7 +71,7 @@ def _started(pid: int) -> str:
         pass
     argv = ["ps", "-o", "stat=,lstart=", "-p", str(pid)]
     try:
-        said = subprocess.run(  # noqa: S603 - a number
+        words = subprocess.run(  # noqa: S603 - a number
             argv,
             capture_output=True,
             text=True,
@@ -82,6 +81,6 @@ def _started(pid: int) -> str:
         ).stdout.split()
     except (OSError, subprocess.TimeoutExpired):
         return UNTOLD
-    if not said:
+    if not words:
         return UNTOLD
-    return GONE if said[0].startswith("Z") else "-".join(said[1:])
+    return GONE if words[0].startswith("Z") else "-".join(words[1:])

@@ -1,18 +1,19 @@
-r"""The loss of power, for real files: what a process wrote below a directory and never synced is gone.
+r"""Simulates a power loss on real files, by undoing the writes below a directory that were never synced.
 
-Rules of this module
-    1. The process is dead, and was started with `disk.c` in front and `environment(file)`: the library notes what
-       was written, over what, and what was synced.
-    2. Each file becomes what it was when it was synced last, also where it was overwritten or cut since; one that was
-       made and never synced is gone, or empty if a directory was synced.
-       A file of which nothing is known is left alone.
-    3. Names are as durable as in a journal: a file that was synced is found by its last name, and one that was removed
-       does not come back.
-    4. With `torn` the first half of the first write that is lost stays, in each file.
-    5. Writes can bypass the library: through a mapping, a stream, or a direct system call. `cut` names the files that
-       show signs of this, since their unsynced data may have survived. If syncs can bypass it, nothing is discarded.
+The process must be dead, and must have run with the shim `disk.c` and `environment(file)`. In that file the shim logs
+each write, the bytes that it replaced, and each sync; these are the "notes".
 
-`python -m splitbrain.nemesis.linux.power DIRECTORY FILE [torn]` does it where the files are.
+1. Each file is restored to its state at its last sync, even if it was overwritten or truncated since. A file that was
+   created and never synced is removed, or left empty if a directory was synced. A file without notes is left alone.
+2. Names are as durable as in a journal: a synced file keeps its latest name, and a removed file does not come back.
+3. With `torn`, the first half of each file's first lost write survives.
+4. Writes can bypass the shim through a mapping, a stream or a direct system call. `cut` names the files that show signs
+   of this, since their unsynced data may have survived. If syncs can bypass it, nothing is discarded.
+
+Each line of the notes begins with a letter: `c` created, `w` written, `s` synced, `m` mapped, `o` opened synchronously,
+`d` a directory was synced, `u` a call that the shim cannot follow.
+
+On another machine, run `python -m splitbrain.nemesis.linux.power DIRECTORY FILE [torn]`.
 
 >>> import tempfile
 >>> directory = Path(tempfile.mkdtemp())
@@ -42,7 +43,7 @@ from splitbrain.nemesis.linux.disk import SYNCED_VARIABLE
 
 
 class Change(NamedTuple):
-    """So many bytes were written at a place, over these; none where these were cut off."""
+    """A write of `length` bytes at the offset `place`, which replaced `old`. A length of 0 is a truncation."""
 
     place: int
     length: int
@@ -52,12 +53,12 @@ class Change(NamedTuple):
 
 @dataclass(slots=True)
 class Notes:
-    """What is known of a file.
+    """The shim's record of one file.
 
     Attributes:
-        size: when it was synced last; None where it never was.
-        is_new: it was made while notes were taken.
-        changes: since it was synced last.
+        size: its size at its last sync; None if it was never synced.
+        is_new: it was created under the shim.
+        changes: the writes and truncations since its last sync.
         modified_ns: its modification time at that sync.
         is_mapped: a process mapped it for writing.
         is_synchronous: a process opened it with `O_SYNC` or `O_DSYNC`.
@@ -99,17 +100,17 @@ class Loss(msgspec.Struct, frozen=True):
 
 
 def environment(file: Path) -> dict[str, str]:
-    """Tells the library where to note what was synced."""
+    """Return the environment variable that tells the shim where to write its notes."""
     return {SYNCED_VARIABLE: str(file)}
 
 
 def cut(directory: Path, synced: Path, *, torn: bool) -> Loss:
     """Discard the unsynced writes below a directory, and name the files for which that is impossible."""
-    known = _read(synced)
+    notes_by_inode = _read_notes(synced)
     bypassed: dict[str, str] = {}
     discards: list[Discard] = []
     for file in _files(directory):
-        name, notes = str(file.relative_to(directory)), known.get(file.stat().st_ino, UNKNOWN)
+        name, notes = str(file.relative_to(directory)), notes_by_inode.get(file.stat().st_ino, UNKNOWN)
         if call := _unseen_sync(file, notes):
             bypassed[name] = call
         elif _was_bypassed(file, notes):
@@ -123,11 +124,11 @@ def cut(directory: Path, synced: Path, *, torn: bool) -> Loss:
 
 def _discards(file: Path, name: str, notes: Notes, *, torn: bool) -> Iterator[Discard]:
     """Describe what `_undo` will discard."""
-    for number, (place, length, _, at_ns) in enumerate(notes.changes):
+    for number, (offset, length, _, at_ns) in enumerate(notes.changes):
         if length:
-            yield Discard(name, at_ns, place + (length // 2 if torn and not number else 0), place + length)
+            yield Discard(name, at_ns, offset + (length // 2 if torn and not number else 0), offset + length)
         else:
-            yield Discard(name, at_ns, place, kind="truncation")
+            yield Discard(name, at_ns, offset, kind="truncation")
     status = file.stat()
     if not notes.changes and status.st_size > (notes.size or 0):  # a stream has appended
         at_ns = status.st_mtime_ns - time.time_ns() + time.monotonic_ns()
@@ -164,26 +165,28 @@ def _was_bypassed(file: Path, notes: Notes) -> bool:
 
 
 def lose(directory: Path, synced: Path, *, torn: bool) -> dict[str, int]:
-    """Lets files below a directory forget what was not synced; how many bytes that was written of which."""
-    known = _read(synced)
-    has_notes = bool(known)
+    """Undo the unsynced changes below a directory, and return the number of lost bytes by file."""
+    notes_by_inode = _read_notes(synced)
+    has_notes = bool(notes_by_inode)
     lost: dict[str, int] = {}
     durable: list[str] = []
     for file in _files(directory):
         inode = file.stat().st_ino
-        if (notes := known.pop(inode, UNKNOWN)) == UNKNOWN:  # a file with several names is undone once
+        if (
+            notes := notes_by_inode.pop(inode, UNKNOWN)
+        ) == UNKNOWN:  # a file with several names is undone once
             continue
         if notes.is_mapped:  # msync may have made any of it durable
             durable.append(f"m {inode}\n")
             continue
-        gone = 0
+        lost_bytes = 0
         if not _unseen_sync(file, notes):
-            gone = sum(change.length for change in notes.changes) - _undo(file, notes, torn=torn)
+            lost_bytes = sum(change.length for change in notes.changes) - _undo(file, notes, torn=torn)
         if file.exists():
             durable.append(f"s {inode} {file.stat().st_size} {file.stat().st_mtime_ns}\n")
-        if gone > 0:
-            lost[str(file.relative_to(directory))] = gone
-    if has_notes:  # what is there now is not lost again
+        if lost_bytes > 0:
+            lost[str(file.relative_to(directory))] = lost_bytes
+    if has_notes:  # the surviving state is now durable, so the next power loss must keep it
         with synced.open("r+") as opened:
             opened.truncate(0)
             opened.writelines(durable)
@@ -191,15 +194,15 @@ def lose(directory: Path, synced: Path, *, torn: bool) -> dict[str, int]:
 
 
 def _undo(file: Path, notes: Notes, *, torn: bool) -> int:
-    """Makes a file what it was; how much of its first lost write stays."""
+    """Restore a file to its last synced state, and return how many bytes of a torn write survive."""
     torn_bytes = b""
     with file.open("r+b") as opened:
         for number in range(len(notes.changes) - 1, -1, -1):
-            place, length, old, _ = notes.changes[number]
+            offset, length, old, _ = notes.changes[number]
             if torn and number == 0:
-                opened.seek(place)
+                opened.seek(offset)
                 torn_bytes = opened.read(length // 2)
-            opened.seek(place)
+            opened.seek(offset)
             opened.write(old)
         opened.truncate(notes.size or 0)
         if torn_bytes:
@@ -210,9 +213,9 @@ def _undo(file: Path, notes: Notes, *, torn: bool) -> int:
     return len(torn_bytes)
 
 
-def _read(synced: Path) -> dict[int, Notes]:
-    """What is known of each file, by its inode; a line that was cut off by the end of its writer is left out."""
-    known: dict[int, Notes] = {}
+def _read_notes(synced: Path) -> dict[int, Notes]:
+    """Parse the notes, by inode. An incomplete last line, left by a killed writer, is ignored."""
+    notes_by_inode: dict[int, Notes] = {}
     try:
         text = synced.read_text(encoding="ascii")
     except FileNotFoundError:
@@ -220,40 +223,40 @@ def _read(synced: Path) -> dict[int, Notes]:
     unseen_call = ""
     created: list[Notes] = []  # since the last sync of a directory
     for line in text[: text.rfind("\n") + 1].splitlines():
-        what, subject, *values = line.split()
-        if what == "u":
+        tag, subject, *values = line.split()
+        if tag == "u":
             unseen_call = subject
-        elif what == "c":
-            known[int(subject)] = Notes(is_new=True)
-            created.append(known[int(subject)])
-        elif what == "d":
+        elif tag == "c":
+            notes_by_inode[int(subject)] = Notes(is_new=True)
+            created.append(notes_by_inode[int(subject)])
+        elif tag == "d":
             for notes in created:
                 notes.size = notes.size or 0
             created.clear()
-        elif what in "sm" or int(subject) in known:  # the earlier contents of other files are unknown
-            _update(known.setdefault(int(subject), Notes()), what, values)
-    for notes in known.values():
+        elif tag in "sm" or int(subject) in notes_by_inode:  # the earlier contents of other files are unknown
+            _update(notes_by_inode.setdefault(int(subject), Notes()), tag, values)
+    for notes in notes_by_inode.values():
         notes.unseen_call = unseen_call
-    return known
+    return notes_by_inode
 
 
-def _update(notes: Notes, what: str, values: Sequence[str]) -> None:
-    if what == "s":
+def _update(notes: Notes, tag: str, values: Sequence[str]) -> None:
+    if tag == "s":
         notes.size, *modified_ns = map(int, values)
         notes.modified_ns = next(iter(modified_ns), None)
         notes.changes.clear()
-    elif what == "m":
+    elif tag == "m":
         notes.is_mapped = True
-    elif what == "o":
+    elif tag == "o":
         notes.is_synchronous = True
     else:
-        place, length, old, *at_ns = values
+        offset, length, old, *at_ns = values
         replaced = bytes(int(old[1:])) if old.startswith("z") else bytes.fromhex(old)
-        notes.changes.append(Change(int(place), int(length), replaced, *map(int, at_ns)))
+        notes.changes.append(Change(int(offset), int(length), replaced, *map(int, at_ns)))
 
 
 def argv(directory: Path, synced: Path, *, torn: bool) -> list[str]:
-    """The command line that does it on another machine; `loss_in` reads its output."""
+    """Return the command line that runs `cut` on another machine; `loss_in` reads its output."""
     return [
         "python3",
         "-m",
@@ -265,12 +268,12 @@ def argv(directory: Path, synced: Path, *, torn: bool) -> list[str]:
 
 
 def loss_in(output: str) -> Loss:
-    """Decode the output of that command."""
+    """Decode the output of the command from `argv`."""
     return msgspec.json.decode(output, type=Loss)
 
 
 def main(arguments: list[str]) -> int:
-    """Lose, and say what."""
+    """Run `cut` with the arguments of the command line, and print the `Loss` as JSON."""
     directory, synced, *torn = arguments
     try:
         loss = cut(Path(directory), Path(synced), torn=bool(torn))

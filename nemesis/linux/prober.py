@@ -1,17 +1,14 @@
-"""Probes links from a node: opens connections to addresses and says how long each took to be answered.
+"""A helper program that probes links from a node, by timing TCP connection attempts.
 
-Rules of this module
-    1. An answer is an answer whatever it says: a refused connection has been there and back as well.
-    2. The time is that of the first packet and its answer, one round trip; nothing is sent on the connection.
+Each time is one round trip: the first packet and its response. A refused connection counts too, and no data is sent.
 
-Theory of operation
-    Run as `python -m splitbrain.nemesis.linux.prober` on the node. A line of JSON on standard input is a question,
+Run as `python -m splitbrain.nemesis.linux.prober` on the node. Each line of JSON on standard input is a request,
 
-        {"address": "10.91.0.2", "port": 7000, "count": 3, "timeout_ms": 400}
+    {"address": "10.91.0.2", "port": 7000, "count": 3, "timeout_ms": 400}
 
-    and is answered by a list of milliseconds, null for what was not answered in time. All connections are opened at
-    once. It ends when its input does, or when nothing came for `SILENCE_S`: whoever asked may be gone without a word,
-    as when a network is cut. An empty line says that somebody is there.
+and its response is a list of milliseconds, with null for a timeout. All connections are opened concurrently. The
+program exits when its input ends or is silent for `SILENCE_S`, since a network cut can remove the harness without
+closing the input. An empty line is a heartbeat.
 """
 
 from __future__ import annotations
@@ -29,12 +26,12 @@ import msgspec
 
 COUNT_MAX = 100
 SILENCE_S = 30.0
-BEAT_S = 5.0  # how often whoever has such a program says that he is there
+BEAT_S = 5.0  # the interval of the harness's heartbeats
 _ANSWERED = (0, errno.ECONNREFUSED, errno.ECONNRESET)
 
 
 class Question(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Whom to probe, how often, and how long to wait. Each probe also goes to the `aliases`; any answer counts."""
+    """A request for `count` probes of an address. Each probe also goes to the `aliases`, and any response counts."""
 
     address: str
     port: int
@@ -44,37 +41,37 @@ class Question(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def probe(question: Question) -> list[float | None]:
-    """How many milliseconds each connection took; None where nobody answered in time."""
+    """Return the milliseconds that each connection attempt took, or None for a timeout."""
     took_ms: list[float | None] = [None] * min(question.count, COUNT_MAX)
     waiting: dict[int, tuple[socket.socket, float, int]] = {}
     poll = select.poll()
     for number, address in itertools.product(range(len(took_ms)), (question.address, *question.aliases)):
-        end = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
-        end.setblocking(False)
+        sock = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
+        sock.setblocking(False)
         start_s = time.monotonic()
-        error = end.connect_ex((address, question.port))
+        error = sock.connect_ex((address, question.port))
         if error == errno.EINPROGRESS:
-            waiting[end.fileno()] = (end, start_s, number)
-            poll.register(end, select.POLLOUT)
+            waiting[sock.fileno()] = (sock, start_s, number)
+            poll.register(sock, select.POLLOUT)
         else:
             if error in _ANSWERED:
                 took_ms[number] = (time.monotonic() - start_s) * 1000
-            end.close()
+            sock.close()
     deadline_s = time.monotonic() + question.timeout_ms / 1000
     while waiting and (left_s := deadline_s - time.monotonic()) > 0:
         for descriptor, _ in poll.poll(left_s * 1000):
-            end, start_s, number = waiting.pop(descriptor)
+            sock, start_s, number = waiting.pop(descriptor)
             poll.unregister(descriptor)
-            if end.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) in _ANSWERED:
+            if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) in _ANSWERED:
                 took_ms[number] = (time.monotonic() - start_s) * 1000
-            end.close()
-    for end, _, _ in waiting.values():
-        end.close()
+            sock.close()
+    for sock, _, _ in waiting.values():
+        sock.close()
     return took_ms
 
 
 def heard(source: int) -> Iterator[bytes]:
-    """The lines that come, but for empty ones, until there is an end or a silence."""
+    """Yield the non-empty lines from a file descriptor, until it ends or is silent for `SILENCE_S`."""
     pending = b""
     while select.select([source], [], [], SILENCE_S)[0] and (part := os.read(source, 1 << 16)):
         *lines, pending = (pending + part).split(b"\n")
@@ -82,7 +79,7 @@ def heard(source: int) -> Iterator[bytes]:
 
 
 def main() -> int:
-    """Answers lines until the input ends or falls silent."""
+    """Respond to requests until the input ends or falls silent."""
     print("ready", flush=True)  # noqa: T201 - the greeting of the protocol
     for line in heard(sys.stdin.fileno()):
         try:

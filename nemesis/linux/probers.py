@@ -1,10 +1,9 @@
-"""The programs that probe links: one on each node, started with its first question, or before.
+"""Manages one `nemesis.linux.prober` process for each node, started on first use or ahead of it.
 
-Rules of this module
-    1. One question at a time on each node. Its answer is that to the question before only if that was not waited for.
-    2. Who stops waiting leaves the program alone: it answers in its own time, and the next question waits for that. A
-       short fault ends before its probes do, and the next one comes soon.
-    3. A program that did not answer in time is ended: what it says later would be taken for the next answer.
+1. Each prober has one request in flight at a time.
+2. If a caller is cancelled, the prober keeps running, and the next request waits for the abandoned response. This is
+   common: a short fault ends before its probes do, and the next fault follows soon.
+3. A prober that has timed out is ended, since its late response would be mistaken for the next one.
 """
 
 from __future__ import annotations
@@ -17,79 +16,79 @@ NO_ANSWER = "nothing"
 
 
 class Conversation(Protocol):
-    """A program on a node that answers each line with a line."""
+    """A program on a node that responds to each line with a line."""
 
     async def ask(self, line: str) -> str:
-        """Sends a line and returns the answer; if there was none, an empty text or one that begins with `NO_ANSWER`."""
+        """Send a line and return the response. Without one, the text is empty or begins with `NO_ANSWER`."""
 
     async def beat(self) -> None:
-        """Says that we are there, by an empty line, which has no answer; an end is for the next question to find."""
+        """Send a heartbeat: an empty line, which gets no response. Ignore it if the program has ended."""
 
     async def close(self) -> None:
-        """Ends its input and waits for its end."""
+        """Close the program's input, and wait for it to exit."""
 
 
 class Probers:
-    """Those of all nodes.
+    """The prober processes of all nodes.
 
     Args:
-        start: starts the program on a node.
+        start: starts the prober on a node.
     """
 
     def __init__(self, start: Callable[[str], Awaitable[Conversation]]) -> None:
         self._start = start
-        self._there: dict[str, Conversation] = {}
-        self._asked: dict[str, asyncio.Future[str]] = {}
-        self._busy: dict[str, asyncio.Lock] = {}
+        self._running: dict[str, Conversation] = {}
+        self._requests: dict[str, asyncio.Future[str]] = {}
+        self._locks: dict[str, asyncio.Lock] = {}
 
     @property
     def all(self) -> Iterable[Conversation]:
-        """The programs that run."""
-        return self._there.values()
+        """The running probers."""
+        return self._running.values()
 
     async def open(self, node: str) -> None:
-        """Start the program of a node, so that the first question need not wait for it."""
-        async with self._busy.setdefault(node, asyncio.Lock()):
+        """Start a node's prober, so that the first request need not wait for it."""
+        async with self._locks.setdefault(node, asyncio.Lock()):
             await self._program(node)
 
     async def ask(self, node: str, line: str) -> str:
-        """The answer of a node's program to a question; nothing from one that was ended."""
-        async with self._busy.setdefault(node, asyncio.Lock()):
-            if (before := self._asked.get(node)) is not None:
-                await asyncio.wait([before])
-                if not _is_answered(before):
+        """Send a request to a node's prober and return the response; empty if the prober was ended meanwhile."""
+        async with self._locks.setdefault(node, asyncio.Lock()):
+            if (previous := self._requests.get(node)) is not None:
+                await asyncio.wait([previous])
+                if not _is_answered(previous):
                     await self.leave(node)
             program = await self._program(node)
-            asked = self._asked[node] = asyncio.ensure_future(program.ask(line))
-            asked.add_done_callback(_is_answered)  # looks at an error that nobody may be there for
-            await asyncio.wait([asked])  # which leaves it alone if we are cancelled
-        return "" if asked.cancelled() else asked.result()
+            request = self._requests[node] = asyncio.ensure_future(program.ask(line))
+            request.add_done_callback(_is_answered)  # retrieves the exception, in case the caller has gone
+            await asyncio.wait([request])  # unlike a plain await, this does not pass our cancellation on
+        return "" if request.cancelled() else request.result()
 
     async def _program(self, node: str) -> Conversation:
-        if node not in self._there:
-            self._there[node] = await self._start(node)
-        return self._there[node]
+        if node not in self._running:
+            self._running[node] = await self._start(node)
+        return self._running[node]
 
     async def leave(self, node: str) -> None:
-        """End the program of a node, whatever it is doing."""
-        asked, program = self._asked.pop(node, None), self._there.pop(node, None)
-        if asked is not None:
-            asked.cancel()
-            await asyncio.gather(asked, return_exceptions=True)
+        """End a node's prober, even during a request."""
+        request, program = self._requests.pop(node, None), self._running.pop(node, None)
+        if request is not None:
+            request.cancel()
+            await asyncio.gather(request, return_exceptions=True)
         if program is not None:
             await program.close()
 
     async def leave_all(self) -> None:
-        """The same on all nodes, whatever becomes of one of them."""
+        """End all probers, even if that fails for some."""
         results = await asyncio.gather(
-            *(self.leave(node) for node in (*self._there,)), return_exceptions=True
+            *(self.leave(node) for node in (*self._running,)), return_exceptions=True
         )
         for error in filter(None, results):
             raise error
 
 
-def _is_answered(asked: asyncio.Future[str]) -> bool:
-    """Whether an answer came, so that no other is to be expected."""
-    if asked.cancelled() or asked.exception() is not None:
+def _is_answered(request: asyncio.Future[str]) -> bool:
+    """Whether a request got its response, so that no late one can follow."""
+    if request.cancelled() or request.exception() is not None:
         return False
-    return bool(asked.result()) and not asked.result().startswith(NO_ANSWER)
+    return bool(request.result()) and not request.result().startswith(NO_ANSWER)

@@ -1,13 +1,13 @@
-"""Starts the programs of a node: `python -m splitbrain.nemesis.linux.programs ORDER`, on the machine where it runs.
+"""Starts the programs of a node. Run `python -m splitbrain.nemesis.linux.programs ORDER` on the node's machine.
 
-Rules of this module
-    1. What is done once (files, commands to prepare) is done before the first start; a mark in the node's directory
-       says that it was. A command that fails is tried again: what it needs may not be there yet.
-    2. One program takes the place of this process. Several live and die together: the end of one ends all, and is
-       told.
-    3. A program that refuses to be root sees itself as somebody else, in a user namespace; files stay ours.
-    4. Programs start with no signal ignored or blocked. Python ignores SIGPIPE, and a shell ignores SIGINT for its
-       background jobs; a server that inherited this would survive what kills it in production.
+An `Order` specifies the programs, their files and their environment.
+
+1. Files are written and `prepare` commands are run only before the first start; a marker file records that. A failed
+   command is retried, since what it needs may not be up yet.
+2. A single program replaces this process. Several run as a group: when one exits, that is logged and all are killed.
+3. A program that refuses to run as root sees itself as another user, in a user namespace. Its files remain ours.
+4. Programs start with no signal ignored or blocked. Python ignores SIGPIPE, and a shell ignores SIGINT for its
+   background jobs; a server that inherited this would survive what kills it in production.
 
 >>> order_of(Order("/tmp/x", [["true"]]).encode()).commands
 [['true']]
@@ -29,13 +29,12 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-FELT_VARIABLE = (
-    "SPLITBRAIN_CLOCK_FELT"  # as `clock` has it; this file is started without the others of its package
-)
-CLOCK_VARIABLE = "SPLITBRAIN_CLOCK_FILE"  # likewise; set if the run has clock faults
-GO_MARK = b"\xff Go buildinf:"
-ELF_HEAD_BYTES = 4096  # they name the dynamic loader
-DISK_VARIABLE = "SPLITBRAIN_DISK_DIR"  # as `disk` has it; set if the run has disk faults
+# These repeat constants of `clock` and `disk`, because this file is run without the rest of its package.
+FELT_VARIABLE = "SPLITBRAIN_CLOCK_FELT"
+CLOCK_VARIABLE = "SPLITBRAIN_CLOCK_FILE"  # set if the run has clock faults
+GO_MARK = b"\xff Go buildinf:"  # occurs in every Go executable
+ELF_HEAD_BYTES = 4096  # the name of the dynamic loader is within these
+DISK_VARIABLE = "SPLITBRAIN_DISK_DIR"  # set if the run has disk faults
 ENTRY_POINT = "<entry point>"  # in place of a program; `nemesis.linux.launcher` replaces it
 PREPARED = ".splitbrain-prepared"
 PREPARE_TIMEOUT_S = 120.0
@@ -48,21 +47,21 @@ CLONE_NEWUSER = 0x10000000
 
 @dataclass(frozen=True)
 class Order:
-    """What to start, and in what state.
+    """The specification of a node's programs.
 
     Attributes:
-        directory: of the node, made if it is not there; the current one of all programs.
-        commands: command lines.
-        prepare: command lines that are run to their end before the first start.
-        files: by their path below the directory; written before the first start.
-        environment: variables.
-        user: whom programs see themselves as where they would be root; "" for nobody else.
-        path: directories in which programs are looked for first.
-        last_path: those in which they are looked for after the PATH.
+        directory: the node's directory, which is created if necessary; by default the programs run in it.
+        commands: the command lines of the programs.
+        prepare: command lines that are run to completion before the first start.
+        files: contents by path below the directory, written before the first start.
+        environment: additional environment variables.
+        user: the user that programs appear to be if they would run as root; empty to stay root.
+        path: directories that are searched before the PATH.
+        last_path: directories that are searched after the PATH.
         calls_kernel: some program bypasses the C library, even if the commands do not show it.
-        working_directory: of the commands, if it is not `directory`.
+        working_directory: the directory of the commands, if it is not `directory`.
         remove_if_empty: files that are removed before each start, if they are empty.
-        timeout_s: if set, the only command runs beside a node that has started, for at most so long.
+        timeout_s: if set, the order is a single command that runs beside a started node, with this timeout.
     """
 
     directory: str
@@ -84,25 +83,25 @@ class Order:
         return os.pathsep.join([*self.path, inherited, *self.last_path])
 
     def encode(self) -> str:
-        """As one argument that no shell changes."""
+        """Encode the order as one shell-safe argument."""
         return urlsafe_b64encode(json.dumps(asdict(self)).encode()).decode()
 
 
 def order_of(text: str) -> Order:
-    """The order that was encoded so."""
+    """Decode the result of `Order.encode`."""
     return Order(**json.loads(urlsafe_b64decode(text)))
 
 
 def run(order: Order) -> int:
-    """Start everything; returns only where there are several programs, with the exit code of the one that ended."""
+    """Start the programs. A single one replaces this process; with several, return a nonzero code once one exits."""
     _reset_signals()
     directory = Path(order.directory)
     directory.mkdir(parents=True, exist_ok=True)
     os.chdir(directory)
     os.environ.update({**order.environment, "PATH": order.search_path()})
-    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1)  # whose parent ends stays in the tree of the node
+    ctypes.CDLL(None).prctl(PR_SET_CHILD_SUBREAPER, 1)  # orphans stay in the node's process tree
     if order.user and os.geteuid() == 0:
-        _become(order.user)
+        _appear_as_user(order.user)
     if order.timeout_s:
         _run_beside(order.commands[0], order.timeout_s)
     if not Path(PREPARED).exists():
@@ -116,7 +115,7 @@ def run(order: Order) -> int:
         _trace_clock(order)
     if len(order.commands) == 1:
         os.execvp(order.commands[0][0], order.commands[0])  # noqa: S606 - the system's own command line
-    return _together(order.commands)
+    return _run_group(order.commands)
 
 
 def _run_beside(command: list[str], timeout_s: float) -> None:
@@ -186,13 +185,14 @@ def _sync(paths: list[Path]) -> None:
                 os.close(descriptor)
 
 
-def _together(commands: list[list[str]]) -> int:
+def _run_group(commands: list[list[str]]) -> int:
+    """Run several programs until one exits, then kill the others and return a nonzero exit code."""
     programs = {}
     for command in commands:
         program = _start(command)
         programs[program.pid] = command
     pid = 0
-    while pid not in programs:  # what they leave behind is handed to this process, and may end as it likes
+    while pid not in programs:  # their orphans are reparented to this process, and may exit freely
         pid, status = os.wait()
     code = os.waitstatus_to_exitcode(status)
     how = f"signal {signal.Signals(-code).name}" if code < 0 else f"exit code {code}"
@@ -211,8 +211,8 @@ def _die_with_parent() -> None:
     ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
-def _become(user: str) -> None:
-    """See rule 3."""
+def _appear_as_user(user: str) -> None:
+    """Enter a user namespace in which this process, though still root outside, appears to be `user`."""
     import pwd  # noqa: PLC0415 - Windows has none, and imports this module for `Order`
 
     try:
@@ -225,8 +225,9 @@ def _become(user: str) -> None:
     Path("/proc/self/setgroups").write_text("deny", encoding="ascii")
     Path("/proc/self/uid_map").write_text(f"{entry.pw_uid} 0 1", encoding="ascii")
     Path("/proc/self/gid_map").write_text(f"{entry.pw_gid} {gid} 1", encoding="ascii")
-    _die_with_parent()  # the kernel forgets that where somebody becomes another user
+    _die_with_parent()  # the kernel clears this setting when credentials change
 
 
 if __name__ == "__main__":
-    sys.exit(run(order_of(sys.argv[-1])))  # a container's command line can only be added to
+    # The order is the last argument, since a container's command line can only be extended.
+    sys.exit(run(order_of(sys.argv[-1])))

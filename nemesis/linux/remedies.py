@@ -1,7 +1,8 @@
-"""What helps where a machine cannot do something to its network, by the words with which it refused."""
+"""Advice for the errors with which a machine rejects network commands."""
 
 from __future__ import annotations
 
+#: Pairs of a substring of the error, and the advice.
 REMEDIES = (
     ("not found", "apt-get install iproute2 iptables (Debian, Ubuntu)"),
     (
@@ -15,9 +16,9 @@ REMEDIES = (
 
 
 def remedy(reason: str) -> str:
-    """What helps against a refusal, where we know.
+    """Return the advice for an error message; empty if there is none.
 
     >>> remedy("iptables: sh: 1: iptables: not found")
     'apt-get install iproute2 iptables (Debian, Ubuntu)'
     """
-    return next((what for sign, what in REMEDIES if sign in reason), "")
+    return next((advice for pattern, advice in REMEDIES if pattern in reason), "")

@@ -1,13 +1,11 @@
-"""Reaches a node by a shell that stays there, so that a rule costs no new way in.
+"""Runs commands on a node through a persistent shell, so that each change of rules avoids entering the node again.
 
-By nsenter that is two programs less to start, by `docker exec` half a second.
+That saves two process starts with nsenter, and half a second with `docker exec`.
 
-Rules of this module
-    1. One command at a time on each node, in a shell of its own below the one that stays: what it sets or breaks ends
-       with it. Its input is given in place; commands that read further find nothing.
-    2. What a command prints ends with a line of ours on either stream, which is new with each shell. One that takes too
-       long takes its shell with it.
-    3. A shell keeps the namespace of its node alive: `leave` ends it when the node's was made anew.
+1. Each node runs one command at a time, in a subshell or child process, so a command cannot affect the persistent
+   shell. Its input is passed inline, and further reads get end of file.
+2. A random marker line ends a command's output on both streams. After a timeout the shell is killed.
+3. A shell keeps its node's namespace alive, so `leave` must end it when the node gets a new namespace.
 """
 
 from __future__ import annotations
@@ -25,20 +23,20 @@ LINE_BYTES_MAX = 16 << 20
 
 
 class ShellReach(CommandReach):
-    """See the module."""
+    """A `network.Reach` with one persistent shell for each node."""
 
     def __init__(self, command: Callable[[str, Sequence[str]], Sequence[str]]) -> None:
         super().__init__(command)
         self._shells: dict[str, asyncio.subprocess.Process] = {}
-        self._busy: dict[str, asyncio.Lock] = {}
-        self._end = f"end-{uuid.uuid4().hex}"
+        self._locks: dict[str, asyncio.Lock] = {}
+        self._marker = f"end-{uuid.uuid4().hex}"
 
     async def run(self, node: str, argv: Sequence[str], stdin: str = "") -> str:
-        """Runs a command to its end; raises `NetworkError` where it fails."""
-        async with self._busy.setdefault(node, asyncio.Lock()):
+        """Run a command and return its output; raise `NetworkError` if it fails."""
+        async with self._locks.setdefault(node, asyncio.Lock()):
             try:
                 async with asyncio.timeout(network.ANSWER_S_MAX):
-                    code, out, said = await self._ask(node, argv, stdin)
+                    code, out, stderr = await self._execute(node, argv, stdin)
             except TimeoutError:
                 await self._end_shell(node)
                 raise NetworkError(
@@ -47,16 +45,16 @@ class ShellReach(CommandReach):
             except (OSError, asyncio.IncompleteReadError) as error:
                 await self._end_shell(node)
                 raise NetworkError(f"the shell on {node} has ended: {error}") from None
-            except (
-                BaseException
-            ):  # cancelled in the middle: the rest of the answer would be taken for the next one
+            except BaseException:
+                # After a cancellation, the rest of the output would be mistaken for the next command's.
                 self._kill(node)
                 raise
         if code:
-            raise NetworkError(f"{' '.join(argv)} on {node} failed: {said}")
+            raise NetworkError(f"{' '.join(argv)} on {node} failed: {stderr}")
         return out
 
-    async def _ask(self, node: str, argv: Sequence[str], stdin: str) -> tuple[int, str, str]:
+    async def _execute(self, node: str, argv: Sequence[str], stdin: str) -> tuple[int, str, str]:
+        """Send a command to the node's shell, and return its exit code, output and error output."""
         shell = self._shells.get(node)
         if shell is None or shell.returncode is not None:
             shell = self._shells[node] = await self._start(node, ["sh"], limit=LINE_BYTES_MAX)
@@ -64,29 +62,34 @@ class ShellReach(CommandReach):
         assert shell.stdout, "a pipe was asked for"
         assert shell.stderr, "a pipe was asked for"
         is_script = list(argv) == ["sh"]
-        command = f"(\n{stdin}\n) </dev/null" if is_script else f"{shlex.join(argv)} {self._here(stdin)}"
-        tell = f"code=$?; printf '\\n%s %s\\n' {self._end} $code; printf '\\n%s\\n' {self._end} >&2\n"
-        shell.stdin.write(f"{command}\n{tell}".encode())
+        command = (
+            f"(\n{stdin}\n) </dev/null" if is_script else f"{shlex.join(argv)} {self._stdin_redirect(stdin)}"
+        )
+        trailer = (
+            f"code=$?; printf '\\n%s %s\\n' {self._marker} $code; printf '\\n%s\\n' {self._marker} >&2\n"
+        )
+        shell.stdin.write(f"{command}\n{trailer}".encode())
         await shell.stdin.drain()
-        mark = f"\n{self._end}".encode()
+        mark = f"\n{self._marker}".encode()
         out = await shell.stdout.readuntil(mark)
         code = int(await shell.stdout.readline())
         error = await shell.stderr.readuntil(mark)
         await shell.stderr.readline()
         return code, out.removesuffix(mark).decode(), error.removesuffix(mark).decode().strip()
 
-    def _here(self, stdin: str) -> str:
+    def _stdin_redirect(self, stdin: str) -> str:
+        """Return the redirection that feeds `stdin` to a command, as a here-document."""
         if not stdin:
             return "</dev/null"
-        return f"<<'{self._end}'\n{stdin}{'' if stdin.endswith(chr(10)) else chr(10)}{self._end}"
+        return f"<<'{self._marker}'\n{stdin}{'' if stdin.endswith(chr(10)) else chr(10)}{self._marker}"
 
     async def leave(self, node: str) -> None:
-        """Leaves the namespace of a node; the next command goes to the one that it has then."""
-        async with self._busy.setdefault(node, asyncio.Lock()):
+        """End a node's shell. The next command starts a new one, in the node's current namespace."""
+        async with self._locks.setdefault(node, asyncio.Lock()):
             await self._end_shell(node)
 
     async def leave_all(self) -> None:
-        """Leaves all nodes."""
+        """End the shells of all nodes."""
         for node in list(self._shells):
             await self.leave(node)
 

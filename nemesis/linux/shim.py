@@ -1,10 +1,8 @@
-"""Small libraries in front of the C library (LD_PRELOAD), compiled where they are needed.
+"""Compiles and configures the `LD_PRELOAD` shims, which intercept a program's calls to the C library.
 
-Rules of this module
-    1. A library is compiled once for a machine, into a directory that may be mounted or copied to where the
-       process runs.
-    2. What a library does is desired state in a small file, which the process maps: written in place, it
-       counts from the next call on. A file of zeros is a healthy machine.
+A shim is compiled once for a machine, into a directory that can be mounted or copied to where the process runs. It maps
+a small control file that holds the desired faults. A write in place takes effect at the next intercepted call, and a
+file of zeros means no faults.
 """
 
 from __future__ import annotations
@@ -19,15 +17,15 @@ from pathlib import Path
 
 SOURCES = Path(__file__).parent
 CAN_TRACE = (sys.platform, platform.machine()) == ("linux", "x86_64")  # with the sources in tracer/
-BUILD_S_MAX = 600.0  # it takes less than one, but for a machine that has no time
+BUILD_S_MAX = 600.0  # a build takes under a second, unless the machine is overloaded
 
 
 class ShimError(RuntimeError):
-    """A library cannot be built here; the message says what helps."""
+    """A shim cannot be built on this machine. The message has the cause or a remedy."""
 
 
 def build(name: str, directory: Path) -> Path:
-    """Compiles `NAME.c` of this package into a directory, unless it is there and newer than its source."""
+    """Compile `NAME.c` of this package into a directory, unless the library is up to date; return its path."""
     sources, library = [SOURCES / f"{name}.c"], directory / f"libsb{name}.so"
     if name == "clock" and CAN_TRACE:
         sources += [SOURCES / "tracer" / "clock_skew.c", SOURCES / "tracer" / "tracee.c"]
@@ -43,7 +41,7 @@ def compile_c(purpose: str, sources: Sequence[Path], output: Path, *flags: str) 
     if compiler is None:
         raise ShimError(f"{purpose} needs a C compiler; on Debian: apt-get install gcc libc6-dev")
     output.parent.mkdir(parents=True, exist_ok=True)
-    # Written aside and renamed: a process that has the old one mapped keeps it whole.
+    # Write to a temporary name and rename, so that a process that has mapped the old library keeps it intact.
     partial = output.with_name(f".{output.name}.{os.getpid()}")
     argv = [compiler, "-O2", "-Wall", "-Wextra", "-o", str(partial), *map(str, sources), *flags]
     try:
@@ -56,12 +54,12 @@ def compile_c(purpose: str, sources: Sequence[Path], output: Path, *flags: str) 
 
 
 def preload(libraries: Iterable[Path]) -> dict[str, str]:
-    """The environment that puts libraries in front."""
+    """Return the environment variable that preloads these libraries."""
     return {"LD_PRELOAD": ":".join(map(str, libraries))}
 
 
 def write_in_place(file: Path, data: bytes, place: int = 0) -> None:
-    """Writes a small file over itself: processes that map it must keep seeing the same one."""
+    """Overwrite bytes at the offset `place` without replacing the file, so that processes that map it see them."""
     descriptor = os.open(file, os.O_WRONLY | os.O_CREAT, 0o644)
     try:
         os.pwrite(descriptor, data, place)

@@ -1,26 +1,22 @@
-"""A ruleset as input for `tc`, for the node that sends.
+"""Translates a `Ruleset` into `tc` commands for the sending node. `nemesis.linux.network` runs them.
 
-Rules of this module
-    1. Pure: text out of values. Who runs it, and where, is the business of `nemesis.linux.network`.
-    2. Only traffic to the addresses of peers is touched. All else, clients and whoever controls the node,
-       takes the direct path of the root queue and is never shaped.
-    3. The state of a device is written whole. The tree of classes is the same for every ruleset of a
-       cluster; only the leaves and rates differ, and they are replaced in place. So a change of one link does
-       not open another one, not even for a moment, and writing a state twice is the same as once.
+The root qdisc is an htb without a default class. Each peer has a class (`5b:10` and up, in the order of the peers) and
+a u32 filter on its address; together these are the "skeleton". The leaf qdisc below the class implements the fault:
+
+    healthy              pfifo
+    blocked              blackhole, which drops packets without an error for the sender
+    anything else        netem, if the kernel has it
+
+A bandwidth limit is the rate of the class, so it needs no netem. The uniform jitter of a `LinkRule` is an extra delay
+in [0, jitter], whereas netem takes a mean and a deviation to both sides; so both are half of the jitter.
+
+Invariants
+    1. Only traffic to the addresses of peers is shaped. Clients and control connections take the root's direct path.
+    2. A device's state is written as a whole, and idempotently. The skeleton is the same for every ruleset, and leaves
+       and rates are replaced in place. So changing one link never opens another, not even for a moment.
+    3. Only our own root qdisc, which has the handle `5b:`, is ever removed.
     4. netem keeps the settings that a change leaves out, such as corruption or a jitter distribution. So the handle of
        a netem leaf encodes which settings it has: a rule with other settings gets a new leaf, in one step.
-    5. Only our own root queue is ever removed: it carries the handle `5b:`.
-
-Theory of operation
-    The root is an htb queue without a default class. Each peer has a class, `5b:10` and up in the order of
-    the peers, a u32 filter on its address, and below the class a leaf that says what is wrong:
-
-        healthy              pfifo
-        blocked              blackhole: drops, and the sender is not told
-        anything else        netem, where the kernel has it
-
-    A limited rate is the rate of the class, so it needs no netem. The jitter of a `LinkRule` is a uniform
-    extra in [0, jitter]; netem takes a mean and a deviation to both sides, hence the halves.
 
 >>> rules = Ruleset({("n1", "n2"): LinkRule(blocked=True), ("n1", "n3"): LinkRule(delay_ms=50)})
 >>> print(leaves(rules, "n1", {"n2": "10.0.0.2", "n3": "10.0.0.3"}, "eth0"), end="")
@@ -42,14 +38,14 @@ from splitbrain.nemesis.jitter import netem_loss, plain
 from splitbrain.nemesis.target import Distribution, LinkRule, Ruleset
 
 HANDLE = "5b:"
-SICK_LEAVES = ("blackhole", "netem")
-SHAPES_THAT_BITE = ("delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt")
+FAULT_LEAVES = ("blackhole", "netem")  # the qdiscs that implement faults
+NETEM_FIELDS = ("delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt")
 FIRST_CLASS, CLASSES_MAX = 0x10, 0x100
 FIRST_NETEM = 0x1000
 RATE_UNLIMITED = "10gbit"
 RATE_UNLIMITED_KBIT = 10_000_000
-RATE_BIT_MIN = 8  # htb counts bytes; a rate below one is refused
-# netem drops what it cannot hold; at 300 ms and 300 MB/s of full frames this many are under way.
+RATE_BIT_MIN = 8  # htb counts bytes, and rejects a rate below one byte per second
+# netem drops what it cannot hold. About this many full frames are in flight at 300 ms and 300 MB/s.
 NETEM_LIMIT_PACKETS = 100_000
 
 NEIGHBOR_DISCOVERY = (135, 136)  # ICMPv6 types; like ARP they pass, or a one-way fault would cut both ways
@@ -60,11 +56,11 @@ Peers = Mapping[str, str | Sequence[str | int]]
 
 def needs_netem(rule: LinkRule) -> bool:
     """Whether the rule asks for more than blocking and a rate."""
-    return not rule.blocked and any(getattr(rule, name) for name in SHAPES_THAT_BITE)
+    return not rule.blocked and any(getattr(rule, name) for name in NETEM_FIELDS)
 
 
 def skeleton(node: str, peers: Peers, device: str) -> str:
-    """The batch that sets up root, classes and filters on a device without our root queue; all is healthy."""
+    """Return the batch that sets up the root, classes and filters on a device that lacks them, with healthy links."""
     lines = [f"qdisc add dev {device} root handle {HANDLE} htb default 0"]
     if any(":" in str(target) for _, _, targets in _classes(node, peers) for target in targets):
         lines += [
@@ -83,7 +79,7 @@ def skeleton(node: str, peers: Peers, device: str) -> str:
 
 
 def leaves(rules: Ruleset, node: str, peers: Peers, device: str) -> str:
-    """The batch that brings a device with the skeleton to exactly these rules."""
+    """Return the batch that applies these rules to a device that has the skeleton."""
     lines: list[str] = []
     for classid, peer, _ in _classes(node, peers):
         rule = rules.links.get((node, peer), LinkRule())
@@ -95,7 +91,7 @@ def leaves(rules: Ruleset, node: str, peers: Peers, device: str) -> str:
 
 
 def script(rules: Ruleset, node: str, peers: Peers, device: str) -> str:
-    """A shell script that brings a device in any state to exactly these rules, or fails with what tc said."""
+    """Return a shell script that applies these rules to a device in any state, or fails with tc's error."""
     return (
         "set -e\n"
         f"tc qdisc show dev {device} root | grep -q 'qdisc htb {HANDLE} root' || tc -batch - <<'END'\n"
@@ -105,7 +101,7 @@ def script(rules: Ruleset, node: str, peers: Peers, device: str) -> str:
 
 
 def change_script(rules: Ruleset, node: str, peers: Peers, device: str) -> str:
-    """The same for a device that has the skeleton, which costs a third; if it has lost it, it gets it again."""
+    """Like `script`, but three times faster if the device already has the skeleton."""
     return (
         f"tc -batch - 2>/dev/null <<'END' && exit\n{leaves(rules, node, peers, device)}END\n"
         f"{script(rules, node, peers, device)}"
@@ -113,7 +109,7 @@ def change_script(rules: Ruleset, node: str, peers: Peers, device: str) -> str:
 
 
 def is_sick(rules: Ruleset, node: str) -> bool:
-    """Whether something is wrong with what this node sends."""
+    """Whether any outgoing link of the node has a fault that tc implements."""
     return any(
         src == node and (rule.blocked or needs_netem(rule) or rule.rate_kbit > 0)
         for (src, _), rule in rules.links.items()
@@ -121,7 +117,7 @@ def is_sick(rules: Ruleset, node: str) -> bool:
 
 
 def rated(rules: Ruleset, node: str) -> frozenset[str]:
-    """The peers to whom nothing but a rate is wrong: their leaves are those of healthy ones, and go on counting."""
+    """Return the peers whose only fault is a bandwidth limit. They keep their healthy leaves, and their counters."""
     return frozenset(
         dst
         for (src, dst), rule in rules.links.items()
@@ -130,7 +126,7 @@ def rated(rules: Ruleset, node: str) -> frozenset[str]:
 
 
 def heal_script(device: str) -> str:
-    """A shell script that removes our root queue where it is, and does nothing where it is not."""
+    """Return a shell script that removes our root qdisc, if it exists."""
     return (
         f"if tc qdisc show dev {device} root | grep -q 'qdisc htb {HANDLE} root'; then\n"
         f"  tc qdisc del dev {device} root\n"
@@ -139,14 +135,14 @@ def heal_script(device: str) -> str:
 
 
 class Leaf(NamedTuple):
-    """How many packets a leaf has met since it is; another handle is another leaf, which began at nothing."""
+    """The number of packets that a leaf qdisc has seen. A new handle means a new leaf, which counts from zero."""
 
     handle: str
     packets: int
 
 
 def met(said: str, node: str, peers: Peers, rated_peers: frozenset[str]) -> dict[str, Leaf]:
-    """What each leaf that is sick, or has a rate, has met of what goes to a peer, from `tc -s -j qdisc show`.
+    """Parse the output of `tc -s -j qdisc show` into the counters of the faulty or rate-limited leaves, by peer.
 
     >>> said = '[{"kind": "blackhole", "handle": "8:", "parent": "5b:10", "packets": 0, "drops": 7}]'
     >>> met(said, "a", {"a": "", "b": ""}, frozenset())
@@ -154,15 +150,15 @@ def met(said: str, node: str, peers: Peers, rated_peers: frozenset[str]) -> dict
     """
     peer_of = {classid: peer for classid, peer, _ in _classes(node, peers)}
     counts: dict[str, Leaf] = {}
-    for qdisc in msgspec.json.decode(said, type=list[_Counted]):
+    for qdisc in msgspec.json.decode(said, type=list[_QdiscStats]):
         peer = peer_of.get(qdisc.parent)
-        if peer is not None and (qdisc.kind in SICK_LEAVES or peer in rated_peers):
+        if peer is not None and (qdisc.kind in FAULT_LEAVES or peer in rated_peers):
             counts[peer] = Leaf(qdisc.handle, qdisc.packets + qdisc.drops)
     return counts
 
 
-class _Counted(msgspec.Struct):
-    """What `tc -s -j` says of one qdisc, as far as it matters here."""
+class _QdiscStats(msgspec.Struct):
+    """The relevant fields of one qdisc in the output of `tc -s -j`."""
 
     kind: str
     handle: str = ""
@@ -172,7 +168,7 @@ class _Counted(msgspec.Struct):
 
 
 def _classes(node: str, peers: Peers) -> Iterator[tuple[str, str, Sequence[str | int]]]:
-    """Class, name and addresses of every peer but the node itself. tc reads class numbers as hexadecimal."""
+    """Yield the class id, name and addresses of each peer but the node itself. tc's class numbers are hexadecimal."""
     others = [(peer, address) for peer, address in peers.items() if peer != node]
     for number, (peer, address) in enumerate(others, FIRST_CLASS):
         yield f"{HANDLE}{number:x}", peer, [address] if isinstance(address, str) else address
@@ -198,7 +194,7 @@ def _class_options(rule: LinkRule) -> str:
 
 
 def _handle(rule: LinkRule, classid: str) -> str:
-    """Return the handle option of a netem leaf; see rule 4. The kernel numbers the other leaves from 0x8001."""
+    """Return the handle option of a netem leaf; see invariant 4. The kernel numbers the other leaves from 0x8001."""
     if not needs_netem(rule):
         return ""
     settings = get_args(Distribution).index(rule.distribution if rule.jitter_ms else "uniform")

@@ -1,10 +1,8 @@
-"""Signals to a program and everything that it has started: a database is often more than one process.
+"""Sends signals to a process and all its descendants, since a database is often more than one process.
 
-Rules of this module
-    1. Who is stopped cannot start anybody: to stop or end all, parents are stopped first, until nobody new is found.
-    2. Whoever left the tree (a process whose parent has ended) is found only where the first process takes such in; the
-       one of `nemesis.linux.programs` does.
-    3. The tracer of `tracer/clock_skew.c` is no member: it must run to pause the others, and it ends with them.
+1. A stopped process cannot fork. So the tree is first stopped, parents first, until a scan finds no new process.
+2. An orphan is found only if the root process is a subreaper, as the one from `nemesis.linux.programs` is.
+3. The tracer of `tracer/clock_skew.c` is excluded: it must run for the others to pause, and it ends with them.
 """
 
 from __future__ import annotations
@@ -16,7 +14,7 @@ from pathlib import Path
 
 ROUNDS_MAX = 50
 TRACER = "splitbrain-skew"
-#: For a shell, where the processes are elsewhere: `tree PID` prints the numbers of all.
+#: The same as shell functions, for other machines: `tree PID` prints the pids, and `signal NUMBER PID` signals them.
 SHELL = (
     f"tree() {{ grep -qsx {TRACER} /proc/$1/comm && return; echo $1; "
     "for child in $(cat /proc/$1/task/*/children 2>/dev/null); do tree $child; done; }; "
@@ -25,13 +23,13 @@ SHELL = (
 
 
 def members(pid: int) -> list[int]:
-    """The process and all below it, parents first."""
-    found = [pid]
-    for one in found:  # which grows meanwhile
-        for thread in _threads(one):
+    """Return a process and all its descendants, parents first."""
+    pids = [pid]
+    for member in pids:  # breadth-first: the list grows during the loop
+        for thread in _threads(member):
             with contextlib.suppress(OSError):
-                found += map(int, (thread / "children").read_text(encoding="ascii").split())
-    return [one for one in found if not _is_tracer(one)]
+                pids += map(int, (thread / "children").read_text(encoding="ascii").split())
+    return [member for member in pids if not _is_tracer(member)]
 
 
 def _is_tracer(pid: int) -> bool:
@@ -42,7 +40,7 @@ def _is_tracer(pid: int) -> bool:
 
 
 def _threads(pid: int) -> list[Path]:
-    """None where the process is gone, be it at this moment."""
+    """Return the `/proc` directories of a process's threads; none if it has exited."""
     try:
         return list(Path(f"/proc/{pid}/task").iterdir())
     except OSError:
@@ -50,19 +48,19 @@ def _threads(pid: int) -> list[Path]:
 
 
 def send(pid: int, number: signal.Signals) -> None:
-    """A signal to all of them; nothing where they are gone."""
+    """Send a signal to a process and its descendants, ignoring any that have exited."""
     if number != signal.SIGCONT:
         stopped: set[int] = set()
         for _ in range(ROUNDS_MAX):
-            new = [one for one in members(pid) if one not in stopped]
+            new = [member for member in members(pid) if member not in stopped]
             if not new:
                 break
-            for one in new:
-                _send(one, signal.SIGSTOP)
+            for member in new:
+                _send(member, signal.SIGSTOP)
             stopped.update(new)
     if number != signal.SIGSTOP:
-        for one in reversed(members(pid)):
-            _send(one, number)
+        for member in reversed(members(pid)):
+            _send(member, number)
 
 
 def _send(pid: int, number: signal.Signals) -> None:

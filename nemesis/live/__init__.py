@@ -1,1 +1,1 @@
-"""Faults in a run: caused, proved, healed."""
+"""The nemesis at run time: it injects faults, confirms their effect, and heals them."""

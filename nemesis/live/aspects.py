@@ -1,9 +1,8 @@
-"""What else of a node is desired state, besides its process: disk, clocks, pace and crash point.
+"""The per-node settings that faults control besides the process itself: disk, clocks, speed and crash point.
 
-Rules of this module
-    1. An aspect says what is wanted of a node while some impacts are in force, what is healthy, and how to ask a
-       target for it. A target that cannot do it is only told of it when something else than healthy is wanted.
-    2. What several faults want of one node adds up; of crash points the oldest fault's is taken.
+Each such "aspect" is desired state, computed from the impacts of the active faults. The rules of several faults on one
+node are combined; of several crash points, the oldest fault's wins. A target that lacks an aspect causes an error only
+if a fault needs it.
 """
 
 from __future__ import annotations
@@ -33,15 +32,15 @@ from splitbrain.nemesis.target import (
 
 @dataclass(frozen=True, slots=True)
 class Aspect:
-    """One such thing.
+    """One per-node setting: how to compute its desired value, and how to apply that to a target.
 
     Attributes:
-        verb: of the target.
-        healthy: what it is when nothing is wrong.
-        wanted: of a node, under impacts.
-        protocol: what a target that can do it satisfies.
-        ask: asks such a target.
-        refusal: what to say of one that does not.
+        verb: the name of the target's method that sets it.
+        healthy: its value without faults.
+        wanted: computes the desired value for a node from the active impacts.
+        protocol: the protocol of the targets that support it.
+        ask: sets the value on such a target.
+        refusal: the error message for other targets.
     """
 
     verb: str
@@ -52,7 +51,7 @@ class Aspect:
     refusal: str
 
     async def make(self, target: Target, node: str, value: Any) -> None:
-        """Ask the target to make it so."""
+        """Set the value on the target; raise `FaultError` if it is unsupported and the value is not the healthy one."""
         if isinstance(target, self.protocol):
             await self.ask(target, node, value)
         elif value != self.healthy:
@@ -60,45 +59,45 @@ class Aspect:
 
 
 def disk(node: str, impacts: Sequence[Impact]) -> DiskRule:
-    """What the disk of a node should be like."""
+    """Return the combined disk rule of a node."""
     rules = [impact.disks[node] for impact in impacts if node in impact.disks]
     return functools.reduce(combine_disks, rules, HEALTHY_DISK)
 
 
 def clock(node: str, impacts: Sequence[Impact]) -> ClockRule:
-    """What the clocks of a node should be like."""
+    """Return the combined clock rule of a node."""
     rules = [impact.clocks[node] for impact in impacts if node in impact.clocks]
     return functools.reduce(combine_clocks, rules, RIGHT_CLOCK)
 
 
 def slowness(node: str, impacts: Sequence[Impact]) -> float:
-    """How many times as long the process of a node should take."""
+    """Return the combined slowdown factor of a node."""
     return math.prod(impact.slowed.get(node, 1.0) for impact in impacts)
 
 
 def crash_point(node: str, impacts: Sequence[Impact]) -> CrashPoint | None:
-    """Where the process of a node should die."""
+    """Return the crash point of the oldest fault that sets one on the node."""
     return next((impact.crash_points[node] for impact in impacts if node in impact.crash_points), None)
 
 
 DISK = Aspect(
-    "set_disk", HEALTHY_DISK, disk, DiskTarget, lambda target, *what: target.set_disk(*what),
+    "set_disk", HEALTHY_DISK, disk, DiskTarget, lambda target, *args: target.set_disk(*args),
     "this cluster does not support disk faults; remove the fault",
 )  # fmt: skip
 CRASH = Aspect(
-    "set_crash_point", None, crash_point, CrashTarget, lambda target, *what: target.set_crash_point(*what),
+    "set_crash_point", None, crash_point, CrashTarget, lambda target, *args: target.set_crash_point(*args),
     "this cluster does not support crash points; remove the fault 'crash'",
 )  # fmt: skip
 CLOCK = Aspect(
-    "set_clock", RIGHT_CLOCK, clock, ClockTarget, lambda target, *what: target.set_clock(*what),
+    "set_clock", RIGHT_CLOCK, clock, ClockTarget, lambda target, *args: target.set_clock(*args),
     "this cluster cannot shift clocks; remove the fault",
 )  # fmt: skip
 PACE = Aspect(
-    "set_slowness", 1.0, slowness, SlowTarget, lambda target, *what: target.set_slowness(*what),
+    "set_slowness", 1.0, slowness, SlowTarget, lambda target, *args: target.set_slowness(*args),
     "this cluster cannot slow processes down; remove the fault 'slow'",
 )  # fmt: skip
 
-# A node that is started must not find the disk it died of, nor the point at which it did.
+# These are set before processes start, so that a node does not meet the disk fault or crash point that killed it.
 BEFORE_PROCESSES = (DISK, CRASH)
 WITH_PROCESSES = (CLOCK, PACE)
 ALL = (*BEFORE_PROCESSES, *WITH_PROCESSES)

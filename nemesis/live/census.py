@@ -1,7 +1,8 @@
 """Counts the visits of sites in one run, so that each site gets an equal share of the faults.
 
-A server appends to its log a thousand times for each snapshot that it renames. A fault at a random call would never
-meet the rename. So the chance of a visit is in inverse proportion to how often its site has been visited.
+A site is a call in the program before which a fault can be injected (`nemesis.sites`). A server appends to its log a
+thousand times for each snapshot that it renames, so a fault at a random call would never hit the rename. Therefore the
+probability that a visit triggers a fault is inversely proportional to how often its site has been visited.
 """
 
 from __future__ import annotations
@@ -13,21 +14,21 @@ from collections.abc import Sequence
 from splitbrain.nemesis.plan.trigger import Trigger
 from splitbrain.nemesis.sites import SITES_MAX, Visit
 
-CHANCE_MAX = 0.5  # or the first of several rare sites would hide the others
+CHANCE_MAX = 0.5  # with a higher probability, the first of several rare sites would hide the others
 NEW_RECOVERY_SITE_CHANCE = 0.15
-#: A node serves for a while before a poll finds it ready. A site with so many ordinary visits is no part of recovery.
+#: A node serves for a while before a poll finds it ready. A site with this many ordinary visits is not recovery code.
 ORDINARY_VISITS = 10
 #: A crash anywhere in the writing of a temporary file leaves nearly the same state as one before its rename.
 TEMPORARY = re.compile(r"(create|truncate|write)\([^)]*(te?mp|\.new)(?![a-z])")
 TEMPORARY_WEIGHT = 0.2
-#: A call is rare if there are so many calls with the same effect for each one of it.
+#: A call is rare if it makes up at most one in this many calls with the same effect.
 RARE_RATIO = 30
 RECENT_MS = 1000
-LEAD_MS_MAX = 200
+LEAD_MS_MAX = 200  # the most by which the time from `address_of` precedes its visit
 
 
 class Census:
-    """The visits so far."""
+    """The visit counts of one run. A site is keyed by its name and the digest of its call stack."""
 
     def __init__(self) -> None:
         self._visits: Counter[tuple[str, int]] = Counter()

@@ -1,10 +1,9 @@
 """Injects, probes and undoes user-defined faults.
 
-Rules of this module
-    1. An injection that raises may still have taken effect. It proves nothing, and is undone like any other.
-    2. An undo that raises is tried again in the background: it may need a quorum that another fault has taken away.
-       Until it succeeds, that fault is not injected again.
-    3. A node that the fault stops stays down until the undo has succeeded, and is wiped only then.
+1. An injection that raises may still have taken effect. It proves nothing, and is undone like any other.
+2. An undo that raises is retried in the background, since it may need a quorum that another fault has taken away.
+   Until it succeeds, that fault is not injected again.
+3. A node that the fault stops stays down until the undo has succeeded, and is wiped only then.
 """
 
 from __future__ import annotations
@@ -49,7 +48,7 @@ class CustomDriver:
         self._hold, self._release = hold, release
         self._active: dict[_Call, dict[str, Any]] = {}  # with their arguments
         self._retries: dict[_Call, asyncio.Task[None]] = {}
-        self._errors: dict[_Call, str] = {}  # of the last undo
+        self._errors: dict[_Call, str] = {}  # the error of the last failed undo
 
     async def inject(self, event: str, impact: Impact) -> dict[str, dict[str, str]]:
         """Call the fault for each node; return a line for each under `done`, `refused` or `refuted`."""
@@ -78,7 +77,7 @@ class CustomDriver:
         return result
 
     async def _probe(self, call: _Call) -> tuple[str, str]:
-        """Probe until the fault is confirmed; else the last try decides. It may have to outlast an election."""
+        """Probe until the fault is confirmed, which may take an election; otherwise the last attempt decides."""
         result = "refused", f"the probe of {call.name} did not return"
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(PROBING_S_MAX):
@@ -93,7 +92,7 @@ class CustomDriver:
         return result
 
     async def heal(self, event: str | None = None) -> None:
-        """Try once to undo the faults of an event, or all; what fails goes on in the background."""
+        """Try once to undo the faults of an event, or all faults; retry failures in the background."""
         calls = [call for call in self._active if event in (None, call.event) and call not in self._retries]
         for call, is_undone in zip(calls, await asyncio.gather(*map(self._undo, calls)), strict=True):
             if not is_undone:
@@ -130,8 +129,8 @@ class CustomDriver:
             for task in self._retries.values():
                 task.cancel()
             self._retries.clear()
-            left, self._active = list(self._active), {}
-        for call in left:
+            remaining, self._active = list(self._active), {}
+        for call in remaining:
             if self._target.custom_traits(call.name).stops:
                 await self._release(call.node, False)
         return [
@@ -139,5 +138,5 @@ class CustomDriver:
                 call.node,
                 f"{call.name} was not undone within {SETTLE_S_MAX:g} s: {self._errors.get(call, 'no answer')}",
             )
-            for call in left
+            for call in remaining
         ]

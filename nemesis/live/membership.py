@@ -1,17 +1,15 @@
-"""Changes of membership: bring the cluster's own view of who belongs to it to what is wanted, and wait for it.
+"""Drives a cluster's membership to the desired set of voters.
 
-Rules of this module
-    1. Desired state: who should belong. The driver asks for one step at a time, and for the next only when the view
-       has settled: no change is under way, and the leader says so.
-    2. A node that joins is a learner first, so that it catches up without holding up commits, then a voter.
-    3. A node that is to be made anew forgets its disk only after it is out, as the cluster itself sees it.
-    4. A hasty operator asks for another change in the same breath. What comes of that is not waited for: a system has
-       to refuse it, and the next step goes by its own view in any case.
-    5. A leader that cannot be reached, or refuses, is asked again: a partition is no reason to give up. What has
-       not settled `SETTLE_S_MAX` after everything else was healed is an error.
+One background task at a time polls the leader's view of the membership. It starts when the desired set changes, and
+ends when the view matches it.
 
-Theory of operation
-    One task at a time, started by the first wish that differs from what is known, ends when the view is as wanted.
+1. The driver requests one step at a time, and the next only when the leader reports that no change is in progress.
+2. A joining node is a learner first, so that it catches up without delaying commits, and then a voter.
+3. A node that is to be replaced is wiped only after the cluster's own view shows that it has left.
+4. A "hasty" fault requests a second change right after the first. The outcome is ignored: a correct system rejects it,
+   and the next step starts from the cluster's view in any case.
+5. If the leader is unreachable or rejects a step, the driver retries, since a partition may be active. It is an error
+   if the membership has not settled `SETTLE_S_MAX` after all other faults were healed.
 """
 
 from __future__ import annotations
@@ -28,11 +26,17 @@ SETTLE_S_MAX = 30.0
 
 
 class MembershipDriver:
-    """Brings one target to the wanted members.
+    """The driver of one target's membership.
+
+    Args:
+        target: the cluster.
+        nodes: all of its nodes.
+        make_anew: wipes a removed node and restarts it.
+        leader: returns the current leader.
 
     Attributes:
-        steps: what was asked for and what came of it, in order, for the record.
-        voters: who votes now; while a change is under way, those who do before and after it.
+        steps: a log of the accepted requests and the wipes, in order.
+        voters: the current voters; during a change, the nodes that vote both before and after it.
     """
 
     def __init__(
@@ -49,13 +53,13 @@ class MembershipDriver:
         self._make_anew = make_anew
         self._leader = leader
         self._wanted = self._nodes
-        self._is_hasty = self._goes_on = False
+        self._is_hasty = self._shrinks_further = False
         self._to_wipe: set[str] = set()
         self._task: asyncio.Task[None] | None = None
-        self._problem = ""
+        self._last_problem = ""  # the latest obstacle, for the message after a timeout
 
     def want(self, removed: Collection[str], wiped: Collection[str], *, is_hasty: bool = False) -> None:
-        """All nodes but these should belong; those that are wiped are to come back as new ones."""
+        """Make all nodes but `removed` the desired voters. The `wiped` ones will return as new nodes."""
         self._is_hasty = is_hasty
         wanted = tuple(node for node in self._nodes if node not in removed)
         newly_out = [node for node in self._wanted if node not in wanted]
@@ -67,20 +71,18 @@ class MembershipDriver:
             self._task = asyncio.ensure_future(self._drive())
 
     async def settle(self) -> str:
-        """Wait until everything is as wanted; says what is wrong if it is not in time."""
+        """Wait for the desired membership. Return an error message, which is empty on success."""
         if self._task is None:
             return ""
         await asyncio.wait([self._task], timeout=SETTLE_S_MAX)
-        # Whoever awaited a task that was given up would be cancelled as well.
+        # Forget the task: awaiting a cancelled one later would cancel the waiter too.
         task, self._task = self._task, None
         if not task.done():
             task.cancel()
             await asyncio.wait([task])
-            return (
-                f"the members did not become {' '.join(self._wanted)} in {SETTLE_S_MAX:g} s: {self._problem}"
-            )
+            return f"the members did not become {' '.join(self._wanted)} in {SETTLE_S_MAX:g} s: {self._last_problem}"
         error = None if task.cancelled() else task.exception()
-        return _words(error) if error is not None else ""
+        return _error_text(error) if error is not None else ""
 
     async def _drive(self) -> None:
         while True:
@@ -90,22 +92,23 @@ class MembershipDriver:
             await asyncio.sleep(POLL_S)
 
     async def _view(self) -> Members | None:
+        """Return the leader's view of the membership; None if there is none, or a change is in progress."""
         try:
             view = await self._target.members()
-        except Exception as error:  # noqa: BLE001 - asked again, until time is up
-            self._problem = _words(error)
+        except Exception as error:  # noqa: BLE001 - retried until the timeout
+            self._last_problem = _error_text(error)
             return None
         if view is None:
-            self._problem = "nobody leads"
+            self._last_problem = "nobody leads"
         elif not view.is_settled:
-            self._problem = "a membership change did not complete"
+            self._last_problem = "a membership change did not complete"
             view = None
         else:
             self.voters = frozenset(view.voters)
         return view
 
     async def _step(self, view: Members) -> bool:
-        """Does the next thing, if any; whether all is as wanted."""
+        """Take the next step, if any. Return whether the membership is already as desired."""
         wanted = self._wanted
         for node in self._nodes:
             if node in self._to_wipe and node not in (*view.voters, *view.learners):
@@ -119,43 +122,45 @@ class MembershipDriver:
         elif set(view.voters) != set(wanted) or view.learners:
             await self._change(wanted, ())
         else:
-            # A wish that is gone again before it was done leaves nothing to wipe.
+            # A removal that was withdrawn before it happened leaves nothing to wipe.
             self._to_wipe.clear()
             return True
         return False
 
     async def _change(self, voters: Sequence[str], learners: Sequence[str]) -> None:
-        asked = f"voters {' '.join(sorted(voters))}" + (
+        request = f"voters {' '.join(sorted(voters))}" + (
             f", learners {' '.join(learners)}" if learners else ""
         )
         self.voters &= frozenset(voters)
         try:
             await self._target.change_members(voters, learners)
-        except Exception as error:  # noqa: BLE001 - asked again, until time is up
-            self._problem = _words(error)
+        except Exception as error:  # noqa: BLE001 - retried until the timeout
+            self._last_problem = _error_text(error)
             return
-        self.steps.append(asked)
+        self.steps.append(request)
         if self._is_hasty:
             await self._change_again(voters)
 
     async def _change_again(self, voters: Sequence[str]) -> None:
-        """By turns one more node is to leave, and the other half of the cluster is to take over.
+        """Request an overlapping change: alternately remove one more node, or hand over to the other nodes.
 
-        If both changes are open, a majority of those who are left need not meet one of the members before the first, or
-        of those in between.
+        If the system accepts both changes, a majority of the final voters need not overlap a majority of the original
+        or the intermediate ones.
         """
-        self._goes_on = not self._goes_on
+        self._shrinks_further = not self._shrinks_further
         with contextlib.suppress(Exception):  # rule 4
-            if self._goes_on:
+            if self._shrinks_further:
                 leader = await self._leader()
-                left = sorted(voters, key=lambda node: (node != leader, node))[: max(1, len(voters) - 1)]
+                next_voters = sorted(voters, key=lambda node: (node != leader, node))[
+                    : max(1, len(voters) - 1)
+                ]
             else:
                 others = [node for node in self._nodes if node not in voters]
-                left = [*others, *sorted(voters)[len(others) + 1 :]] or list(voters)
-            await self._target.change_members(left, ())
-            self.voters &= frozenset(left)
-            self.steps.append(f"voters {' '.join(sorted(left))}, at once")
+                next_voters = [*others, *sorted(voters)[len(others) + 1 :]] or list(voters)
+            await self._target.change_members(next_voters, ())
+            self.voters &= frozenset(next_voters)
+            self.steps.append(f"voters {' '.join(sorted(next_voters))}, at once")
 
 
-def _words(error: Any) -> str:
+def _error_text(error: Any) -> str:
     return str(error) or type(error).__name__

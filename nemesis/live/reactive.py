@@ -1,13 +1,13 @@
-"""Reactive faults: injected when the cluster does something, while they are armed.
+"""Reactive faults, which are armed for a period and injected when a matching cluster event occurs.
 
-Rules of this module
-    1. What the cluster does comes in as `ClusterEvent`s, in order. Every armed fault with that trigger is set off,
-       as long as it may be, each time as an event of its own, named after the planned one: `kill-in-snapshot-2.1`.
-    2. A fault that was set off holds for as long as its trigger says, but is healed when the planned one ends.
-       One that the next event ends is left out if that event comes within its delay.
-    3. In the simulator events come at the very moment in the order of the run, so the same seed sets off the same
-       faults at the same times. Real clusters tell of what happened a moment later.
-    4. A thread that triggers a fault at a site stays there until the fault is injected, or for a `hold` until it heals.
+1. Cluster events arrive in order. Each triggers every matching armed fault that has injections left. Each injection is
+   a `FaultEvent` of its own, named after the planned one: `kill-in-snapshot-2.1`.
+2. A triggered fault lasts for its trigger's `hold_ms`, but is healed when the planned event ends. With `until_next`, it
+   is skipped if the next event comes during its delay.
+3. The simulator delivers events instantly and deterministically, so a seed always triggers the same faults at the same
+   times. Real clusters report events slightly late.
+4. A thread that triggers a fault at a site (`nemesis.sites`) is held there until the fault is injected, or for a `hold`
+   fault until it heals.
 """
 
 from __future__ import annotations
@@ -30,7 +30,12 @@ from splitbrain.nemesis.target import ClusterEvent
 
 
 class SiteHit(NamedTuple):
-    """The visit that triggered a fault. `pinned` is an event that this visit would trigger without chance."""
+    """The visit of a site that triggered a fault.
+
+    Attributes:
+        pinned: an equivalent event without random choices, which this same visit would trigger.
+        release: the future that holds the thread; cancelling it lets the thread continue.
+    """
 
     visit: Visit
     pinned: FaultEvent
@@ -44,26 +49,28 @@ Leader = Callable[[], Awaitable[str | None]]
 
 @dataclass(slots=True)
 class _Armed:
+    """The state of one armed fault."""
+
     event: FaultEvent
     when: Trigger
     random: Random | None = None  # for a trigger with a rate
-    seen: int = 0
-    count: int = 0
-    next_came: asyncio.Future[None] | None = None  # for a fault that the next event ends
+    seen: int = 0  # matching events, including skipped ones
+    count: int = 0  # times triggered
+    next_event: asyncio.Future[None] | None = None  # with `until_next`, completed by the next matching event
     tasks: list[asyncio.Task[None]] = field(default_factory=list)
 
 
 class Reactor:
-    """Arms, sets off and disarms.
+    """The set of armed faults, which it triggers on cluster events and visits of sites.
 
     Args:
-        inject: puts a fault in force, set off by a node.
-        heal: takes it out of force.
-        leader: who leads.
-        now_ms: time of the run.
+        inject: injects a fault, given the node that triggered it.
+        heal: heals a fault.
+        leader: returns the current leader.
+        now_ms: returns the time since the start of the run.
 
     Attributes:
-        hits: by the id of the event that each has triggered.
+        hits: the visits that have triggered faults, by the id of the triggered event.
     """
 
     def __init__(self, inject: Inject, heal: Heal, leader: Leader, now_ms: Callable[[], float]) -> None:
@@ -73,7 +80,7 @@ class Reactor:
         self.hits: dict[str, SiteHit] = {}
 
     async def arm(self, event: FaultEvent) -> None:
-        """From now on the fault may be set off."""
+        """Let the fault be triggered from now on. An existing leader counts as a `leader` event."""
         assert event.when is not None, "only reactive faults are armed"
         armed = self._armed[event.id] = _Armed(event, event.when)
         if event.when.rate_hz:
@@ -81,10 +88,10 @@ class Reactor:
         if event.when.on == "leader":
             leader = await self._leader()
             if leader is not None:
-                self._set_off(armed, leader)
+                self._trigger(armed, leader)
 
     async def disarm(self, event: FaultEvent) -> int:
-        """The fault may no longer be set off, and is healed where it is in force; how often it was set off."""
+        """Stop triggering the fault, heal its active injections, and return how often it was triggered."""
         armed = self._armed.pop(event.id, None)
         if armed is None:
             return 0
@@ -94,15 +101,14 @@ class Reactor:
         return armed.count
 
     async def disarm_all(self) -> None:
-        """The same for all."""
         for armed in tuple(self._armed.values()):
             await self.disarm(armed.event)
 
     def on_event(self, happened: ClusterEvent) -> None:
-        """The cluster did something. Returns at once."""
+        """Trigger the faults that wait for this kind of event, without blocking."""
         for armed in tuple(self._armed.values()):
             if armed.when.on == happened.kind:
-                self._set_off(armed, happened.node)
+                self._trigger(armed, happened.node)
 
     def on_visit(self, visit: Visit) -> asyncio.Future[None] | None:
         """Trigger at most one fault; this is a `nemesis.sites.SiteListener`."""
@@ -118,7 +124,7 @@ class Reactor:
                 visit, armed.when, now_ms
             ):
                 continue
-            self._set_off(armed, visit.node)
+            self._trigger(armed, visit.node)
             if armed.seen > armed.when.skip:
                 pinned, release = self._pinned(armed, visit), asyncio.get_running_loop().create_future()
                 self.hits[pinned.id] = SiteHit(visit, pinned, release)
@@ -127,6 +133,7 @@ class Reactor:
         return None
 
     def _pinned(self, armed: _Armed, visit: Visit) -> FaultEvent:
+        """Return an event that exactly this visit would trigger, without random choices."""
         event, fault, when = armed.event, armed.event.fault, armed.when
         if not isinstance(fault, Partition) and fault.aim == "trigger" and len(fault.nodes) == 1:
             fault = msgspec.structs.replace(fault, aim="named", nodes=(visit.node,))
@@ -140,24 +147,28 @@ class Reactor:
             when=Trigger(on="site", site=visit.site, skip=skip, hold_ms=when.hold_ms, delay_ms=when.delay_ms),
         )
 
-    def _set_off(self, armed: _Armed, node: str) -> None:
+    def _trigger(self, armed: _Armed, node: str) -> None:
+        """Count a matching event on a node, and start an injection unless `skip` or `times` forbids it."""
         if not armed.event.may_hit(node):
             return
-        if armed.next_came is not None and not armed.next_came.done():
-            armed.next_came.set_result(None)
+        if armed.next_event is not None and not armed.next_event.done():
+            armed.next_event.set_result(None)
         armed.seen += 1
         if armed.seen > armed.when.skip and armed.count < armed.when.times:
             armed.count += 1
             loop = asyncio.get_running_loop()
-            armed.next_came = loop.create_future() if armed.when.until_next else None
-            armed.tasks.append(loop.create_task(self._hold(armed, armed.count, node, armed.next_came)))
+            armed.next_event = loop.create_future() if armed.when.until_next else None
+            armed.tasks.append(
+                loop.create_task(self._inject_and_heal(armed, armed.count, node, armed.next_event))
+            )
 
-    async def _hold(
-        self, armed: _Armed, number: int, node: str, next_came: asyncio.Future[None] | None
+    async def _inject_and_heal(
+        self, armed: _Armed, number: int, node: str, next_event: asyncio.Future[None] | None
     ) -> None:
+        """Wait for the trigger's delay, inject the fault, keep it active for its time, and heal it."""
         when = armed.when
         await asyncio.sleep(when.delay_ms / 1000)
-        if next_came is not None and next_came.done():
+        if next_event is not None and next_event.done():
             return
         start_ms = int(self._now_ms())
         event = msgspec.structs.replace(
@@ -167,15 +178,15 @@ class Reactor:
             stop_ms=max(0, start_ms) + max(1, int(when.hold_ms)),
             when=None,
         )
-        # From here on it is healed on every way out, also when it is disarmed in the middle of the injection.
+        # Heal on every path, also if the fault is disarmed in the middle of the injection.
         try:
             await self._inject(event, node)
             if event.id in self.hits and not isinstance(event.fault, Hold):
                 self.hits[event.id].release.cancel()
-            if next_came is None:
+            if next_event is None:
                 await asyncio.sleep(when.hold_ms / 1000)
             else:
-                await asyncio.wait([next_came], timeout=when.hold_ms / 1000)
+                await asyncio.wait([next_event], timeout=when.hold_ms / 1000)
         finally:
             await asyncio.shield(self._heal(event))
 

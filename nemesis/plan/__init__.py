@@ -1,1 +1,1 @@
-"""What can go wrong, as plain values, and when it does, drawn from a seed."""
+"""Faults as plain values, and the schedules of faults that are drawn from a seed before a run."""

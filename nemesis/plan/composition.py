@@ -1,12 +1,12 @@
-"""Kinds of fault put together: at the same time, by turns, or one after another.
+"""The parser of `--fault` expressions, which combine kinds of fault concurrently, in turns or in phases.
 
     kill                 one kind
     kill:worker          one kind, aimed at a role (`nemesis.plan.targeting`)
-    any(kill,partition)  each in its own rhythm, at the same time; what a list of kinds means
-    mix(kill,partition)  one at a time, by turns
+    any(kill,partition)  concurrently, each on its own schedule; a plain list of kinds means the same
+    mix(kill,partition)  one at a time, in turns
     phases(kill,any())   each in its own part of the run, of equal length; `any()` is a part without faults
 
-They nest, but for `mix`, whose parts are kinds.
+`any` and `phases` can be nested. The parts of `mix` must be kinds.
 
 >>> str(parse("phases(kill, any(partition, mix(pause, loss)))"))
 'phases(kill,any(partition,mix(pause,loss)))'
@@ -35,13 +35,13 @@ _REMEDY = "write a kind of fault, or combine kinds with any(...), mix(...) or ph
 
 @dataclass(frozen=True, slots=True)
 class Together:
-    """Some parts, and in which manner they go together."""
+    """A combination of parts by the operator `manner`."""
 
     manner: Manner
     parts: tuple[Composition, ...]
 
     def __str__(self) -> str:
-        """As it is typed."""
+        """Return the expression in the syntax that `parse` reads."""
         return f"{self.manner}({','.join(map(str, self.parts))})"
 
 
@@ -49,10 +49,10 @@ Composition: TypeAlias = str | Together
 
 
 def parse(text: str, kinds: Mapping[str, FaultKind] | None = None) -> Composition:
-    """What was typed, with every kind known: one of `kinds`, or else a built-in one.
+    """Parse an expression whose kinds are among `kinds`, or by default among the built-in ones.
 
     Raises:
-        FaultError: it cannot be read, or names what there is not.
+        FaultError: the syntax is wrong, or a kind is unknown.
     """
     return _parse(text, lambda name: kind(name, kinds).name)
 
@@ -62,17 +62,17 @@ def names_in(texts: Iterable[str]) -> tuple[str, ...]:
     return kinds_in(_parse(text, str) for text in texts)
 
 
-def _parse(text: str, known: Callable[[str], str]) -> Composition:
-    tokens = _tokens(text, known)
-    composition = _read(tokens, text, 0, known)
+def _parse(text: str, check_name: Callable[[str], str]) -> Composition:
+    tokens = _tokens(text, check_name)
+    composition = _parse_tokens(tokens, text, 0, check_name)
     if tokens:
         raise FaultError(f"fault {text!r} has unexpected trailing text {tokens[-1]!r}; {_REMEDY}")
     return composition
 
 
 def kinds_in(compositions: Iterable[Composition]) -> tuple[str, ...]:
-    """The names of all kinds, each once, in order."""
-    return tuple(dict.fromkeys(name for one in compositions for name in _names(one)))
+    """Return the names of all kinds in the compositions, in order and without duplicates."""
+    return tuple(dict.fromkeys(name for composition in compositions for name in _names(composition)))
 
 
 def _names(composition: Composition) -> Iterator[str]:
@@ -83,36 +83,37 @@ def _names(composition: Composition) -> Iterator[str]:
             yield from _names(part)
 
 
-def _tokens(text: str, known: Callable[[str], str]) -> list[str]:
-    """The words and signs, the first one last."""
-    found: list[str] = []
-    place = 0
-    while place < len(text):
-        match = _TOKEN.match(text, place)
+def _tokens(text: str, check_name: Callable[[str], str]) -> list[str]:
+    """Return the names and punctuation in reverse order, as a stack."""
+    tokens: list[str] = []
+    position = 0
+    while position < len(text):
+        match = _TOKEN.match(text, position)
         if match is None:
-            # A single unknown word gets the better answer that names what is near it.
-            known(text)
-            raise FaultError(f"fault {text!r} cannot be read from {text[place:]!r} on; {_REMEDY}")
-        found.append(match[1])
-        place = match.end()
-    return found[::-1]
+            # Prefer the error for an unknown kind, which suggests a similar name.
+            check_name(text)
+            raise FaultError(f"fault {text!r} cannot be read from {text[position:]!r} on; {_REMEDY}")
+        tokens.append(match[1])
+        position = match.end()
+    return tokens[::-1]
 
 
-def _read(tokens: list[str], text: str, depth: int, known: Callable[[str], str]) -> Composition:
+def _parse_tokens(tokens: list[str], text: str, depth: int, check_name: Callable[[str], str]) -> Composition:
+    """Parse one composition from the top of the token stack."""
     if depth > DEPTH_MAX:
         raise FaultError(f"fault {text!r} nests deeper than {DEPTH_MAX}; {_REMEDY}")
-    name = _take(tokens, text)
+    name = _pop_token(tokens, text)
     if not (tokens and tokens[-1] == "("):
-        return known(name)
+        return check_name(name)
     if name not in get_args(Manner):
         raise FaultError(f"fault {text!r}: {name!r} takes no parts; {_REMEDY}")
     tokens.pop()
     parts: list[Composition] = []
     while tokens and tokens[-1] != ")":
-        if parts and _take(tokens, text) != ",":
+        if parts and _pop_token(tokens, text) != ",":
             raise FaultError(f"fault {text!r} lacks a comma between two parts; {_REMEDY}")
-        parts.append(_read(tokens, text, depth + 1, known))
-    _take(tokens, text)
+        parts.append(_parse_tokens(tokens, text, depth + 1, check_name))
+    _pop_token(tokens, text)
     if name == "mix" and not (parts and all(isinstance(part, str) for part in parts)):
         raise FaultError(f"fault {text!r}: mix(...) takes kinds, at least one; write mix(kill,pause)")
     if name == "phases" and not parts:
@@ -120,7 +121,7 @@ def _read(tokens: list[str], text: str, depth: int, known: Callable[[str], str])
     return Together(cast("Manner", name), tuple(parts))
 
 
-def _take(tokens: list[str], text: str) -> str:
+def _pop_token(tokens: list[str], text: str) -> str:
     if not tokens:
         raise FaultError(
             f"fault {text!r} is incomplete: a name or a closing parenthesis is missing; {_REMEDY}"

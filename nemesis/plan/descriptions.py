@@ -13,12 +13,13 @@ from typing import Any, NamedTuple
 from splitbrain.nemesis.plan import faults
 from splitbrain.nemesis.plan.faults import Fault, Partition, name_of
 
-_WAYS: Mapping[str, tuple[str, str]] = {  # of all links of the nodes, and of those to other nodes only
+#: For each direction: the phrase for all links of the nodes, and for their links to other nodes only.
+_DIRECTIONS: Mapping[str, tuple[str, str]] = {
     "both": ("to and from {}", "between {} and the other nodes"),
     "in": ("to {}", "from the other nodes to {}"),
     "out": ("from {}", "from {} to the other nodes"),
 }
-_WAYS_WITH_PEERS = {"both": "between {0} and {1}", "in": "from {1} to {0}", "out": "from {0} to {1}"}
+_DIRECTIONS_WITH_PEERS = {"both": "between {0} and {1}", "in": "from {1} to {0}", "out": "from {0} to {1}"}
 
 _RESTART = "{nodes} {are} allowed to restart"
 
@@ -145,7 +146,7 @@ def describe(fault: Fault, details: Mapping[str, Any]) -> FaultText:
 
 
 def _site(site: Mapping[str, Any], hit: frozenset[str]) -> str:
-    """Say where the thread stood that triggered a fault.
+    """Describe where the thread that triggered a fault was held.
 
     >>> _site({"node": "n2", "call": "rename(a, b)", "functions": ["save"], "held_ms": 0}, frozenset(["n2"]))
     ' before rename(a, b), in save'
@@ -172,9 +173,9 @@ def _describe(fault: Fault, details: Mapping[str, Any]) -> FaultText:
             name = fault.name
         case faults.Degrading() if fault.peers:
             peers = ", ".join(peer for peer in fault.peers if peer not in hit)
-            messages = f"messages {_WAYS_WITH_PEERS[fault.direction].format(nodes, peers)}"
+            messages = f"messages {_DIRECTIONS_WITH_PEERS[fault.direction].format(nodes, peers)}"
         case faults.Degrading():
-            messages = f"messages {_WAYS[fault.direction][fault.is_between].format(nodes)}"
+            messages = f"messages {_DIRECTIONS[fault.direction][fault.is_between].format(nodes)}"
     leader = " (the leader)" if fault.aim == "leader" and len(hit) == 1 else ""
     injection, heal = (
         phrase.format(
@@ -287,7 +288,7 @@ def describe_events(counts: Mapping[str, int]) -> str:
 
 
 def describe_proof(proof: str, evidence: Sequence[str]) -> str:
-    """Say whether a fault was seen to take effect, with the first piece of evidence.
+    """Describe whether a fault was seen to take effect, with the first piece of evidence.
 
     >>> describe_proof("proved", ["n3 is down", "n1 is down"])
     'the fault was confirmed (for example, n3 is down)'

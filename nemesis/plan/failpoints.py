@@ -1,6 +1,7 @@
-"""Draws the faults of the kinds `failpoint` and its variants, which are injected at sites (`nemesis.sites`).
+"""Schedules for `failpoint` and its variants, whose faults are injected just before a call of the program.
 
-A run is a series of windows. In each, threads are held at random sites, and one site may end in a kill or a pause.
+Such a call is a site (`nemesis.sites`). A run is divided into windows, and the faults of a window are armed together.
+In each, threads are held at random sites, and a visit of a site may trigger a kill or a pause.
 """
 
 from __future__ import annotations
@@ -15,14 +16,14 @@ from splitbrain.nemesis.plan.trigger import Trigger
 
 Window = list[tuple[Fault, Trigger | None]]
 
-HOLDS_MS = (2.0, 150.0)
+HOLDS_MS = (2.0, 150.0)  # the range of times for which a thread is held
 HOLDS_HZ = 3.0
-DOWN_MS = (5.0, 100.0)
-ERROR_MS = 200.0
-KILLS_PER_WINDOW = 3.0  # a rate; a short window ends its search at the first visit that is chosen
-#: A window is long if failovers are slow. Most kills of one node cause none, so it has a kill for each such time.
+DOWN_MS = (5.0, 100.0)  # the range of times for which a killed node stays down
+ERROR_MS = 200.0  # how long a disk returns errors
+KILLS_PER_WINDOW = 3.0  # the rate at which visits are chosen; a short window uses only the first
+#: Slow failovers make windows long. Most kills of one node cause no failover, so a window has one kill per interval.
 KILL_INTERVAL_MS = 2500
-PAUSE_SHARE = 0.6  # of a window
+PAUSE_SHARE = 0.6  # the length of a pause, as a fraction of its window
 RECOVERY_CRASH_CHANCE = 0.5  # more would keep a server in its start-up
 ACTIONS = ("kill", "kill", "hold and kill", "hold and kill", "hold and kill")
 CLUSTER_ACTIONS = (*ACTIONS, "kill all", "pause", "failover", "failover", "failover")
@@ -31,7 +32,7 @@ FAILOVER_SITES, FAILOVER_HOLDS_MS = 5, (250.0, 400.0)
 
 
 def draw_holds(nodes: Sequence[str], _random: Random) -> Iterator[Fault]:
-    """Yield the one fault that every window has."""
+    """Yield `Hold` faults, of which every window has one."""
     while True:
         yield Hold(aim="trigger", nodes=(nodes[0],))
 

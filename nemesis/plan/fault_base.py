@@ -1,8 +1,7 @@
-"""What all faults share: frozen, tagged values that refuse what makes no sense.
+"""The base classes of faults, and helpers to validate their fields.
 
-Rules of this module
-    1. A fault checks itself when it is made, so that one that is read from a plan edited by hand is refused with a
-       sentence that names the thing, the value and the remedy.
+A fault validates itself on construction. So a mistake in a plan that was edited by hand is rejected with a message that
+names the field, its value and the remedy. In the helpers, `what` is the fault's name for that message.
 """
 
 from __future__ import annotations
@@ -22,21 +21,21 @@ CENTURY_MS = 36_525 * DAY_MS
 
 
 class FaultError(ValueError):
-    """A fault that makes no sense, or not on this cluster; the message names thing, value and remedy."""
+    """A fault is invalid, in itself or for this cluster. The message names the field, its value and the remedy."""
 
 
 class AnyFault(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """What all faults share: frozen, tagged, strict about fields nobody knows."""
+    """The base of all faults: an immutable, tagged struct that rejects unknown fields."""
 
 
 class Aimed(AnyFault, frozen=True, kw_only=True):
-    """A fault that hits nodes.
+    """A fault that hits a set of nodes.
 
     Attributes:
-        aim: how the nodes were drawn. `leader` puts the leader of the moment in the place of the first,
-            `trigger` the node that set the fault off, and `primaries` takes all nodes that think they lead.
-            `others` takes all nodes but the one that set the fault off.
-        nodes: the names of all that are hit.
+        aim: the target selector, which records how `nodes` was chosen. Four are resolved at injection: `leader`
+            replaces the first node with the current leader, and `trigger` with the node that triggered the fault;
+            `primaries` selects all nodes that claim to be leader, and `others` all but the triggering node.
+        nodes: the names of the nodes to hit.
     """
 
     aim: Aim
@@ -47,12 +46,12 @@ class Aimed(AnyFault, frozen=True, kw_only=True):
 
 
 def name_of(fault: Any) -> str:
-    """The name of a fault as it stands in its JSON."""
+    """Return the tag of a fault or fault class, as it appears in JSON."""
     return str(fault.__struct_config__.tag)
 
 
 def check_names(what: str, names: Iterable[str], cluster: Sequence[str]) -> None:
-    """Refuses names of nodes the cluster does not have."""
+    """Raise `FaultError` if a name is not a node of the cluster."""
     for name in names:
         if name not in cluster:
             raise FaultError(
@@ -62,7 +61,7 @@ def check_names(what: str, names: Iterable[str], cluster: Sequence[str]) -> None
 
 
 def require_nodes(what: str, nodes: Sequence[str]) -> None:
-    """Refuses no node at all, and the same one twice."""
+    """Raise `FaultError` if the list of nodes is empty or has a duplicate."""
     if not nodes:
         raise FaultError(f"{what} names no node; list at least one in 'nodes'")
     if len(frozenset(nodes)) != len(nodes):
@@ -70,7 +69,7 @@ def require_nodes(what: str, nodes: Sequence[str]) -> None:
 
 
 def require_not_negative(what: str, name: str, value: float) -> None:
-    """Refuses what is no length of time, or longer than any run."""
+    """Raise `FaultError` unless the value is a duration in milliseconds, from 0 to one day."""
     if not 0 <= value <= DAY_MS:
         raise FaultError(
             f"{what}: {name} is {value:g}; it must be a number of milliseconds, from 0 to {DAY_MS}, a day"
@@ -78,19 +77,19 @@ def require_not_negative(what: str, name: str, value: float) -> None:
 
 
 def require_above_zero(what: str, name: str, value: float) -> None:
-    """Refuses zero, what is below it, and what is no number."""
+    """Raise `FaultError` unless the value is positive and finite."""
     if not 0 < value < float("inf"):
         raise FaultError(f"{what}: {name} is {value:g}; it must be a number above 0")
 
 
 def require_probability(what: str, value: float, name: str = "probability") -> None:
-    """Refuses what is no probability."""
+    """Raise `FaultError` unless the value is between 0 and 1."""
     if not 0 <= value <= 1:
         raise FaultError(f"{what}: {name} is {value:g}; it must lie between 0 and 1")
 
 
 def require_number(what: str, name: str, value: float) -> None:
-    """Refuses what is no number, or more than a clock can be off by: nanoseconds are 64 bits."""
+    """Raise `FaultError` unless the value is a clock offset of at most a century, which fits 64-bit nanoseconds."""
     if not abs(value) <= CENTURY_MS:
         raise FaultError(
             f"{what}: {name} is {value:g}; it must be a number of milliseconds, positive or negative, at most "

@@ -1,13 +1,11 @@
-"""What can go wrong, as plain values.
+"""The faults, as plain values. `nemesis.plan.impacts` computes their effect on a given cluster.
 
-Rules of this module
-    1. A fault is a frozen value that goes to JSON and back without loss: a plan is saved, edited by hand and
-       replayed. The tag is the field `fault`.
-    2. Every choice is in the value. The names in `nodes` were drawn when the plan was; nothing is drawn here.
-    3. What a cluster does can only be known at injection: who leads then, and which node set a reactive fault off.
-       Where a fault aims at that node, it takes the place of the first drawn node unless it is among them
-       already; without it the drawn nodes stand. So such a fault hits as many nodes with a leader as without.
-    4. What each comes to on a given cluster is said by `nemesis.plan.impacts`.
+1. A fault is immutable and round-trips through JSON, so a plan can be saved, edited by hand and replayed. Its tag is
+   the field `fault`.
+2. A fault contains all its random choices: `nodes` was drawn together with the plan.
+3. The leader, and the node that triggers a reactive fault, are known only at injection. If a fault aims at such a
+   node, that node replaces the first of `nodes`, unless it is already among them or there is no such node. So the
+   fault hits the same number of nodes with and without a leader.
 
 >>> encode(Partition(topology="leader", nodes=("n2",)))
 '{"fault":"partition","topology":"leader","nodes":["n2"]}'
@@ -60,7 +58,7 @@ GROUP_TOPOLOGIES = (
 LEADER_TOPOLOGIES = (
     "leader", "leader-in-minority", "leader-in-majority", "leader-unheard", "leader-with-new", "leader-with-strangers",
 )  # fmt: skip
-#: Those that go along the lines of the membership: who votes is only known at injection.
+#: The topologies that depend on the membership, which is known only at injection.
 MEMBER_TOPOLOGIES = ("leader-with-new", "leader-with-strangers")
 DRIFT_PPM_MAX = 1_000_000_000
 
@@ -148,11 +146,11 @@ class Crash(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="crash"):
 
 
 class Degrading(Aimed, frozen=True, kw_only=True):
-    """A fault of the links of the nodes hit: to and from them, or one direction only.
+    """A fault that degrades the links of the nodes, in one or both directions.
 
     Attributes:
         direction: `in` for what the nodes receive from others, `out` for what they send, or `both`.
-        is_between: the links among the nodes hit are left out, as if they stood together and the others elsewhere.
+        is_between: whether the links among `nodes` stay healthy, as if those nodes were in one region.
         peers: the other ends of the links, which may include `clients`; empty for all nodes.
     """
 
@@ -196,7 +194,7 @@ class Latency(Degrading, frozen=True, kw_only=True, tag_field="fault", tag="late
 
 
 class Chance(Degrading, frozen=True, kw_only=True):
-    """A fault that befalls each message with the same probability."""
+    """A link fault that affects each message with the same probability."""
 
     probability: float
 
@@ -273,7 +271,7 @@ class Rate(Degrading, frozen=True, kw_only=True, tag_field="fault", tag="rate"):
 
 
 class ClockFault(Aimed, frozen=True, kw_only=True):
-    """A fault of the clocks of the nodes hit."""
+    """A fault of the nodes' clocks."""
 
     def rule(self) -> ClockRule:
         """Return the rule to apply to the clocks of each affected node."""
@@ -488,17 +486,17 @@ FAULT_TYPES: tuple[type[AnyFault], ...] = get_args(Fault)
 
 
 def wants_members(fault: Fault) -> bool:
-    """Whether its impact depends on who belongs to the cluster."""
+    """Whether the fault's impact depends on the current membership."""
     return isinstance(fault, Partition) and fault.topology in MEMBER_TOPOLOGIES
 
 
 def wants_leader(fault: Fault) -> bool:
-    """Whether its impact depends on who is the leader."""
+    """Whether the fault's impact depends on the current leader."""
     if isinstance(fault, Partition):
         return fault.topology in (*LEADER_TOPOLOGIES, "primaries")
     return fault.aim in ("leader", "primaries")
 
 
 def encode(fault: Fault) -> str:
-    """The fault as JSON."""
+    """Return the fault as JSON."""
     return msgspec.json.encode(fault).decode()

@@ -1,15 +1,13 @@
-"""Who does not hear whom: partitions as pure functions of node names.
+"""The shapes of network partitions, as pure functions of node names.
 
-Rules of this module
-    1. A grudge maps a node to the nodes it does NOT hear from: the receiver's side, as in Jepsen. It has a
-       direction; `{"n1": ("n2",)}` loses what n2 sends to n1 and nothing else.
-    2. No dice: who stands where was drawn before (the order of the names given). Equal arguments give equal
-       grudges, and names inside a grudge come in the order of the nodes given, never in hash order.
-    3. A node that hears everybody is not in the grudge.
+As in Jepsen, a grudge maps each node to the nodes whose messages it drops. It is directed: `{"n1": ("n2",)}` drops
+only what n2 sends to n1. A node that drops nothing is left out. A node "hears" another if it receives its messages.
 
-Theory of operation
-    Every shape is built from "these hear those" and turned around by `invert`, or from groups between which
-    nothing passes. `to_ruleset` turns a grudge into blocked links `(src, dst)`, the words of a `Target`.
+The caller supplies the randomness by shuffling the names. Equal arguments give equal grudges, and the names in a grudge
+keep the given order, never hash order.
+
+A shape is built either from groups that cannot reach each other (`complete`), or from the nodes that each node hears
+(`invert`). `to_ruleset` converts a grudge into the blocked links `(src, dst)` that a `Target` takes.
 
 >>> complete(bisect(("n1", "n2", "n3")))
 {'n1': ('n2', 'n3'), 'n2': ('n1',), 'n3': ('n1',)}
@@ -30,32 +28,34 @@ BLOCKED = LinkRule(blocked=True)
 
 
 def majority(count: int) -> int:
-    """The size of the smallest majority of `count` nodes."""
+    """Return the size of the smallest majority of `count` nodes."""
     return count // 2 + 1
 
 
 def minority_third(count: int) -> int:
-    """The largest number strictly below a third of `count`, but at least one."""
+    """Return the largest integer strictly below a third of `count`, but at least 1."""
     return max(1, -(-count // 3) - 1)
 
 
 def bisect(nodes: Sequence[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """The nodes cut in the middle; of an odd number the second part gets one more."""
+    """Split the nodes into two halves. If their number is odd, the second half is the larger."""
     half = len(nodes) // 2
     return tuple(nodes[:half]), tuple(nodes[half:])
 
 
 def complete(groups: Sequence[Sequence[str]]) -> Grudge:
-    """No group hears any other."""
+    """Return the grudge that blocks all traffic between different groups."""
     grudge: Grudge = {}
-    for here, group in enumerate(groups):
-        others = tuple(node for there, other in enumerate(groups) if there != here for node in other)
+    for index, group in enumerate(groups):
+        others = tuple(
+            node for other_index, other in enumerate(groups) if other_index != index for node in other
+        )
         grudge.update({node: others for node in group if others})
     return grudge
 
 
 def isolate(node: str, nodes: Sequence[str]) -> Grudge:
-    """One node alone; the others hear each other.
+    """Return the grudge that cuts one node off from all others.
 
     >>> isolate("n2", ("n1", "n2", "n3"))
     {'n2': ('n1', 'n3'), 'n1': ('n2',), 'n3': ('n2',)}
@@ -64,7 +64,7 @@ def isolate(node: str, nodes: Sequence[str]) -> Grudge:
 
 
 def one_way(deaf: Sequence[str], mute: Sequence[str]) -> Grudge:
-    """The deaf do not hear the mute; every other direction works.
+    """Return the grudge that drops only the messages from the `mute` nodes to the `deaf` ones.
 
     >>> one_way(("n1",), ("n2", "n3"))
     {'n1': ('n2', 'n3')}
@@ -74,18 +74,18 @@ def one_way(deaf: Sequence[str], mute: Sequence[str]) -> Grudge:
 
 
 def bridge(middle: str, left: Sequence[str], right: Sequence[str]) -> Grudge:
-    """Two sides that do not hear each other, and one node in the middle that hears and is heard by all."""
+    """Return the grudge that separates two sides, while the `middle` node stays connected to both."""
     assert middle not in left, f"the bridge {middle} cannot stand on a side as well"
     assert middle not in right, f"the bridge {middle} cannot stand on a side as well"
     return complete((left, right))
 
 
 def majorities_ring(nodes: Sequence[str]) -> Grudge:
-    """Every node hears a majority, and no two nodes the same one.
+    """Return a grudge under which every node hears a different majority.
 
-    Up to five nodes the ring is perfect: each node hears exactly the smallest majority, made of its
-    neighbours in the order given. With three nodes that leaves one direction: each hears the one before it.
-    With more than five the connections are drawn, with the order of the names as the seed.
+    With up to five nodes, each hears exactly the smallest majority, made of its neighbours in the given order. With
+    three nodes the ring is therefore one-way: each hears its predecessor. With more than five nodes the connections are
+    random, seeded by the order of the names.
     """
     if len(nodes) <= 5:
         return _perfect_ring(nodes)
@@ -93,7 +93,7 @@ def majorities_ring(nodes: Sequence[str]) -> Grudge:
 
 
 def invert(hears: Mapping[str, Iterable[str]], nodes: Sequence[str]) -> Grudge:
-    """From who hears whom to who does not; a node always hears itself.
+    """Convert a map of the nodes that each node hears into a grudge. A node always hears itself.
 
     >>> invert({"n1": ["n2"], "n2": ["n1", "n3"], "n3": ["n2"]}, ("n1", "n2", "n3"))
     {'n1': ('n3',), 'n3': ('n1',)}
@@ -104,7 +104,7 @@ def invert(hears: Mapping[str, Iterable[str]], nodes: Sequence[str]) -> Grudge:
 
 
 def to_ruleset(grudge: Mapping[str, Sequence[str]]) -> Ruleset:
-    """The blocked links of a grudge: what a node does not hear is blocked from there to the node."""
+    """Convert a grudge into a ruleset of blocked links."""
     links: dict[Link, LinkRule] = {(src, dst): BLOCKED for dst, lost in grudge.items() for src in lost}
     return Ruleset(links)
 
@@ -127,14 +127,14 @@ def _stochastic_ring(nodes: Sequence[str], random: Random) -> Grudge:
 
 
 def _connect_least_connected(nodes: Sequence[str], random: Random) -> dict[str, tuple[str, ...]]:
-    """Joins, both ways, a least connected node with a least connected stranger until all have a majority."""
+    """Connect pairs of the least connected nodes in both directions, until every node hears a majority."""
     hears: dict[str, tuple[str, ...]] = {node: (node,) for node in nodes}
     while min(map(len, hears.values())) < majority(len(nodes)):
-        one = pick(random, _least_connected(hears, nodes))
-        strangers = [node for node in nodes if node not in hears[one]]
-        other = pick(random, _least_connected(hears, strangers))
-        hears[one] += (other,)
-        hears[other] += (one,)
+        first = pick(random, _least_connected(hears, nodes))
+        unconnected = [node for node in nodes if node not in hears[first]]
+        second = pick(random, _least_connected(hears, unconnected))
+        hears[first] += (second,)
+        hears[second] += (first,)
     return hears
 
 
@@ -144,9 +144,9 @@ def _least_connected(hears: Mapping[str, Sequence[str]], nodes: Sequence[str]) -
 
 
 def _neighbours(nodes: Sequence[str], reach: int) -> dict[str, tuple[str, ...]]:
-    """Each node hears `reach` neighbours on both sides of a circle: never minimal, always distinct."""
+    """Let each node hear `reach` neighbours on each side of a ring. The majorities are distinct, but not minimal."""
     count = len(nodes)
     return {
-        node: tuple(nodes[(place + step) % count] for step in range(-reach, reach + 1))
-        for place, node in enumerate(nodes)
+        node: tuple(nodes[(index + step) % count] for step in range(-reach, reach + 1))
+        for index, node in enumerate(nodes)
     }

@@ -1,7 +1,6 @@
-"""What a fault comes to on a given cluster: `resolve` turns a value of `nemesis.plan.faults` into an `Impact`.
+"""Resolution of a fault (`nemesis.plan.faults`) into an `Impact`: its concrete effect on the nodes of a cluster.
 
-Rules of this module
-    1. Pure. What only the moment of injection knows comes in as `Now`.
+`resolve` is pure. Facts that are known only at injection, such as the current leader, are passed in as `Now`.
 
 >>> from splitbrain.nemesis.plan.faults import Kill, Partition
 >>> cluster = ("n1", "n2", "n3")
@@ -70,13 +69,13 @@ from splitbrain.nemesis.target import (
 
 @dataclass(frozen=True, slots=True)
 class Now:
-    """What is known at the moment of injection.
+    """The state of the cluster at the moment of injection.
 
     Attributes:
-        leader: who leads, where that is known.
-        primaries: all nodes that think they lead.
-        trigger: the node whose doings set the fault off.
-        members: who belongs to the cluster, as the leader says.
+        leader: the current leader, if known.
+        primaries: all nodes that claim to be leader.
+        trigger: the node whose event triggered the fault.
+        members: the membership according to the leader.
         client_nodes: the nodes that serve clients.
     """
 
@@ -97,25 +96,25 @@ NOTHING_KNOWN = Now()
 )
 @dataclass(frozen=True, slots=True)
 class Impact:
-    """What a fault comes to on a cluster at one moment.
+    """The concrete effect of a fault on a cluster. Unless noted, each part lasts while the fault is active.
 
     Attributes:
         description: a short label. Histories store it, so it never changes; `descriptions` has the sentences.
-        rules: what it does to the network.
-        killed: nodes whose process is dead while it is in force.
-        paused: nodes whose process stands still while it is in force.
-        slowed: how many times as long the process of a node takes while it is in force.
-        crash_points: where the process of a node dies while it is in force.
-        clocks: what is wrong with the clocks of a node while it is in force.
-        disks: what is wrong with the disk of a node while it is in force.
-        dies_at_end: nodes whose process is killed just before the fault heals.
-        damages: what happens once to the disk of a node that is killed.
-        removed: nodes that do not belong to the cluster while it is in force.
-        wiped: those of them that forget their disks once they are out.
-        is_hasty: a second change is asked for while the first is open.
-        transfer_to: who is to lead, once.
-        details: the same as JSON, for the record: who was hit, who was leader, the grudge.
-        versions: the version that a node which is killed runs afterwards.
+        rules: the network faults.
+        killed: the nodes whose process is down.
+        paused: the nodes whose process is suspended.
+        slowed: the slowdown factor, by node.
+        crash_points: the armed crash point, by node.
+        clocks: the clock faults, by node.
+        disks: the disk faults, by node.
+        dies_at_end: the nodes that are killed just before the fault heals.
+        damages: the one-time damage to the disk of a killed node.
+        removed: the nodes that are removed from the membership.
+        wiped: the removed nodes whose disks are erased after their removal.
+        is_hasty: whether a second membership change is requested while the first is pending.
+        transfer_to: the node to which leadership is transferred, once.
+        details: JSON for the history: the nodes hit, the leader, the grudge.
+        versions: the version that a killed node runs after its restart.
         custom: the name and the arguments of the user-defined fault that is injected on a node.
         stopped: those of `killed` that are first asked to exit.
     """
@@ -141,7 +140,7 @@ class Impact:
 
     @property
     def touched(self) -> tuple[str, ...]:
-        """Nodes whose process may be down once the fault heals, whoever is to blame."""
+        """The nodes that the fault may cause to exit, and that may therefore need a restart when it heals."""
         return tuple(dict.fromkeys((*self.crash_points, *self.disks, *self.damages)))
 
 
@@ -149,22 +148,22 @@ Effect = Impact  # its name in 0.1.0
 
 
 def resolve(fault: Fault, cluster: Sequence[str], now: Now = NOTHING_KNOWN) -> Impact:
-    """What the fault does to a cluster with these nodes, now."""
+    """Return the effect of a fault on a cluster with these nodes, in the state `now`."""
     if isinstance(fault, Partition):
         return _resolve_partition(fault, cluster, now)
     check_names(name_of(fault), fault.nodes, cluster)
-    hit = _hit(fault.aim, fault.nodes, cluster, now)
-    details = {"hit": hit} | _who(fault.aim, now)
+    hit = _resolve_nodes(fault.aim, fault.nodes, cluster, now)
+    details = {"hit": hit} | _aim_details(fault.aim, now)
     return _resolve_aimed(fault, cluster, hit, details)
 
 
 def check(fault: Fault, cluster: Sequence[str]) -> None:
-    """Refuses a fault that names nodes the cluster does not have."""
+    """Raise `FaultError` if the fault names a node that the cluster does not have."""
     resolve(fault, cluster)
 
 
 def partition_grudge(fault: Partition, group: Sequence[str], cluster: Sequence[str]) -> Grudge:
-    """Who does not hear whom when `group` stands where the topology wants it."""
+    """Return the grudge of a partition, given the resolved `group` that stands for `fault.nodes`."""
     if fault.grudge is not None:
         return {node: tuple(lost) for node, lost in fault.grudge.items() if lost}
     rest = tuple(node for node in cluster if node not in group)
@@ -184,30 +183,30 @@ def partition_grudge(fault: Partition, group: Sequence[str], cluster: Sequence[s
 
 
 def _resolve_partition(fault: Partition, cluster: Sequence[str], now: Now) -> Impact:
-    what = f"partition {fault.topology}"
-    check_names(what, (*fault.nodes, *names_of(fault)), cluster)
+    label = f"partition {fault.topology}"
+    check_names(label, (*fault.nodes, *names_of(fault)), cluster)
     aim = "leader" if fault.topology in LEADER_TOPOLOGIES else fault.topology
-    group = _hit(aim, fault.nodes, cluster, now)
+    group = _resolve_nodes(aim, fault.nodes, cluster, now)
     if fault.topology in MEMBER_TOPOLOGIES and now.leader and now.leader in cluster and now.members:
-        group = _along_members(fault.topology, now.leader, cluster, now.members)
+        group = _leader_side(fault.topology, now.leader, cluster, now.members)
     if fault.topology == "leader-unheard" and now.leader and now.leader in group:
         group = (now.leader, *(node for node in group if node != now.leader))
     if fault.keeps_clients and set(group).isdisjoint(now.client_nodes):
         behind = [node for node in cluster if node not in now.client_nodes]
         cluster = behind if len(behind) > len(group) else cluster
     grudge = partition_grudge(fault, group, cluster)
-    details: dict[str, Any] = {"grudge": grudge} | _who(aim, now)
+    details: dict[str, Any] = {"grudge": grudge} | _aim_details(aim, now)
     if len(details) > 1:
         details["hit"] = group
     return Impact(
-        description=f"{what}: {_describe_partition(fault, group, cluster)}",
+        description=f"{label}: {_describe_partition(fault, group, cluster)}",
         rules=grudges.to_ruleset(grudge),
         details=details,
     )
 
 
-def _along_members(topology: str, leader: str, cluster: Sequence[str], members: Members) -> tuple[str, ...]:
-    """Who is on the leader's side; somebody who votes is always on the other one."""
+def _leader_side(topology: str, leader: str, cluster: Sequence[str], members: Members) -> tuple[str, ...]:
+    """Return the leader's side of a partition that follows the membership. The other side always has a voter."""
     others = [node for node in cluster if node != leader]
     if topology == "leader-with-strangers":
         return (leader, *(node for node in others if node not in members.voters))
@@ -234,27 +233,29 @@ def _describe_partition(fault: Partition, group: Sequence[str], cluster: Sequenc
 def _resolve_aimed(
     fault: Any, cluster: Sequence[str], hit: tuple[str, ...], details: Mapping[str, Any]
 ) -> Impact:
-    start = f"{name_of(fault)} {fault.aim}: {' '.join(hit)}"
+    label = f"{name_of(fault)} {fault.aim}: {' '.join(hit)}"
     match fault:
         case Kill() | Stop() | Pause() | Hold() | Slow() | Crash():
-            return _resolve_process(fault, start, hit, details)
+            return _resolve_process(fault, label, hit, details)
         case ClockSkew() | ClockStrobe() | ClockDrift():
             clocks = dict.fromkeys(hit, fault.rule())
-            return Impact(f"{start} {_clock_amount(fault)}", clocks=clocks, details=details)
+            return Impact(f"{label} {_clock_amount(fault)}", clocks=clocks, details=details)
         case Disk() | PowerLoss() | LyingDisk() | DiskDamage():
-            return _resolve_disk(fault, start, hit, details)
+            return _resolve_disk(fault, label, hit, details)
         case Membership():
             return _resolve_membership(fault, hit, details)
         case Upgrade() | Custom():
-            return _resolve_of_adapter(fault, hit, details)
+            return _resolve_adapter_fault(fault, hit, details)
         case _:
             return _resolve_degrading(fault, cluster, hit, details)
 
 
-def _resolve_of_adapter(fault: Upgrade | Custom, hit: tuple[str, ...], details: Mapping[str, Any]) -> Impact:
+def _resolve_adapter_fault(
+    fault: Upgrade | Custom, hit: tuple[str, ...], details: Mapping[str, Any]
+) -> Impact:
     if isinstance(fault, Upgrade):
-        what = f"{'upgrade' if fault.to == 'new' else 'downgrade'}: {' '.join(hit)}"
-        return Impact(what, killed=hit, versions=dict.fromkeys(hit, fault.to), details=details)
+        label = f"{'upgrade' if fault.to == 'new' else 'downgrade'}: {' '.join(hit)}"
+        return Impact(label, killed=hit, versions=dict.fromkeys(hit, fault.to), details=details)
     arguments = fault.arguments or {}
     words = (*hit, *(f"{name}={value}" for name, value in arguments.items()))
     custom = dict.fromkeys(hit, (fault.name, arguments))
@@ -263,25 +264,25 @@ def _resolve_of_adapter(fault: Upgrade | Custom, hit: tuple[str, ...], details: 
 
 def _resolve_process(
     fault: Kill | Stop | Pause | Hold | Slow | Crash,
-    start: str,
+    label: str,
     hit: tuple[str, ...],
     details: Mapping[str, Any],
 ) -> Impact:
     match fault:
         case Kill():
-            return Impact(start, killed=hit, details=details)
+            return Impact(label, killed=hit, details=details)
         case Stop():
-            return Impact(start, killed=hit, stopped=hit, details=details)
+            return Impact(label, killed=hit, stopped=hit, details=details)
         case Pause():
-            return Impact(start, paused=hit, details=details)
+            return Impact(label, paused=hit, details=details)
         case Hold():
-            return Impact(start, details=details)
+            return Impact(label, details=details)
         case Slow():
             slowed = dict.fromkeys(hit, fault.factor)
-            return Impact(f"{start} {fault.factor:g} times", slowed=slowed, details=details)
+            return Impact(f"{label} {fault.factor:g} times", slowed=slowed, details=details)
         case Crash():
             points = dict.fromkeys(hit, fault.point)
-            return Impact(f"{start} at {fault.point}", crash_points=points, details=details)
+            return Impact(f"{label} at {fault.point}", crash_points=points, details=details)
     assert_never(fault)
 
 
@@ -297,36 +298,38 @@ def _clock_amount(fault: AnyClockFault) -> str:
 
 
 def _resolve_disk(
-    fault: DiskFault | DiskDamage, start: str, hit: tuple[str, ...], details: Mapping[str, Any]
+    fault: DiskFault | DiskDamage, label: str, hit: tuple[str, ...], details: Mapping[str, Any]
 ) -> Impact:
     if isinstance(fault, DiskDamage):
-        what = f"{start} {fault.damage} {fault.amount} {'bits' if fault.damage == 'bit-flip' else 'bytes'}"
-        return Impact(what, killed=hit, damages=dict.fromkeys(hit, fault.what()), details=details)
+        description = (
+            f"{label} {fault.damage} {fault.amount} {'bits' if fault.damage == 'bit-flip' else 'bytes'}"
+        )
+        return Impact(description, killed=hit, damages=dict.fromkeys(hit, fault.what()), details=details)
     disks = dict.fromkeys(hit, fault.rule())
     match fault:
         case Disk():
-            return Impact(f"{start} {_disk_troubles(fault)}", disks=disks, details=details)
+            return Impact(f"{label} {_disk_effects(fault)}", disks=disks, details=details)
         case PowerLoss():
             torn = f" torn {fault.torn_write:.0%}" if fault.torn_write else ""
             sync = (
                 f" before sync {fault.before_sync} of {fault.path or 'any file'}" if fault.before_sync else ""
             )
-            return Impact(f"{start}{torn}{sync}", killed=hit, disks=disks, details=details)
+            return Impact(f"{label}{torn}{sync}", killed=hit, disks=disks, details=details)
         case LyingDisk():
-            what = f"{start} syncs lie {fault.probability:.0%}"
-            return Impact(what, disks=disks, dies_at_end=hit, details=details)
+            description = f"{label} syncs lie {fault.probability:.0%}"
+            return Impact(description, disks=disks, dies_at_end=hit, details=details)
     assert_never(fault)
 
 
-def _disk_troubles(fault: Disk) -> str:
-    troubles = (
+def _disk_effects(fault: Disk) -> str:
+    effects = (
         f"sync +{fault.sync_delay_ms:g} ms" if fault.sync_delay_ms else "",
         f"sync fails {fault.sync_error:.0%}" if fault.sync_error else "",
         f"full {fault.write_error:.0%}" if fault.write_error else "",
         "stalled" if fault.stalled else "",
         f"misdirects {fault.misdirect:.0%}" if fault.misdirect else "",
     )
-    return ", ".join(filter(None, troubles))
+    return ", ".join(filter(None, effects))
 
 
 def _resolve_membership(fault: Membership, hit: tuple[str, ...], details: Mapping[str, Any]) -> Impact:
@@ -352,17 +355,17 @@ def _resolve_degrading(
             is_within = fault.is_between and src in hit and dst in hit
             if src != dst and (sends or receives) and not is_within:
                 links[src, dst] = rule
-    way = "" if fault.direction == "both" else f" ({fault.direction})"
-    way += " from the others" if fault.is_between else ""
-    way += f" with {' '.join(fault.peers)}" if fault.peers else ""
+    scope = "" if fault.direction == "both" else f" ({fault.direction})"
+    scope += " from the others" if fault.is_between else ""
+    scope += f" with {' '.join(fault.peers)}" if fault.peers else ""
     return Impact(
-        description=f"{name_of(fault)} {fault.aim}: {' '.join(hit)}{way} {_amount(fault)}",
+        description=f"{name_of(fault)} {fault.aim}: {' '.join(hit)}{scope} {_link_amount(fault)}",
         rules=Ruleset(links),
         details=details,
     )
 
 
-def _amount(fault: LinkFault) -> str:
+def _link_amount(fault: LinkFault) -> str:
     match fault:
         case Latency():
             shape = "" if fault.distribution == "uniform" else f" {fault.distribution}"
@@ -375,11 +378,13 @@ def _amount(fault: LinkFault) -> str:
             return f"{fault.probability:.0%}"
 
 
-def _hit(aim: str, drawn: tuple[str, ...], cluster: Sequence[str], now: Now) -> tuple[str, ...]:
-    """The drawn nodes, with whom the aim names in the place of the first unless it is among them (rule 3 of faults)."""
+def _resolve_nodes(aim: str, drawn: tuple[str, ...], cluster: Sequence[str], now: Now) -> tuple[str, ...]:
+    """Return the drawn nodes, adjusted for the leader or the trigger as `nemesis.plan.faults` describes."""
     if aim == "primaries":
-        found = tuple(node for node in now.primaries or (now.leader,) if node is not None and node in cluster)
-        return found or drawn
+        primaries = tuple(
+            node for node in now.primaries or (now.leader,) if node is not None and node in cluster
+        )
+        return primaries or drawn
     if aim == "others" and now.trigger is not None:
         return tuple(node for node in cluster if node != now.trigger) or drawn
     first = {"leader": now.leader, "trigger": now.trigger}.get(aim)
@@ -388,8 +393,8 @@ def _hit(aim: str, drawn: tuple[str, ...], cluster: Sequence[str], now: Now) -> 
     return (first, *drawn[1:])
 
 
-def _who(aim: str, now: Now) -> dict[str, Any]:
-    """What of the moment went into the impact, for the record."""
+def _aim_details(aim: str, now: Now) -> dict[str, Any]:
+    """Return the facts of `now` that an aim depends on, for `Impact.details`."""
     match aim:
         case "leader":
             return {"leader": now.leader}
@@ -407,7 +412,7 @@ def _names_in(fault: Partition) -> list[str]:
 
 
 def names_of(fault: Fault) -> tuple[str, ...]:
-    """All nodes that the fault names."""
+    """Return all nodes that the fault names."""
     names = _names_in(fault) if isinstance(fault, Partition) else fault.nodes
     peers = fault.peers if isinstance(fault, Degrading) else ()
     return tuple(name for name in dict.fromkeys((*names, *peers)) if name != CLIENTS)

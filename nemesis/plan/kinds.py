@@ -1,10 +1,10 @@
-"""The kinds of fault a plan can draw: the names behind `--fault`, and how each is drawn.
+"""The catalogue of fault kinds, which are the names that `--fault` accepts.
 
-Rules of this module
-    1. A kind is a package: how its faults are drawn (`nemesis.plan.variants`), in what rhythm, what sets a reactive one
-       off, and how its times are shaded in a plot. When they happen is the business of `nemesis.plan.schedule`; how
-       they heal at the end that of `nemesis.live.nemesis`.
-    2. What the reference system does not promise to survive says so (`survivable`).
+A kind defines how its faults are drawn (`nemesis.plan.variants`), their rhythm, the trigger of a reactive fault, and a
+colour for plots. `nemesis.plan.schedule` decides when they happen, and `nemesis.live.nemesis` injects and heals them.
+
+A kind's faults come in episodes. An episode is a single fault, a burst of short ones ("flaps"), or a "storm": a series
+with a rhythm that is specific to the kind.
 
 >>> from random import Random
 >>> faults = FAULTS["kill"].draw(("n1", "n2", "n3"), Random(3))
@@ -82,7 +82,7 @@ from splitbrain.nemesis.plan.variants import (
 from splitbrain.nemesis.target import EventKind
 
 Category = Literal["network", "process", "clock", "disk", "membership"]
-# How the times in force of each are shaded in a plot: its kinds are spread over these hues, in degrees.
+# The range of hues, in degrees, over which plots spread the kinds of each category.
 HUES: Mapping[Category, tuple[float, float]] = {
     "network": (185.0, 245.0),
     "process": (345.0, 380.0),
@@ -90,15 +90,19 @@ HUES: Mapping[Category, tuple[float, float]] = {
     "disk": (32.0, 62.0),
     "membership": (95.0, 150.0),
 }
-# Neighbours in the list, which go together in a run, lie apart in the range.
+# Stepping by the golden ratio gives distant hues to neighbouring kinds, which often share a run.
 GOLDEN = 0.618034
 LIGHTNESSES, SATURATION = (0.78, 0.68, 0.85), 0.62
 
 
 class Series(NamedTuple):
-    """Several faults in quick succession: how many, how long each, and the gap before each.
+    """The rhythm of several faults in quick succession. Each field is a range to draw from.
 
-    Where it is nested there are two: the second takes such a share of the first, and they end together.
+    Attributes:
+        counts: the number of faults.
+        lengths_ms: the length of each fault.
+        gaps_ms: the gap before each fault.
+        nested: if set, there are two faults that end together, and the second lasts this fraction of the first.
     """
 
     counts: tuple[int, int]
@@ -108,12 +112,12 @@ class Series(NamedTuple):
 
 
 class Moves(NamedTuple):
-    """One partition after another without a pause, each ended by deaths.
+    """The rhythm of back-to-back partitions, each of which ends with a kill. Each field is a range to draw from.
 
     Attributes:
-        counts: how many partitions.
-        shares: how long each takes, as a share of the mean time between episodes.
-        deaths_ms: how long before its end the deaths begin; they end with it.
+        counts: the number of partitions.
+        shares: the length of each, as a fraction of the mean time between episodes.
+        deaths_ms: the length of the kill, which ends together with the partition.
     """
 
     counts: tuple[int, int]
@@ -121,24 +125,24 @@ class Moves(NamedTuple):
     deaths_ms: tuple[float, float]
 
 
-# A flap outlives the election that it causes.
+# A flap outlasts the election that it causes.
 FLAPS = Series(counts=(2, 4), lengths_ms=(150.0, 800.0), gaps_ms=(150.0, 700.0))
-# The strokes of a crash storm are over before it; most of them hit an election, some leave time to see what came of it.
+# These kills are shorter than an election. Most hit the next election; some gaps leave time to observe the outcome.
 CRASHES = Series(counts=(4, 8), lengths_ms=(5.0, 60.0), gaps_ms=(80.0, 1500.0))
-# A fault of two steps: the second one outlives the election that it causes.
+# Two nested faults, of which the second outlasts the election that it causes.
 STEPS = Series(counts=(2, 2), lengths_ms=(400.0, 1200.0), gaps_ms=(0.0, 0.0), nested=(0.4, 0.9))
-# Leadership is handed over in the very moment in which something goes wrong.
+# Two simultaneous faults: a leadership transfer, and a fault that disturbs it.
 AT_ONCE = Series(counts=(2, 2), lengths_ms=(150.0, 600.0), gaps_ms=(0.0, 0.0), nested=(1.0, 1.0))
-# A hunt cuts off a leader for about as long as it takes to elect the next one, and then at once that one.
+# Cuts off a leader for about the length of an election, and then immediately its successor.
 HUNT = Series(counts=(8, 16), lengths_ms=(130.0, 260.0), gaps_ms=(1.0, 1.0))
-# Leadership goes round, so that clients get answers from the state of every node.
+# Rotates leadership, so that clients get responses from the state of every node.
 HANDOVERS = Series(counts=(5, 8), lengths_ms=(30.0, 60.0), gaps_ms=(40.0, 120.0))
-# Most majorities last as long as it takes to elect a leader and to write something. Who dies is back for the next one.
+# Most majorities last long enough to elect a leader and write something. Killed nodes are back for the next one.
 MAJORITIES = Moves(counts=(4, 8), shares=(0.12, 0.45), deaths_ms=(1.0, 60.0))
 
 
 class Storm(NamedTuple):
-    """Faults in a series that has a rhythm of its own."""
+    """A series of faults with a rhythm that is specific to its kind."""
 
     draw: DrawFaults
     series: Series | Moves
@@ -151,28 +155,28 @@ class Storm(NamedTuple):
 )
 @dataclass(frozen=True, slots=True)
 class FaultKind:
-    """One name behind `--fault`.
+    """A kind of fault that `--fault` can name, and the functions that draw its faults.
 
     Attributes:
-        name: as typed.
+        name: the name on the command line.
         summary: one line for `--help`.
-        draw: an endless sequence of faults.
-        draw_flap: faults for bursts of short ones in quick succession; none where that makes no sense.
-        storm: what a storm of this kind is; likewise.
-        nodes_min: fewer nodes than this and the fault means nothing.
-        category: what it is a fault of.
-        survivable: whether a system that keeps the promises of Raft stays linearizable under it.
-        only_flaps: every episode is a burst, or a storm where the kind has storms.
-        is_lasting: an episode takes most of a short run: others happen in the middle of it.
-        draw_trigger: for a reactive kind: what sets its faults off, while it is armed.
-        only_with: the kind without which nothing ever sets them off.
-        draw_script: for a reactive kind whose faults belong together: all of an episode, which are armed at once.
-        draw_first: the first fault of a run that is fitted to a system; by default one of `draw_flap`.
+        draw: yields an endless sequence of faults.
+        draw_flap: yields the faults for bursts; None if the kind has no bursts.
+        storm: the faults and rhythm of storms; None if the kind has none.
+        nodes_min: the smallest cluster on which the fault is meaningful.
+        category: the part of the system that it affects.
+        survivable: whether a system with Raft's guarantees must stay linearizable under it.
+        only_flaps: whether every episode is a burst, or a storm if the kind has storms.
+        is_lasting: whether an episode takes most of a short run, so that other faults happen during it.
+        draw_trigger: for a reactive kind, draws the event that triggers a fault while it is armed.
+        only_with: another kind, without which the trigger never occurs.
+        draw_script: for a reactive kind with related faults, draws all of an episode's; they are armed together.
+        draw_first: draws the first fault of a run that is fitted to a system's timing; by default `draw_flap` does.
         draw_restarts: for a kill of all nodes in a run that is fitted to a system: two restarts, after each of which
             another minority stays down while the rest serves clients. The second majority then depends on what the
             nodes that it shares with the first one have stored.
-        rolls: for a kind that goes from node to node: how often each episode visits all nodes.
-        draw_windows: for a kind that is armed all the time: its faults for one window of this length after another.
+        rolls: for a rolling restart or upgrade, how many times an episode visits each node.
+        draw_windows: for a kind that is always armed, yields the faults of consecutive windows of a given length.
         targets: the only nodes that it may hit; empty for all. See `nemesis.plan.targeting`.
     """
 
@@ -197,26 +201,26 @@ class FaultKind:
 
     @property
     def base_name(self) -> str:
-        """The name without the roles at which it aims."""
+        """The name without its role selector: `kill` for `kill:worker`."""
         return self.name.partition(":")[0]
 
     @property
     def shade(self) -> str:
-        """The colour of its times in a plot: one of its own, near those of the kinds of its category.
+        """The kind's colour in plots, which is unique but close to the others of its category.
 
         >>> FAULTS["partition"].shade, FAULTS["kill"].shade
         ('#a4e4ea', '#eaa4b6')
         """
-        mine = [one.name for one in KINDS.values() if one.category == self.category]
+        siblings = [other.name for other in KINDS.values() if other.category == self.category]
         first, last = HUES[self.category]
-        hue = first + (last - first) * (mine.index(self.base_name) * GOLDEN % 1)
-        lightness = LIGHTNESSES[mine.index(self.base_name) % len(LIGHTNESSES)]
+        hue = first + (last - first) * (siblings.index(self.base_name) * GOLDEN % 1)
+        lightness = LIGHTNESSES[siblings.index(self.base_name) % len(LIGHTNESSES)]
         red, green, blue = colorsys.hls_to_rgb(hue / 360 % 1, lightness, SATURATION)
         return f"#{round(red * 255):02x}{round(green * 255):02x}{round(blue * 255):02x}"
 
 
 def kind(name: str, kinds: Mapping[str, FaultKind] | None = None) -> FaultKind:
-    """The kind with this name, among `kinds` or else among the built-in ones.
+    """Look up a kind by name, in `kinds` or by default among the built-in ones.
 
     >>> kind("partion")
     Traceback (most recent call last):
@@ -231,17 +235,17 @@ def kind(name: str, kinds: Mapping[str, FaultKind] | None = None) -> FaultKind:
     if ":" in name:
         return replace(kind(name.partition(":")[0], kinds), name=name)
     family = name.partition("-")[0]  # the general kind is a better guess than an unlike variant of it
-    near = difflib.get_close_matches(name, kinds, n=1, cutoff=0.85 if family in kinds else 0.6)
-    near = near or [family] * (family in kinds)
-    hint = f"did you mean {near[0]!r}? See" if near else "see"
-    own = ", ".join(other for other in kinds if other not in KINDS)
+    similar = difflib.get_close_matches(name, kinds, n=1, cutoff=0.85 if family in kinds else 0.6)
+    similar = similar or [family] * (family in kinds)
+    hint = f"did you mean {similar[0]!r}? See" if similar else "see"
+    user_defined = ", ".join(other for other in kinds if other not in KINDS)
     raise FaultError(
-        f"unknown fault {name!r}; {hint} `splitbrain faults`{own and f'; the system adds {own}'}"
+        f"unknown fault {name!r}; {hint} `splitbrain faults`{user_defined and f'; the system adds {user_defined}'}"
     )
 
 
 def default_kinds(nodes: Nodes) -> tuple[str, ...]:
-    """The mix a run gets when nobody asks for particular faults, as far as it means anything on the nodes."""
+    """Return the default kinds of fault, without those that need more nodes."""
     return tuple(name for name in DEFAULT_MIX if FAULTS[name].nodes_min <= len(nodes))
 
 
@@ -250,12 +254,14 @@ def _partition_kind(name: str, summary: str, topology: Topology, nodes_min: int)
 
 
 def _triggers(
-    on: EventKind, times: tuple[int, int], hold_ms: tuple[float, float], delays: float = 0.5
+    on: EventKind, times: tuple[int, int], hold_ms: tuple[float, float], delay_probability: float = 0.5
 ) -> Callable[[Random], Trigger]:
+    """Return a function that draws triggers from these ranges, some of them with a short delay."""
+
     def draw(random: Random) -> Trigger:
         return Trigger(
             on=on,
-            delay_ms=round(uniform(random, 0, 50), 1) if chance(random, delays) else 0.0,
+            delay_ms=round(uniform(random, 0, 50), 1) if chance(random, delay_probability) else 0.0,
             hold_ms=round(log_uniform(random, *hold_ms)),
             times=integer(random, *times),
         )
@@ -263,8 +269,10 @@ def _triggers(
     return draw
 
 
-def _changes_of_members(random: Random) -> Trigger:
-    draw = _triggers(pick(random, ("joint", "joint", "configured")), (1, 4), (300, 1_200), delays=0.2)
+def _draw_membership_trigger(random: Random) -> Trigger:
+    draw = _triggers(
+        pick(random, ("joint", "joint", "configured")), (1, 4), (300, 1_200), delay_probability=0.2
+    )
     return draw(random)
 
 
@@ -276,10 +284,10 @@ def _succession(name: str, summary: str, script: succession.DrawScript, category
 
 
 def _registry(kinds: Iterable[FaultKind]) -> Mapping[str, FaultKind]:
-    return {one.name: one for one in kinds}
+    return {fault_kind.name: fault_kind for fault_kind in kinds}
 
 
-_MIXED: tuple[FaultKind, ...] = (
+_GENERAL: tuple[FaultKind, ...] = (
     FaultKind(
         "partition",
         ("a partition of a random shape, such as two halves, a ring, a bridge or an isolated leader"),
@@ -539,14 +547,14 @@ _REACTIVE: tuple[FaultKind, ...] = (
     FaultKind(
         "partition-in-joint", "the network splits into random groups during the joint consensus of a membership change",
         draw_partitions(("leader-in-minority", "leader-in-minority", "halves", "leader-in-majority", "one")),
-        nodes_min=3, draw_trigger=_triggers("joint", (1, 3), (400, 2_000), delays=0.2),
+        nodes_min=3, draw_trigger=_triggers("joint", (1, 3), (400, 2_000), delay_probability=0.2),
         only_with="membership",
     ),
     FaultKind(
         "split-in-change",
         "the network splits between old and new members during a membership change",
         draw_partitions(("leader-with-new", "leader-with-new", "leader-with-strangers"), one_way=False),
-        nodes_min=3, draw_trigger=_changes_of_members, is_lasting=True, only_with="membership",
+        nodes_min=3, draw_trigger=_draw_membership_trigger, is_lasting=True, only_with="membership",
     ),
 )  # fmt: skip
 
@@ -576,7 +584,7 @@ _SUCCESSIONS: tuple[FaultKind, ...] = (
 
 FAULTS: Mapping[str, FaultKind] = _registry(
     (
-        *_MIXED, *_PARTITIONS, *_LINKS, *_PROCESSES, *_CLOCKS, *_DISKS, *_MEMBERSHIP, *_REACTIVE, *_SUCCESSIONS,
+        *_GENERAL, *_PARTITIONS, *_LINKS, *_PROCESSES, *_CLOCKS, *_DISKS, *_MEMBERSHIP, *_REACTIVE, *_SUCCESSIONS,
     )
 )  # fmt: skip
 
@@ -607,7 +615,7 @@ _DISK_FAILPOINT = FaultKind(
     draw_power_losses(("all",), torn=False), category="disk", draw_windows=failpoints.draw_disk_windows,
 )  # fmt: skip
 #: These need real servers.
-_OF_SERVERS = (
+_SERVER_KINDS = (
     FaultKind(
         "stop", "processes get SIGTERM, are killed after a grace period, and are restarted", draw_stops,
         category="process",
@@ -625,7 +633,7 @@ _OF_SERVERS = (
 KINDS: Mapping[str, FaultKind] = {
     **FAULTS,
     **UPGRADES,
-    **_registry((FAILPOINT, RARE_FAILPOINT, _DISK_FAILPOINT, *_OF_SERVERS)),
+    **_registry((FAILPOINT, RARE_FAILPOINT, _DISK_FAILPOINT, *_SERVER_KINDS)),
 }
 
 DEFAULT_MIX = ("partition", "latency", "kill", "pause")

@@ -1,10 +1,9 @@
-"""How several network faults in force at once become one ruleset.
+"""Combination of the link, disk and clock rules of faults that are active at the same time.
 
-Rules of this module
-    1. A link blocked by any fault is blocked.
-    2. Delays, jitters, offsets and drifts add; probabilities combine as independent chances; the lowest rate wins,
-       and so does the stronger correlation. Of two distributions of the jitter the one not uniform is taken.
-    3. A link left healthy is not named, so that equal states are equal values; links come in sorted order.
+1. A link that any fault blocks is blocked.
+2. Delays, jitters, offsets and drifts add up, and probabilities combine as independent events. The lowest rate and the
+   strongest correlation win. Of two jitter distributions, a non-uniform one wins.
+3. Healthy links are omitted and the rest are sorted, so that equal states compare equal.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ HEALTHY_LINK = LinkRule()
 
 
 def combine(one: LinkRule, other: LinkRule) -> LinkRule:
-    """Both rules on one link.
+    """Return the combined effect of two rules on one link.
 
     >>> combine(LinkRule(delay_ms=20, loss=0.5), LinkRule(delay_ms=5, loss=0.5))
     LinkRule(blocked=False, delay_ms=25, jitter_ms=0.0, loss=0.75, ...)
@@ -39,7 +38,7 @@ def combine(one: LinkRule, other: LinkRule) -> LinkRule:
 
 
 def combine_disks(one: DiskRule, other: DiskRule) -> DiskRule:
-    """Both rules on one disk."""
+    """Return the combined effect of two rules on one disk."""
     return DiskRule(
         sync_delay_ms=one.sync_delay_ms + other.sync_delay_ms,
         sync_error=either(one.sync_error, other.sync_error),
@@ -55,7 +54,7 @@ def combine_disks(one: DiskRule, other: DiskRule) -> DiskRule:
 
 
 def combine_clocks(one: ClockRule, other: ClockRule) -> ClockRule:
-    """Both rules on one node's clocks; of two strobes the faster one sets the pace."""
+    """Return the combined effect of two rules on one node's clocks. The shorter strobe period wins."""
     periods_ms = filter(None, (one.strobe_period_ms, other.strobe_period_ms))
     return ClockRule(
         offset_ms=one.offset_ms + other.offset_ms,
@@ -67,12 +66,12 @@ def combine_clocks(one: ClockRule, other: ClockRule) -> ClockRule:
 
 
 def either(one: float, other: float) -> float:
-    """The probability that at least one of two independent chances comes true."""
+    """Return the probability that at least one of two independent events occurs."""
     return 1 - (1 - one) * (1 - other)
 
 
 def compose(rulesets: Iterable[Ruleset]) -> Ruleset:
-    """One ruleset that does what all the given ones do together."""
+    """Return one ruleset with the combined effect of all the given ones."""
     links: dict[Link, LinkRule] = {}
     for rules in rulesets:
         for link, rule in rules.links.items():

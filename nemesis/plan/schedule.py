@@ -1,24 +1,22 @@
-"""When what goes wrong: a plan of fault events, drawn from a seed before the run.
+"""The fault schedule: a plan of timed fault events, drawn from a seed before the run.
 
-Rules of this module
-    1. Each kind draws from its own stream: adding a kind to a run does not change which faults the others draw.
+Invariants
+    1. Each kind has its own random stream, so adding a kind to a run does not change the faults of the others.
        Only the nodes that destructive kinds hit are chosen for all of them together (`nemesis.plan.victims`).
-    2. Events of one kind never overlap each other, but for the steps of a kind that has such; events of different
-       kinds may, and should, unless they are put together otherwise (`nemesis.plan.composition`).
-    3. Every fault heals before the end: the last `quiet_ms` of a run are without faults, so that the system
-       can recover and final reads mean something.
-    4. Times are whole milliseconds since the start of the run. A plan is data: it goes to JSON and back, and
-       may be edited by hand in between.
+    2. Events of one kind do not overlap, except for the steps of a multi-step kind. Events of different kinds are
+       meant to overlap, unless their composition says otherwise (`nemesis.plan.composition`).
+    3. The last `quiet_ms` of a run have no faults, so that the system can recover before the final reads.
+    4. Times are whole milliseconds since the start of the run. A plan round-trips through JSON, and may be edited.
 
-Theory of operation
-    A kind alternates pauses and episodes. Most episodes are one fault of some seconds. Where the kind has
-    something to flap, one episode in four is a burst: two to four faults of a few hundred milliseconds each,
-    the next one shortly after a new leader can have been elected. Bugs such as the one of Figure 8 of the
-    Raft paper need leaders that die just after they were elected, several times in a row.
+Episodes
+    Each kind alternates between gaps and episodes. Most episodes are one fault of a few seconds. If the kind supports
+    it, one episode in four is a burst: two to four faults of a few hundred milliseconds, each shortly after a new
+    leader can have been elected. Bugs like that of Figure 8 in the Raft paper need several leaders in a row to fail
+    just after their election. A storm is a series with a rhythm that the kind defines.
 
-    With a `Timing`, lengths are multiples of the system's failover time. The first episode of a kind that can hit the
-    leader does so, and the first episodes of the kinds follow one another. Later ones drift, and some overlap.
-    The first power loss hits all nodes, since a replica that stays up hides what the others lose.
+    With a `Timing`, lengths are multiples of the system's failover time. A kind's first episode hits the leader if it
+    can, and the first episodes of the kinds follow one another. Later ones drift, and some overlap. The first power
+    loss hits all nodes, since a replica that stays up hides what the others lose.
 
 >>> from random import Random
 >>> events = draw(["kill", "partition"], ("n1", "n2", "n3"), 60_000, lambda name: Random(f"7/{name}"))
@@ -65,19 +63,19 @@ from splitbrain.nemesis.target import CrashPoint, DamageKind, Distribution, Even
 
 Stream = Callable[[str], Random]
 
-INTERVAL_MS = 9_000.0
-FIRST_SHARE_MAX = 0.6  # of a run, for one episode
+INTERVAL_MS = 9_000.0  # the default mean time between episodes of one kind
+FIRST_SHARE_MAX = 0.6  # the largest fraction of a run that one episode takes
+#: The forms of episode, which are dealt from a shuffled deck.
 EPISODES = ("single", "single", "burst", "storm")
 TIMED_EPISODES = ("single", "single", "long", "burst", "storm")
 LENGTH_MS_MIN = 100.0
-WINDOW_MS, WINDOW_MS_MIN, WINDOW_RESTARTS = 2_000.0, 600.0, 2
-DOWN_SHARE = 0.1  # of the time that a rolling restart has for each node
-OUTAGE_SHARE_MAX, TURN_SHARE_MAX = (
-    0.4,
-    0.8,
-)  # for one outage of an application: of the run, and of its kind's turn
-LINK_FAULT_MS = 3_000.0  # in an application
-LATE_RESPONSE_MS = 10_000.0  # longer than any of its delays
+WINDOW_MS, WINDOW_MS_MIN = 2_000.0, 600.0  # the length of a window of failpoints
+WINDOW_RESTARTS = 2  # with a `Timing`, a window lasts this many failovers or restarts, whichever take longer
+DOWN_SHARE = 0.1  # the fraction of its turn in a rolling restart that a node is down
+#: The longest outage of an application, as a fraction of the run and of its kind's turn.
+OUTAGE_SHARE_MAX, TURN_SHARE_MAX = 0.4, 0.8
+LINK_FAULT_MS = 3_000.0  # the length of a link fault in an application
+LATE_RESPONSE_MS = 10_000.0  # the length of a `late-response` fault, which exceeds any of its delays
 
 
 class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -112,17 +110,17 @@ class FaultEvent(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             )
 
     def may_hit(self, node: str) -> bool:
-        """Return whether a node is among its targets."""
+        """Whether a node is among the event's targets."""
         return not self.targets or node in self.targets
 
     @property
     def is_at_site(self) -> bool:
-        """Whether a thread triggers it by reaching a site."""
+        """Whether the fault is triggered by a thread that reaches a site (`nemesis.sites`)."""
         return self.when is not None and self.when.on == "site"
 
 
 def kind_of(event: FaultEvent) -> str:
-    """What the fault counts as, in results and plots: its kind, or else the name of the fault itself."""
+    """Return the label under which results and plots group an event: its kind, or else the name of its fault."""
     return (
         event.kind
         or kind_in(event.id)
@@ -131,13 +129,13 @@ def kind_of(event: FaultEvent) -> str:
 
 
 def kind_in(name: str) -> str | None:
-    """The kind in the id of an event that was drawn; stored plans and results without kinds tell it nowhere else.
+    """Extract the kind from the id of a drawn event, for stored plans and results that have no `kind` field.
 
     >>> kind_in("kill-leader-12"), kind_in("isolate-new-leader-1.2"), kind_in("cut-off-n1"), kind_in("odd-1")
     ('kill-leader', 'isolate-new-leader', None, None)
     """
-    found = re.fullmatch(r"(.+?)-\d+([-.~]\d+)*", name)
-    return found[1] if found and found[1] in KINDS else None
+    match = re.fullmatch(r"(.+?)-\d+([-.~]\d+)*", name)
+    return match[1] if match and match[1] in KINDS else None
 
 
 Plan = tuple[FaultEvent, ...]
@@ -158,40 +156,44 @@ def draw(  # noqa: PLR0913 - options by keyword
     layout: Layout | None = None,
     length_ms: float | None = None,
 ) -> Plan:
-    """The fault events of a run, sorted by start.
+    """Draw the fault events of a run, sorted by start time.
 
     Args:
         kinds: names from the catalogue, or compositions of them (`nemesis.plan.composition`).
         nodes: the nodes of the cluster.
         duration_ms: length of the run.
-        stream: a seeded generator for a name; the same name gives the same numbers.
+        stream: returns the seeded random number generator for a name; equal names give equal sequences.
         interval_ms: mean time from one episode of a kind to its next.
         intensity: 2 makes episodes twice as frequent.
-        quiet_ms: how long before the end everything is healed; if not given a tenth of the run, at most 10 s.
+        quiet_ms: how long before the end everything is healed; by default a tenth of the run, at most 10 s.
         timing: how fast the system recovers; without it, faults suit the reference Raft.
-        catalogue: the kinds that there are, by name.
+        catalogue: the available kinds, by name.
         damaged_nodes: how many nodes the destructive faults hit together; by default at most a minority.
         layout: the roles of the nodes; by default each node is its own.
         length_ms: how long each fault lasts, unless its kind consists of several steps or has a trigger.
     """
-    chosen = [parse(one, catalogue) if isinstance(one, str) else one for one in dict.fromkeys(kinds)]
+    chosen = [parse(entry, catalogue) if isinstance(entry, str) else entry for entry in dict.fromkeys(kinds)]
     layout = layout or Layout({node: node for node in nodes})
     has_failover = timing is not None and timing.failover_ms > 0
-    known = [aimed(kind(name, catalogue), layout, has_failover=has_failover) for name in kinds_in(chosen)]
-    _check_arguments(known, nodes, duration_ms, interval_ms, intensity)
+    fault_kinds = [
+        aimed(kind(name, catalogue), layout, has_failover=has_failover) for name in kinds_in(chosen)
+    ]
+    _check_arguments(fault_kinds, nodes, duration_ms, interval_ms, intensity)
     end_ms = duration_ms - (quiet_at_end_ms(duration_ms) if quiet_ms is None else quiet_ms)
     drawer: _Drawer
     if layout.is_application:
-        drawer = _ApplicationDrawer(nodes, stream, interval_ms, intensity, timing or Timing(0, 0), known)
+        drawer = _ApplicationDrawer(
+            nodes, stream, interval_ms, intensity, timing or Timing(0, 0), fault_kinds
+        )
     elif timing is not None:
-        drawer = _TimedDrawer(nodes, stream, interval_ms, intensity, timing, known)
+        drawer = _TimedDrawer(nodes, stream, interval_ms, intensity, timing, fault_kinds)
     else:
-        drawer = _Drawer(nodes, stream, interval_ms, intensity, known)
+        drawer = _Drawer(nodes, stream, interval_ms, intensity, fault_kinds)
     drawer.length_ms = length_ms
     events = drawer.events(Together("any", tuple(chosen)), 0.0, end_ms)
     ordered = sorted(events, key=lambda event: (event.start_ms, event.stop_ms, event.id))
     return with_shared_victims(
-        ordered, nodes, damaged_nodes, [one.base_name for one in known if not one.survivable]
+        ordered, nodes, damaged_nodes, [entry.base_name for entry in fault_kinds if not entry.survivable]
     )
 
 
@@ -209,17 +211,17 @@ def with_shared_victims(
 
 
 def quiet_at_end_ms(duration_ms: float) -> float:
-    """How long before its end a run is left without faults."""
+    """Return the default length of the fault-free period at the end of a run."""
     return min(10_000.0, duration_ms / 10)
 
 
 def encode(events: Plan) -> str:
-    """The plan as JSON, indented for editing by hand."""
+    """Return the plan as JSON, indented for editing by hand."""
     return msgspec.json.format(msgspec.json.encode(events), indent=2).decode()
 
 
 def decode(text: str | bytes) -> Plan:
-    """The plan from JSON; what is wrong with it is told in one sentence.
+    """Parse a plan from JSON, or raise `FaultError` with a one-line message.
 
     >>> decode('[{"id": "a", "start_ms": 0, "stop_ms": 9, "fault": {"fault": "meteor"}}]')
     Traceback (most recent call last):
@@ -233,7 +235,7 @@ def decode(text: str | bytes) -> Plan:
     return events
 
 
-# What may stand where a fault has one of a few words; by the end of the place that a decoder names.
+# The allowed values of each enum field, keyed by the end of the JSON path in msgspec's error message.
 _CHOICES: dict[str, tuple[str, ...]] = {
     ".aim": get_args(Aim),
     ".topology": get_args(Topology),
@@ -249,22 +251,22 @@ _CHOICES: dict[str, tuple[str, ...]] = {
 
 
 def hint(said: str) -> str:
-    """What can be given, where a decoder says of a plan that a word in it is none of those.
+    """Return a suffix that lists the allowed values, if the decoding error `said` is about an unknown name.
 
     >>> hint("Invalid enum value 'back' - at `$[0].fault.direction`")
     '; give one of both, in, out'
     """
     if said.endswith(".fault.fault`"):
-        return f"; known faults: {', '.join(name_of(one) for one in FAULT_TYPES)}"
+        return f"; known faults: {', '.join(name_of(fault_type) for fault_type in FAULT_TYPES)}"
     if said.startswith("Invalid enum value"):
-        for place, words in _CHOICES.items():
-            if said.endswith(f"{place}`"):
-                return f"; give one of {', '.join(words)}"
+        for path, choices in _CHOICES.items():
+            if said.endswith(f"{path}`"):
+                return f"; give one of {', '.join(choices)}"
     return ""
 
 
 def check_plan(events: Plan, nodes: Sequence[str]) -> None:
-    """Refuses a plan that names nodes the cluster does not have, or two events alike."""
+    """Raise `FaultError` for duplicate event ids, unknown nodes, or a `hold` without a site."""
     _check_ids(events)
     for event in events:
         check(event.fault, nodes)
@@ -283,13 +285,13 @@ def _check_ids(events: Plan) -> None:
 
 
 class _Episode(NamedTuple):
-    """One fault, or several in quick succession, some time after the episode before.
+    """One fault, or several in quick succession.
 
     Attributes:
-        gap_ms: how long after.
-        times_ms: of each fault the gap before it and its length.
-        faults: where they come from; only as many are drawn as happen.
-        windows: where they come from instead, for a kind that is armed all the time.
+        gap_ms: the time since the previous episode.
+        times_ms: the (gap before it, length) of each fault. A negative gap makes it overlap the previous one.
+        faults: the lazy source of the faults, so that only those that fit into the run are drawn.
+        windows: replaces `faults` for a kind that is always armed.
     """
 
     gap_ms: float
@@ -299,7 +301,7 @@ class _Episode(NamedTuple):
 
 
 class _Drawer:
-    """Draws the events of compositions; holds what they have in common."""
+    """The scheduler for the reference Raft: it draws each kind's episodes and places them on the timeline."""
 
     def __init__(
         self,
@@ -310,17 +312,17 @@ class _Drawer:
         kinds: Sequence[FaultKind],
     ) -> None:
         self.length_ms: float | None = None
-        self._kinds = {one.name: one for one in kinds}
+        self._kinds = {fault_kind.name: fault_kind for fault_kind in kinds}
         self._nodes = nodes
         self._stream = stream
         self._interval_ms = interval_ms
         self._intensity = intensity
         self._window_ms = WINDOW_MS
-        self._streams: Counter[str] = Counter()
-        self._numbers: Counter[str] = Counter()
+        self._stream_uses: Counter[str] = Counter()  # how often each stream name has been used
+        self._event_counts: Counter[str] = Counter()  # the events so far, by kind
 
     def events(self, composition: Composition, start_ms: float, end_ms: float) -> Iterator[FaultEvent]:
-        """The events between two times."""
+        """Yield the events of a composition between two times."""
         span_ms = end_ms - start_ms
         if isinstance(composition, str):
             episodes = self._episodes_of(self._kinds[composition], span_ms)
@@ -335,99 +337,109 @@ class _Drawer:
                     part, start_ms + number * length_ms, start_ms + (number + 1) * length_ms
                 )
         else:
-            yield from self._place(self._mixed(composition, span_ms), start_ms, end_ms)
+            yield from self._place(self._mixed_episodes(composition, span_ms), start_ms, end_ms)
 
     def _random(self, name: str) -> Random:
-        """A stream for each use of a name."""
-        self._streams[name] += 1
-        number = self._streams[name]
+        """Return a new random stream; repeated uses of a name get different streams."""
+        self._stream_uses[name] += 1
+        number = self._stream_uses[name]
         return self._stream(f"nemesis/{name}" if number == 1 else f"nemesis/{name}#{number}")
 
-    def _mixed(self, composition: Together, span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+    def _mixed_episodes(
+        self, composition: Together, span_ms: float
+    ) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+        """Yield the episodes of the parts of a `mix`, in shuffled turns."""
         names = [str(part) for part in composition.parts]
         parts = [self._episodes_of(self._kinds[name], span_ms) for name in names]
         for turn in deck(self._random(str(composition)), range(len(parts))):
             yield next(parts[turn])
 
-    def _episodes(self, one: FaultKind, span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
-        """Endless episodes of one kind, for a run or a phase of this length."""
+    def _episodes(
+        self, fault_kind: FaultKind, span_ms: float
+    ) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+        """Yield endless episodes of one kind, for a run or a phase of length `span_ms`."""
         # In a short run the episodes move closer together, so that each kind still happens a few times.
         mean_ms = min(self._interval_ms, span_ms / 3) / self._intensity
-        random = self._random(one.name)
-        singles = one.draw(self._nodes, random)
-        flaps = one.draw_flap(self._nodes, random) if one.draw_flap else singles
-        storms = one.storm.draw(self._nodes, random) if one.storm else flaps
+        random = self._random(fault_kind.name)
+        singles = fault_kind.draw(self._nodes, random)
+        flaps = fault_kind.draw_flap(self._nodes, random) if fault_kind.draw_flap else singles
+        storms = fault_kind.storm.draw(self._nodes, random) if fault_kind.storm else flaps
         for drawn in deck(random, EPISODES):
-            episode = ("storm" if one.storm else "burst") if one.only_flaps else drawn
+            episode = ("storm" if fault_kind.storm else "burst") if fault_kind.only_flaps else drawn
             gap_ms = mean_ms * uniform(random, 0.2, 0.8)
-            if one.is_lasting:
+            if fault_kind.is_lasting:
                 yield (
-                    one,
+                    fault_kind,
                     _Episode(0.1 * gap_ms, [(0.0, mean_ms * uniform(random, 1.8, 2.9))], singles),
                     random,
                 )
                 continue
-            if one.rolls:
-                faults, times = singles, self._roll(one, FIRST_SHARE_MAX * span_ms)
-            elif episode == "storm" and one.storm:
-                faults, times = storms, _series(one.storm.series, random, mean_ms)
-            elif episode != "single" and one.draw_flap:
-                faults, times = flaps, _series(FLAPS, random, mean_ms)
+            if fault_kind.rolls:
+                faults, times = singles, self._rolling_times(fault_kind, FIRST_SHARE_MAX * span_ms)
+            elif episode == "storm" and fault_kind.storm:
+                faults, times = storms, _series_times(fault_kind.storm.series, random, mean_ms)
+            elif episode != "single" and fault_kind.draw_flap:
+                faults, times = flaps, _series_times(FLAPS, random, mean_ms)
             else:
-                faults, times = singles, _single(random, mean_ms)
-            yield one, _Episode(gap_ms, times, faults), random
+                faults, times = singles, _single_times(random, mean_ms)
+            yield fault_kind, _Episode(gap_ms, times, faults), random
 
-    def _episodes_of(self, one: FaultKind, span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+    def _episodes_of(
+        self, fault_kind: FaultKind, span_ms: float
+    ) -> Iterator[tuple[FaultKind, _Episode, Random]]:
         """Return the episodes of any kind. Windows follow each other without a pause, and fill the time."""
-        if one.draw_windows is None:
-            length_ms = self._fixed_length_ms(one, span_ms)
-            return self._fixed(one, length_ms, span_ms) if length_ms else self._episodes(one, span_ms)
+        if fault_kind.draw_windows is None:
+            length_ms = self._fixed_length_ms(fault_kind, span_ms)
+            return (
+                self._fixed_episodes(fault_kind, length_ms, span_ms)
+                if length_ms
+                else self._episodes(fault_kind, span_ms)
+            )
         count = max(1, round(span_ms / max(self._window_ms / self._intensity, WINDOW_MS_MIN)))
-        random, length_ms = self._random(one.name), max(1, math.floor(span_ms / count))
-        windows = one.draw_windows(self._nodes, random, length_ms)
-        return repeat((one, _Episode(0.0, [(0.0, length_ms)], iter(()), windows), random))
+        random, length_ms = self._random(fault_kind.name), max(1, math.floor(span_ms / count))
+        windows = fault_kind.draw_windows(self._nodes, random, length_ms)
+        return repeat((fault_kind, _Episode(0.0, [(0.0, length_ms)], iter(()), windows), random))
 
-    def _fixed_length_ms(self, one: FaultKind, span_ms: float) -> float | None:
+    def _fixed_length_ms(self, fault_kind: FaultKind, span_ms: float) -> float | None:
         """Return the length of all faults of a kind; None if it is drawn."""
-        if one.rolls or one.draw_trigger or one.only_flaps:
+        if fault_kind.rolls or fault_kind.draw_trigger or fault_kind.only_flaps:
             return None
         if self.length_ms is None:
-            return min(LATE_RESPONSE_MS, span_ms / 3) if one.base_name == "late-response" else None
+            return min(LATE_RESPONSE_MS, span_ms / 3) if fault_kind.base_name == "late-response" else None
         if self.length_ms >= span_ms:
             raise FaultError(
                 f"fault length is {self.length_ms / 1000:g} s, but the run has only {span_ms / 1000:g} s for the "
-                f"fault {one.name!r}; raise --time-limit"
+                f"fault {fault_kind.name!r}; raise --time-limit"
             )
         return self.length_ms
 
-    def _fixed(
-        self, one: FaultKind, length_ms: float, span_ms: float, gap_ms_min: float = 0.0
+    def _fixed_episodes(
+        self, fault_kind: FaultKind, length_ms: float, span_ms: float, gap_ms_min: float = 0.0
     ) -> Iterator[tuple[FaultKind, _Episode, Random]]:
-        """Yield single faults of one length, with gaps that leave the system as much time without any."""
-        random = self._random(one.name)
-        faults = one.draw(self._nodes, random)
+        """Yield single faults of one length, with gaps that leave the system at least as much fault-free time."""
+        random = self._random(fault_kind.name)
+        faults = fault_kind.draw(self._nodes, random)
         mean_ms = (
             max(self._interval_ms - length_ms, length_ms * len(self._kinds), gap_ms_min) / self._intensity
         )
         gap_ms = min(mean_ms, span_ms - length_ms) * uniform(random, 0.1, 0.9)
         while True:
-            yield one, _Episode(gap_ms, [(0.0, length_ms)], faults), random
+            yield fault_kind, _Episode(gap_ms, [(0.0, length_ms)], faults), random
             gap_ms = mean_ms * uniform(random, 0.6, 1.4)
 
-    def _roll(self, one: FaultKind, length_ms: float) -> list[tuple[float, float]]:
-        """Return the gaps and lengths of a rolling restart that takes so long."""
-        steps = one.rolls * len(one.targets or self._nodes)
+    def _rolling_times(self, fault_kind: FaultKind, length_ms: float) -> list[tuple[float, float]]:
+        """Return the (gap, length) of each step of a rolling restart that takes `length_ms` in total."""
+        steps = fault_kind.rolls * len(fault_kind.targets or self._nodes)
         return [((1 - DOWN_SHARE) * length_ms / steps, DOWN_SHARE * length_ms / steps)] * steps
 
     def _place(
         self, episodes: Iterator[tuple[FaultKind, _Episode, Random]], start_ms: float, end_ms: float
     ) -> Iterator[FaultEvent]:
-        """Lets episodes follow one another, until the time is up."""
+        """Place consecutive episodes on the timeline and yield their events, until one would pass `end_ms`."""
         now_ms = start_ms
-        for one, episode, random in episodes:
-            if (
-                one.rolls and self._numbers[one.name]
-            ):  # a run has one rolling upgrade; its later turns are pauses
+        for fault_kind, episode, random in episodes:
+            # A run has only one rolling restart or upgrade; the kind's later episodes become gaps.
+            if fault_kind.rolls and self._event_counts[fault_kind.name]:
                 now_ms += max(episode.gap_ms, LENGTH_MS_MIN)
                 if now_ms > end_ms:
                     return
@@ -441,32 +453,32 @@ class _Drawer:
                 script = (
                     next(episode.windows)
                     if episode.windows
-                    else self._script(one, episode, random, length_ms)
+                    else self._script(fault_kind, episode, random, length_ms)
                 )
                 for fault, when in script:
-                    self._numbers[one.name] += 1
+                    self._event_counts[fault_kind.name] += 1
                     yield FaultEvent(
-                        id=f"{one.name}-{self._numbers[one.name]}",
+                        id=f"{fault_kind.name}-{self._event_counts[fault_kind.name]}",
                         start_ms=int(from_ms),
                         stop_ms=stop_ms,
                         fault=fault,
                         when=when,
-                        kind=one.name,
-                        targets=one.targets,
+                        kind=fault_kind.name,
+                        targets=fault_kind.targets,
                     )
                 now_ms = max(to_ms, float(stop_ms))  # whole milliseconds must not overlap either
 
     def _script(
-        self, one: FaultKind, episode: _Episode, random: Random, length_ms: float
+        self, fault_kind: FaultKind, episode: _Episode, random: Random, length_ms: float
     ) -> Iterable[tuple[Fault, Trigger | None]]:
-        """The faults that are injected or armed together, each with its trigger."""
-        if one.draw_script:
-            return one.draw_script(self._nodes, random, length_ms)
-        return [(next(episode.faults), one.draw_trigger(random) if one.draw_trigger else None)]
+        """Return the faults that are injected or armed together, each with its trigger."""
+        if fault_kind.draw_script:
+            return fault_kind.draw_script(self._nodes, random, length_ms)
+        return [(next(episode.faults), fault_kind.draw_trigger(random) if fault_kind.draw_trigger else None)]
 
 
 class _TimedDrawer(_Drawer):
-    """Draws episodes that fit the failover and restart times of a system."""
+    """A scheduler whose episodes fit the failover and restart times of a system."""
 
     def __init__(
         self,
@@ -480,31 +492,36 @@ class _TimedDrawer(_Drawer):
         super().__init__(nodes, stream, interval_ms, intensity, kinds)
         self._timing = timing
         self._window_ms = WINDOW_RESTARTS * max(timing)
-        self._order = [one.name for one in kinds if is_disruptive(one)]
+        self._order = [fault_kind.name for fault_kind in kinds if is_disruptive(fault_kind)]
 
-    def _episodes(self, one: FaultKind, span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
-        random, timing = self._random(one.name), self._timing
-        singles = one.draw(self._nodes, random)
-        flaps = one.draw_flap(self._nodes, random) if one.draw_flap else singles
-        storms = one.storm.draw(self._nodes, random) if one.storm else flaps
-        first = one.draw_first(self._nodes, random) if one.draw_first else flaps
+    def _episodes(
+        self, fault_kind: FaultKind, span_ms: float
+    ) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+        random, timing = self._random(fault_kind.name), self._timing
+        singles = fault_kind.draw(self._nodes, random)
+        flaps = fault_kind.draw_flap(self._nodes, random) if fault_kind.draw_flap else singles
+        storms = fault_kind.storm.draw(self._nodes, random) if fault_kind.storm else flaps
+        first = fault_kind.draw_first(self._nodes, random) if fault_kind.draw_first else flaps
         mean_ms = min(self._interval_ms, span_ms) / self._intensity
-        share = (self._order.index(one.name) / len(self._order)) if one.name in self._order else 0.0
-        taken_ms: float | None = None  # by the episode before
+        share = (
+            (self._order.index(fault_kind.name) / len(self._order)) if fault_kind.name in self._order else 0.0
+        )
+        previous_ms: float | None = None  # the length of the previous episode
         for drawn in chain(["first"], deck(random, TIMED_EPISODES)):
-            episode = ("storm" if one.storm else "burst") if one.only_flaps else drawn
-            if one.is_lasting or one.draw_trigger:  # armed for long enough that its trigger can occur
+            episode = ("storm" if fault_kind.storm else "burst") if fault_kind.only_flaps else drawn
+            if fault_kind.is_lasting or fault_kind.draw_trigger:
+                # Arm it for long enough that its trigger can occur.
                 faults, times = singles, [(0.0, min(timing.slot_ms, mean_ms) * uniform(random, 0.6, 0.9))]
-                if one.only_with is not None:
+                if fault_kind.only_with is not None:
                     times = [(0.0, 0.9 * mean_ms)]
-            elif one.rolls:  # for most of the run, so that other faults meet mixed versions
-                faults, times = singles, self._roll(one, span_ms)
-            elif episode == "storm" and one.storm:
-                faults, times = storms, self._series(one.storm.series, random)
-            elif one.draw_restarts and episode != "long" and len(self._nodes) > 2:
-                faults, times = one.draw_restarts(self._nodes, random), timing.quorum_restarts(random)
-            elif episode in ("burst", "storm") and one.draw_flap:
-                faults, times = flaps, self._series(FLAPS, random)
+            elif fault_kind.rolls:  # for most of the run, so that other faults meet mixed versions
+                faults, times = singles, self._rolling_times(fault_kind, span_ms)
+            elif episode == "storm" and fault_kind.storm:
+                faults, times = storms, self._series_times(fault_kind.storm.series, random)
+            elif fault_kind.draw_restarts and episode != "long" and len(self._nodes) > 2:
+                faults, times = fault_kind.draw_restarts(self._nodes, random), timing.quorum_restarts(random)
+            elif episode in ("burst", "storm") and fault_kind.draw_flap:
+                faults, times = flaps, self._series_times(FLAPS, random)
             elif episode == "long":  # leases and sessions expire, and a follower needs a snapshot
                 faults, times = singles, [(0.0, 2 * timing.length_ms(random))]
             else:
@@ -513,32 +530,32 @@ class _TimedDrawer(_Drawer):
             factor = min(1.0, FIRST_SHARE_MAX * span_ms / sum(map(sum, times)))
             times = [(gap_ms * factor, length_ms * factor) for gap_ms, length_ms in times]
             length_ms = sum(map(sum, times))
-            if taken_ms is None:
+            if previous_ms is None:
                 gap_ms = (share + uniform(random, 0.05, 0.15)) * min(mean_ms, span_ms - length_ms)
                 gap_ms = min(gap_ms, 0.99 * (span_ms - length_ms))
             else:
-                gap_ms = max(mean_ms - taken_ms, 0.2 * mean_ms) * uniform(random, 0.6, 1.4)
-            taken_ms = length_ms
-            yield one, _Episode(gap_ms, times, faults), random
+                gap_ms = max(mean_ms - previous_ms, 0.2 * mean_ms) * uniform(random, 0.6, 1.4)
+            previous_ms = length_ms
+            yield fault_kind, _Episode(gap_ms, times, faults), random
 
-    def _series(self, series: Series | Moves, random: Random) -> list[tuple[float, float]]:
+    def _series_times(self, series: Series | Moves, random: Random) -> list[tuple[float, float]]:
         scale = self._timing.scale
         mean_ms = self._timing.slot_ms / scale if isinstance(series, Moves) else math.inf
-        times = _series(series, random, mean_ms)
+        times = _series_times(series, random, mean_ms)
         return self._timing.shortened([(gap_ms * scale, length_ms * scale) for gap_ms, length_ms in times])
 
     def _script(
-        self, one: FaultKind, episode: _Episode, random: Random, length_ms: float
+        self, fault_kind: FaultKind, episode: _Episode, random: Random, length_ms: float
     ) -> Iterable[tuple[Fault, Trigger | None]]:
         scale = self._timing.scale
         return [
             (fault, when and msgspec.structs.replace(when, hold_ms=round(when.hold_ms * scale)))
-            for fault, when in super()._script(one, episode, random, length_ms / scale)
+            for fault, when in super()._script(fault_kind, episode, random, length_ms / scale)
         ]
 
 
 class _ApplicationDrawer(_TimedDrawer):
-    """Draws one outage at a time: no role stands in for another, so overlapping ones would leave no service."""
+    """A scheduler with one outage at a time. No role can replace another, so overlaps would leave no service."""
 
     def events(self, composition: Composition, start_ms: float, end_ms: float) -> Iterator[FaultEvent]:
         parts = (composition,) if isinstance(composition, str) else composition.parts
@@ -550,51 +567,58 @@ class _ApplicationDrawer(_TimedDrawer):
             composition = Together("any", others)
         yield from super().events(composition, start_ms, end_ms)
 
-    def _episodes(self, one: FaultKind, span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
+    def _episodes(
+        self, fault_kind: FaultKind, span_ms: float
+    ) -> Iterator[tuple[FaultKind, _Episode, Random]]:
         """Keep the faults of links brief and rare, since they come on top of the outages."""
-        if one.base_name not in DEGRADATIONS:
-            return super()._episodes(one, span_ms)
+        if fault_kind.base_name not in DEGRADATIONS:
+            return super()._episodes(fault_kind, span_ms)
         length_ms = min(LINK_FAULT_MS, span_ms / 3)
-        return self._fixed(one, length_ms, span_ms, gap_ms_min=self._timing.recovery_ms)
+        return self._fixed_episodes(fault_kind, length_ms, span_ms, gap_ms_min=self._timing.recovery_ms)
 
     def _outages(self, names: Sequence[str], span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
         """Let the kinds take turns. In a short run the turns are cut, so that each kind has one."""
         random, timing, turn_ms = self._random("outages"), self._timing, math.floor(span_ms / len(names)) - 1
         kinds = [self._kinds[name] for name in names]
-        faults = {one.name: one.draw(self._nodes, self._random(one.name)) for one in kinds}
-        lengths = {one.name: deck(random, OUTAGE_LENGTHS_MS[one.base_name]) for one in kinds}
+        faults = {
+            fault_kind.name: fault_kind.draw(self._nodes, self._random(fault_kind.name))
+            for fault_kind in kinds
+        }
+        lengths = {
+            fault_kind.name: deck(random, OUTAGE_LENGTHS_MS[fault_kind.base_name]) for fault_kind in kinds
+        }
         rest_ms, left_ms = timing.recovery_ms, span_ms - 1
-        for turn, one in enumerate(chain(kinds, deck(random, kinds))):
-            fault = next(faults[one.name])
+        for turn, fault_kind in enumerate(chain(kinds, deck(random, kinds))):
+            fault = next(faults[fault_kind.name])
             is_failover = timing.failover_ms > 0 and wants_leader(fault)
             length_ms = timing.length_ms(random) if is_failover else 0.0
-            length_ms = max(length_ms, uniform(random, *next(lengths[one.name])))
+            length_ms = max(length_ms, uniform(random, *next(lengths[fault_kind.name])))
             length_ms = max(1.0, min(length_ms, TURN_SHARE_MAX * turn_ms, OUTAGE_SHARE_MAX * span_ms))
             gap_ms = max(rest_ms, self._interval_ms / len(kinds) - length_ms) * uniform(random, 1.0, 1.3)
             gap_ms = max(
                 0.0, min(gap_ms / self._intensity, turn_ms - length_ms if turn < len(kinds) else span_ms)
             )
-            if fixed_ms := self._fixed_length_ms(one, span_ms):
+            if fixed_ms := self._fixed_length_ms(fault_kind, span_ms):
                 gap_ms, length_ms = min(gap_ms, 0.9 * (span_ms - fixed_ms)), fixed_ms
             elif left_ms - gap_ms >= UNIT_MS_MIN and not is_failover:
                 length_ms = min(length_ms, left_ms - gap_ms)
             left_ms -= gap_ms + length_ms
-            yield one, _Episode(gap_ms, [(0.0, length_ms)], iter([fault])), random
+            yield fault_kind, _Episode(gap_ms, [(0.0, length_ms)], iter([fault])), random
             # Retries back off during an outage, so the recovery grows with its length.
             rest_ms = max(
                 SERVING * max(timing.restart_ms, UNIT_MS_MIN), length_ms / (2 if is_failover else 3)
             )
 
 
-def _single(random: Random, mean_ms: float) -> list[tuple[float, float]]:
-    """One fault: no gap before it, and its length."""
+def _single_times(random: Random, mean_ms: float) -> list[tuple[float, float]]:
+    """Draw the (gap, length) of an episode with one fault."""
     return [(0.0, max(LENGTH_MS_MIN, mean_ms * uniform(random, 0.1, 0.8)))]
 
 
-def _series(series: Series | Moves, random: Random, mean_ms: float) -> list[tuple[float, float]]:
-    """Some short faults: the gap before each, and its length."""
+def _series_times(series: Series | Moves, random: Random, mean_ms: float) -> list[tuple[float, float]]:
+    """Draw the (gap, length) of each fault in a series."""
     if isinstance(series, Moves):
-        return _moves(series, random, mean_ms)
+        return _move_times(series, random, mean_ms)
     if series.nested is not None:
         length_ms = min(mean_ms, uniform(random, *series.lengths_ms))
         second_ms = length_ms * uniform(random, *series.nested)
@@ -608,12 +632,13 @@ def _series(series: Series | Moves, random: Random, mean_ms: float) -> list[tupl
     ]
 
 
-def _moves(moves: Moves, random: Random, mean_ms: float) -> list[tuple[float, float]]:
+def _move_times(moves: Moves, random: Random, mean_ms: float) -> list[tuple[float, float]]:
+    """Draw the (gap, length) of back-to-back partitions, each followed by a kill that overlaps its end."""
     times: list[tuple[float, float]] = []
     for _ in range(integer(random, *moves.counts)):
         length_ms = mean_ms * uniform(random, *moves.shares)
-        dying_ms = min(length_ms, log_uniform(random, *moves.deaths_ms))
-        times += [(0.0, length_ms), (-dying_ms, dying_ms)]
+        kill_ms = min(length_ms, log_uniform(random, *moves.deaths_ms))
+        times += [(0.0, length_ms), (-kill_ms, kill_ms)]
     return times
 
 
@@ -631,9 +656,9 @@ def _check_arguments(
     ):
         if not 0 < value < float("inf"):
             raise FaultError(f"{name} is {value:g}; a fault schedule needs a number above 0")
-    for one in kinds:
-        if len(nodes) < one.nodes_min:
+    for fault_kind in kinds:
+        if len(nodes) < fault_kind.nodes_min:
             raise FaultError(
-                f"fault {one.name!r} needs at least {one.nodes_min} nodes and the cluster has {len(nodes)}; add "
-                "nodes or remove the fault"
+                f"fault {fault_kind.name!r} needs at least {fault_kind.nodes_min} nodes and the cluster has "
+                f"{len(nodes)}; add nodes or remove the fault"
             )

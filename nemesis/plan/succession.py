@@ -1,17 +1,14 @@
-"""Faults for one leader after another, timed by the elections themselves.
+"""Leader churn ("succession"): scripts of faults that hit one leader after another, timed by the elections themselves.
 
-Theory of operation
-    A bug of consensus seldom loses data at once. A vote that is forgotten, or an entry that is acknowledged too soon,
-    shows only if the next two or three leaders are the right ones, and each goes at the right moment. Faults that
-    follow the clock seldom bring that about. Here each election begins a turn: its winner is cut off, at once or after
-    a while, and comes back in the moment in which the next one is elected. So every majority is a bare one, and has a
-    member with an old term and entries that nobody else has. Twins (Bano and others 2021) draws a partition for each
-    round of a protocol in the same spirit.
+A consensus bug seldom loses data at once. A forgotten vote or an early acknowledgement shows only if the next two or
+three leaders are the right ones, and each fails at the right moment. Faults on a fixed timetable seldom achieve that.
+Here each election starts a turn: its winner is cut off, at once or after a delay, and reconnected when the next leader
+is elected. So every majority is minimal, and includes a node with an old term and entries that no other node has. Twins
+(Bano and others 2021) similarly draws a partition for each round of a protocol.
 
-Rules of this module
-    1. A script is a list of ordinary reactive faults. Each waits for its own election (`Trigger.skip`), so one can be
-       left out of a plan and the others stay as they are.
-    2. A cut leaves a majority of all nodes connected. It ends without an election, too, after a share of the episode.
+A script is a list of ordinary reactive faults. Each waits for its own election (`Trigger.skip`), so removing one from a
+plan does not affect the others. Each partition leaves a majority of all nodes connected. If no election follows, it
+ends after `CUT_SHARE_MAX` of the episode, which is the period during which the script is armed.
 """
 
 from __future__ import annotations
@@ -26,14 +23,14 @@ from splitbrain.nemesis.plan.trigger import Trigger
 from splitbrain.nemesis.plan.variants import DrawFaults, Nodes
 
 Script = Iterator[tuple[Fault, Trigger]]
-DrawScript = Callable[[Nodes, Random, float], Script]  # for an episode of so many milliseconds
+DrawScript = Callable[[Nodes, Random, float], Script]  # the float is the episode's length in milliseconds
 
 TURNS = 12
 CUT_SHARE_MAX = 0.3
 RESTART_MS = 1.0
-FIRST_MS = 250.0  # the first leader has so much longer, so that there are writes to be lost
-#: When the leaders of an episode are cut off: the chance that it is at once, or else after how many milliseconds.
-#: A leader has then sent nothing, its first messages, or some writes.
+FIRST_MS = 250.0  # extra time for the first leader, so that there are writes to lose
+#: When an episode's leaders are cut off: the probability of "immediately", and otherwise the range of delays in ms.
+#: By then a leader has sent nothing, its first messages, or some writes.
 PACES = ((0.5, (10.0, 150.0)), (0.5, (10.0, 150.0)), (0.3, (0.3, 8.0)), (0.0, (30.0, 200.0)))
 
 
@@ -41,26 +38,26 @@ class _Turn:
     """The time from one election to the next.
 
     Attributes:
-        order: all nodes, in a drawn order; the leader takes the place of the first.
+        order: all nodes in random order; at injection the leader replaces the first.
     """
 
     def __init__(self, number: int, order: tuple[str, ...], episode_ms: float) -> None:
         self.order = order
         self._number = number
-        self._most_ms = max(1, round(CUT_SHARE_MAX * episode_ms))
+        self._hold_ms_max = max(1, round(CUT_SHARE_MAX * episode_ms))
 
     def after(self, delay_ms: float, hold_ms: float | None = None) -> Trigger:
-        """So long after the election; without `hold_ms`, until the next one."""
+        """Return a trigger `delay_ms` after this turn's election. Without `hold_ms`, the next election heals it."""
         return Trigger(
             on="leader",
             skip=self._number,
             delay_ms=round(delay_ms + (0.0 if self._number else FIRST_MS), 1),
-            hold_ms=self._most_ms if hold_ms is None else round(hold_ms, 1),
+            hold_ms=self._hold_ms_max if hold_ms is None else round(hold_ms, 1),
             until_next=hold_ms is None,
         )
 
     def cut(self, random: Random) -> Partition:
-        """The leader alone, or more often with as many others as the rest can do without."""
+        """Draw a partition that cuts off the leader: alone, or more often within the largest possible minority."""
         spare = max(1, len(self.order) - majority(len(self.order)))
         return Partition(topology="trigger", nodes=self.order[: pick(random, (1, spare, spare))])
 
@@ -74,14 +71,14 @@ def _delay_ms(random: Random, at_once: float, later_ms: tuple[float, float]) -> 
 
 
 def cuts(nodes: Nodes, random: Random, episode_ms: float) -> Script:
-    """Logs part again and again, as in Figure 8 of the Raft paper."""
+    """Cut off each new leader, so that logs diverge repeatedly, as in Figure 8 of the Raft paper."""
     pace = pick(random, PACES)
     for turn in _turns(nodes, random, episode_ms):
         yield turn.cut(random), turn.after(_delay_ms(random, *pace))
 
 
 def restarts(nodes: Nodes, random: Random, episode_ms: float) -> Script:
-    """Those who have just voted restart, and the last leader asks them for their votes of the same term."""
+    """Cut off each new leader and usually restart its voters, so that the previous leader can exploit a lost vote."""
     for turn in _turns(nodes, random, episode_ms):
         delay_ms = _delay_ms(random, 0.65, (20.0, 150.0))
         yield turn.cut(random), turn.after(delay_ms)
@@ -90,7 +87,7 @@ def restarts(nodes: Nodes, random: Random, episode_ms: float) -> Script:
 
 
 def unsynced(nodes: Nodes, random: Random, episode_ms: float) -> Script:
-    """The followers' disks are slow, and lose power as the leader goes: an early acknowledgement is a lost write."""
+    """Slow the followers' syncs, then cut their power and isolate the leader, so that early acknowledgements fail."""
     for turn in _turns(nodes, random, episode_ms):
         delay_ms, others = uniform(random, 60, 180), turn.order[1:]
         sync_ms = round(log_uniform(random, 20, 150), 1)
@@ -100,19 +97,19 @@ def unsynced(nodes: Nodes, random: Random, episode_ms: float) -> Script:
 
 
 def unnoticed(nodes: Nodes, random: Random, episode_ms: float) -> Script:
-    """A leader learns late of its successor: it is paused, or hears late while some or all do not hear it."""
+    """Keep each leader unaware of its successor: pause it, or delay its input while its output is dropped."""
     for turn in _turns(nodes, random, episode_ms):
         delay_ms, leader = uniform(random, 30, 150), turn.order[:1]
-        manner = pick(random, ("paused", "paused", "mute", "unheard", "unheard", "unheard"))
-        if manner == "paused":
+        variant = pick(random, ("paused", "paused", "mute", "unheard", "unheard", "unheard"))
+        if variant == "paused":
             yield Pause(aim="trigger", nodes=leader), turn.after(delay_ms, uniform(random, 200, 400))
             continue
-        late_ms = round(uniform(random, *((100, 240) if manner == "mute" else (30, 70))), 1)
+        latency_ms = round(uniform(random, *((100, 240) if variant == "mute" else (30, 70))), 1)
         yield (
-            Latency(aim="trigger", nodes=leader, delay_ms=late_ms, direction="in"),
+            Latency(aim="trigger", nodes=leader, delay_ms=latency_ms, direction="in"),
             turn.after(delay_ms, 450.0),
         )
-        if manner == "mute":  # once answers are on their way to it
+        if variant == "mute":  # starts later, when responses to the leader are in flight
             mute = Partition(topology="trigger", nodes=leader, hearing="mute")
             yield mute, turn.after(delay_ms + uniform(random, 30, 120))
         else:
@@ -123,7 +120,7 @@ def unnoticed(nodes: Nodes, random: Random, episode_ms: float) -> Script:
 
 
 def faults_of(draw_script: DrawScript) -> DrawFaults:
-    """The faults of such scripts, without their times."""
+    """Adapt a script to `DrawFaults`, which yields its faults without their triggers."""
 
     def draw(nodes: Nodes, random: Random) -> Iterator[Fault]:
         while True:

@@ -36,7 +36,7 @@ DEGRADATIONS = (
     "lost-response", "late-response",
 )  # fmt: skip
 LINK_KINDS = ("partition", *DEGRADATIONS)
-WHOLE_ROLE_PROBABILITY = 0.5
+WHOLE_ROLE_PROBABILITY = 0.5  # that a fault hits all nodes of a role rather than one
 _HEARINGS: tuple[Hearing, ...] = ("none", "none", "mute")
 _DRAWS = ("draw", "draw_flap", "draw_first", "draw_restarts", "draw_script", "draw_windows")
 
@@ -59,12 +59,14 @@ class Layout:
         """Return the nodes of roles, nodes or replicated services that are joined by `+`, or raise `FaultError`."""
         selected = []
         for name in names.split("+"):
-            found = [node for node, role in self.roles.items() if name in (node, role)]
-            found = found or [node for node in self.roles if re.fullmatch(rf"{re.escape(name)}-\d+", node)]
-            if not found:
+            matches = [node for node, role in self.roles.items() if name in (node, role)]
+            matches = matches or [
+                node for node in self.roles if re.fullmatch(rf"{re.escape(name)}-\d+", node)
+            ]
+            if not matches:
                 known = ", ".join(dict.fromkeys((*self.roles.values(), *self.roles)))
                 raise FaultError(f"there is no role or node {name!r}; give one of {known}")
-            selected += found
+            selected += matches
         return tuple(dict.fromkeys(selected))
 
     def by_role(self, nodes: Nodes) -> list[tuple[str, ...]]:
@@ -140,13 +142,14 @@ def _ends(kind: FaultKind, layout: Layout) -> tuple[tuple[str, ...], tuple[str, 
 
 
 def _among(draw: Callable[..., Any], targets: Nodes) -> Callable[..., Any]:
+    """Wrap a draw function so that it chooses among `targets` instead of all nodes."""
     return lambda _nodes, *arguments: draw(targets, *arguments)
 
 
 def _role_by_role(
     base: DrawFaults, groups: Sequence[tuple[str, ...]], peers: tuple[str, ...], *, has_leader: bool
 ) -> DrawFaults:
-    """Hit one node or all nodes of each group in turn. With a leader, every other fault hits that."""
+    """Hit one node or all nodes of each group in turn. If there is a leader, every other fault hits it."""
 
     def draw(nodes: Nodes, random: Random) -> Iterator[Fault]:
         turns = deck(random, groups)
@@ -165,9 +168,8 @@ def _role_by_role(
 
 
 def _at_leader(fault: Fault, fallback: str, *, is_first: bool, random: Random) -> Fault:
-    if isinstance(
-        fault, Partition
-    ):  # behind a proxy, a leader that is cut off completely acknowledges nothing
+    if isinstance(fault, Partition):
+        # Behind a proxy, a leader that is cut off completely acknowledges nothing.
         return Partition(topology="leader", nodes=(fallback,), keeps_clients=is_first or chance(random, 0.5))
     return replace(fault, aim="leader", nodes=(fallback,))
 

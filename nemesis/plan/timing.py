@@ -20,9 +20,9 @@ from splitbrain.nemesis.plan.kinds import FaultKind
 
 REFERENCE_FAILOVER_MS = 200.0
 UNIT_MS_MIN = 1_000.0  # on real nodes, injecting and healing alone take tens of milliseconds
-LENGTHS = (1.5, 2.5)  # in failovers: the new leader must also have time to accept writes
-SERVING = 1.5  # in recoveries: for this long clients are served between two episodes
-SERIES_MAX = 4.0  # in recoveries: the longest series of short faults
+LENGTHS = (1.5, 2.5)  # the length of a fault, in failovers: the new leader also needs time to accept writes
+SERVING = 1.5  # the time in which clients are served between two episodes, as a multiple of the recovery time
+SERIES_MAX = 4.0  # the longest series of short faults, as a multiple of the recovery time
 
 _BRIEF, _OVER_5_S, _OVER_10_S, _OVER_30_S = (1_500, 2_500), (6_000, 9_000), (11_000, 17_000), (31_000, 34_000)
 #: The ranges of lengths that an application's outages take in turn, in milliseconds. A closed connection is noticed at

@@ -1,4 +1,4 @@
-"""What sets a reactive fault off: something that the cluster does, while the fault is armed."""
+"""The trigger of a reactive fault, which is injected when a cluster event occurs while the fault is armed."""
 
 from __future__ import annotations
 
@@ -25,9 +25,9 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         site: the name of a site, in which `*` stands for any text. It may leave out the part from "after" on.
         effects: the kinds of call that count; all if it is empty.
         recovering: whether the node must be recovering from a restart, or must not; None for either.
-        rate_hz: if it is not 0, only random visits count: about so many in a second, and equally many of each site.
-        rare: with a rate, whether only calls count that are rare among those of their effect.
-        seed: of these random choices.
+        rate_hz: if not 0, only a random sample of visits counts, at about this rate and spread evenly over the sites.
+        rare: with a rate, whether to count only the calls that are rare among those with the same effect.
+        seed: the seed of that sample.
     """
 
     on: EventKind

@@ -1,11 +1,13 @@
-"""How the faults of each kind are drawn: endless, pure sequences for given nodes and a seeded generator.
+"""The generators that draw the faults of each kind in `nemesis.plan.kinds`.
 
-Rules of this module
-    1. A kind deals its variants from a deck, so that a run of some minutes visits all of them.
-    2. A fault is drawn with names in it. Only the leader, and whoever sets a reactive fault off, are left open
-       (see `nemesis.plan.faults`).
-    3. A kind that destroys synced data always hits the same minority; `nemesis.plan.victims` makes all such kinds of
-       a run share one.
+A `DrawFaults` takes the nodes and a seeded random number generator, and yields faults endlessly. Functions that take
+options instead return a `DrawFaults`. An aim is a target selector, such as `leader` or `minority`.
+
+1. A kind deals its variants from a shuffled deck, so that a run of a few minutes visits all of them.
+2. Node names are drawn here. Only the leader and the node that triggers a reactive fault are resolved at injection
+   (see `nemesis.plan.faults`).
+3. A kind that destroys synced data always hits the same minority; `nemesis.plan.victims` makes all such kinds of a run
+   share one.
 """
 
 from __future__ import annotations
@@ -55,7 +57,7 @@ DrawFaults = Callable[[Nodes, Random], Iterator[Fault]]
 
 ONE_WAY_PROBABILITY = 0.4
 TOPOLOGIES: tuple[Topology, ...] = ("halves", "one", "minority-third", "majorities-ring", "bridge", "leader")
-# Leaders twice: most of what can be lost was promised by a leader.
+# `leader` appears twice, because most data that can be lost was acknowledged by a leader.
 KILL_AIMS: tuple[Aim, ...] = ("leader", "one", "leader", "minority", "majority", "all")
 STORM_AIMS: tuple[Aim, ...] = ("majority", "all", "minority", "majority")
 PAUSE_AIMS: tuple[Aim, ...] = ("leader", "one", "leader", "minority", "majority")
@@ -63,7 +65,8 @@ LINK_AIMS: tuple[Aim, ...] = ("all", "one", "leader", "minority")
 
 
 CRASH_POINTS: tuple[CrashPoint, ...] = get_args(CrashPoint)
-SHAPED: tuple[Distribution, ...] = ("normal", "pareto", "paretonormal", "uniform")
+SHAPED: tuple[Distribution, ...] = ("normal", "pareto", "paretonormal", "uniform")  # for jitter
+#: The size of the group that a topology cuts off, given the size of the cluster.
 SIZES: Mapping[Topology, Callable[[int], int]] = {
     "minority-third": minority_third,
     "leader-in-minority": lambda count: max(1, majority(count) - 1),
@@ -74,7 +77,7 @@ CHANGES: tuple[Change, ...] = ("remove", "transfer", "replace", "remove", "trans
 
 
 def draw_partitions(topologies: Sequence[Topology], *, one_way: bool = True) -> DrawFaults:
-    """Partitions of these topologies; some of those that cut off a group let one direction pass."""
+    """Draw partitions of these topologies. With `one_way`, some block only one direction."""
 
     def draw(nodes: Nodes, random: Random) -> Iterator[Fault]:
         for topology in deck(random, topologies):
@@ -88,7 +91,7 @@ def draw_partitions(topologies: Sequence[Topology], *, one_way: bool = True) -> 
 
 
 def _group(topology: Topology, order: tuple[str, ...], random: Random) -> tuple[str, ...]:
-    """Which of the nodes, in drawn order, the topology names; see `Partition.nodes`."""
+    """Choose `Partition.nodes` for a topology from the shuffled nodes."""
     if topology in SIZES:
         return order[: SIZES[topology](len(order))]
     match topology:
@@ -99,15 +102,15 @@ def _group(topology: Topology, order: tuple[str, ...], random: Random) -> tuple[
         case "bridge":
             return (order[0], *bisect(order[1:])[0])
         case "leader":
-            # Now and then with company, as far as that stays a minority: its entries reach somebody.
-            company = len(order) >= 5 and chance(random, 0.5)
-            return order[:2] if company else order[:1]
+            # Sometimes add a follower, if the two remain a minority, so that the leader's entries reach another node.
+            with_follower = len(order) >= 5 and chance(random, 0.5)
+            return order[:2] if with_follower else order[:1]
         case _:
             return order[:1]
 
 
 def _draw_aim(aim: Aim, nodes: Nodes, random: Random) -> tuple[str, ...]:
-    """The nodes an aim names, drawn."""
+    """Draw as many random nodes as the aim selects."""
     count = len(nodes)
     sizes = {
         "minority-third": minority_third(count),
@@ -119,7 +122,6 @@ def _draw_aim(aim: Aim, nodes: Nodes, random: Random) -> tuple[str, ...]:
 
 
 def draw_kills(aims: Sequence[Aim]) -> DrawFaults:
-    """Deaths with these aims."""
 
     def draw(nodes: Nodes, random: Random) -> Iterator[Fault]:
         for aim in deck(random, aims):
@@ -129,17 +131,16 @@ def draw_kills(aims: Sequence[Aim]) -> DrawFaults:
 
 
 def draw_quorum_restarts(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Kills of all nodes, each followed by a kill of a minority; two minorities in a row have no node in common."""
+    """Alternate kills of all nodes with kills of a minority. The minorities come in disjoint pairs."""
     size = len(nodes) - majority(len(nodes))
     while True:
         order = shuffled(random, nodes)
-        for late in (order[:size], order[size : 2 * size]):
+        for minority in (order[:size], order[size : 2 * size]):
             yield Kill(aim="all", nodes=order)
-            yield Kill(aim="minority", nodes=late)
+            yield Kill(aim="minority", nodes=minority)
 
 
 def draw_pauses(aims: Sequence[Aim]) -> DrawFaults:
-    """Processes that stand still, with these aims."""
 
     def draw(nodes: Nodes, random: Random) -> Iterator[Fault]:
         for aim in deck(random, aims):
@@ -149,7 +150,7 @@ def draw_pauses(aims: Sequence[Aim]) -> DrawFaults:
 
 
 def draw_clocks(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Wall clocks that jump."""
+    """Draw jumps of the wall clock."""
     for aim in deck(random, PAUSE_AIMS):
         offset_ms = round(log_uniform(random, 10, 300_000))
         sign = 1 if chance(random, 0.5) else -1
@@ -157,21 +158,20 @@ def draw_clocks(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_disks(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Disks that are slow, fail to sync or are full."""
-    troubles = deck(random, ("slow", "failing", "full"))
+    """Draw disks that are slow, fail to sync or are full."""
+    variants = deck(random, ("slow", "failing", "full"))
     for aim in deck(random, PAUSE_AIMS):
-        hit, trouble = _draw_aim(aim, nodes, random), next(troubles)
+        hit, variant = _draw_aim(aim, nodes, random), next(variants)
         amount = uniform(random, 0, 1)
-        if trouble == "slow":
+        if variant == "slow":
             yield Disk(aim=aim, nodes=hit, sync_delay_ms=round(5 * 100**amount, 1))
-        elif trouble == "failing":
+        elif variant == "failing":
             yield Disk(aim=aim, nodes=hit, sync_error=round(0.05 + 0.95 * amount, 2))
         else:
             yield Disk(aim=aim, nodes=hit, write_error=1.0)
 
 
 def draw_reorderings(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Messages that overtake others."""
     for aim in deck(random, LINK_AIMS):
         probability = round(uniform(random, 0.1, 0.5), 2)
         delay_ms = round(log_uniform(random, 5, 100), 1)
@@ -181,7 +181,7 @@ def draw_reorderings(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_stragglers(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Most messages are in time, so the cluster moves on, and the rest arrive in another term or behind a snapshot."""
+    """Delay a few messages so much that they arrive in a later term or after a snapshot, while the rest are on time."""
     while True:
         in_time = round(uniform(random, 0.5, 0.9), 2)
         delay_ms = round(log_uniform(random, 60, 600), 1)
@@ -189,21 +189,19 @@ def draw_stragglers(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_corruptions(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Messages that arrive damaged."""
     for aim in deck(random, LINK_AIMS):
         probability = round(uniform(random, 0.01, 0.2), 2)
         yield Corrupt(aim=aim, nodes=_draw_aim(aim, nodes, random), probability=probability)
 
 
 def draw_rates(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Slow links."""
+    """Draw bandwidth limits."""
     for aim in deck(random, LINK_AIMS):
         rate_kbit = round(log_uniform(random, 32, 4_000))
         yield Rate(aim=aim, nodes=_draw_aim(aim, nodes, random), rate_kbit=rate_kbit)
 
 
 def draw_latencies(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Messages that take longer."""
     for aim in deck(random, LINK_AIMS):
         delay_ms = round(log_uniform(random, 5, 300), 1)
         jitter_ms = round(delay_ms * uniform(random, 0, 1), 1)
@@ -211,14 +209,12 @@ def draw_latencies(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_losses(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Messages that are lost."""
     for aim in deck(random, LINK_AIMS):
         probability = round(uniform(random, 0.05, 0.4), 2)
         yield Loss(aim=aim, nodes=_draw_aim(aim, nodes, random), probability=probability)
 
 
 def draw_duplicates(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Messages that arrive twice."""
     for aim in deck(random, LINK_AIMS):
         probability = round(uniform(random, 0.1, 0.5), 2)
         yield Duplicate(aim=aim, nodes=_draw_aim(aim, nodes, random), probability=probability)
@@ -228,7 +224,7 @@ cut_leader = draw_partitions(("leader",), one_way=False)
 
 
 def draw_jitters(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Delays of all distributions, some of them correlated."""
+    """Draw delays with jitter of every distribution, half of them correlated."""
     shapes = deck(random, SHAPED)
     for aim in deck(random, LINK_AIMS):
         delay_ms = round(log_uniform(random, 1, 50), 1)
@@ -243,7 +239,7 @@ def draw_jitters(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_bursts(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Losses that come in bursts."""
+    """Draw message losses that come in bursts."""
     for aim in deck(random, LINK_AIMS):
         yield Loss(
             aim=aim,
@@ -254,14 +250,14 @@ def draw_bursts(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_resets(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Connections that break, once in a while or all the time."""
+    """Draw connection resets, from rare to frequent."""
     for aim in deck(random, LINK_AIMS):
         probability = round(log_uniform(random, 0.005, 0.5), 3)
         yield Reset(aim=aim, nodes=_draw_aim(aim, nodes, random), probability=probability)
 
 
 def draw_slow(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Processes that take 2 to 50 times as long."""
+    """Draw slowdowns of processes by a factor of 2 to 50."""
     for aim in deck(random, PAUSE_AIMS):
         factor = round(log_uniform(random, 2, 50), 1)
         yield Slow(aim=aim, nodes=_draw_aim(aim, nodes, random), factor=factor)
@@ -270,7 +266,7 @@ def draw_slow(nodes: Nodes, random: Random) -> Iterator[Fault]:
 def draw_crashes(
     nodes: Nodes, random: Random, allowed: Sequence[CrashPoint] = CRASH_POINTS
 ) -> Iterator[Fault]:
-    """Processes that die at a chosen point."""
+    """Draw crashes at the allowed crash points."""
     points = (point for point in deck(random, CRASH_POINTS) if point in allowed)
     aims: tuple[Aim, ...] = ("leader", "one", "minority")
     for aim in deck(random, aims):
@@ -278,7 +274,7 @@ def draw_crashes(
 
 
 def draw_strobes(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Wall clocks that jump to and fro."""
+    """Draw wall clocks that jump back and forth."""
     for aim in deck(random, PAUSE_AIMS):
         delta_ms = round(log_uniform(random, 4, 262_144))
         sign = 1 if chance(random, 0.5) else -1
@@ -288,7 +284,7 @@ def draw_strobes(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_drifts(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Clocks that run fast or slow, by 0.01 % to 20 %."""
+    """Draw wall clocks that run fast or slow, by 0.01 % to 20 %."""
     for aim in deck(random, PAUSE_AIMS):
         drift_ppm = round(log_uniform(random, 100, 200_000))
         sign = 1 if chance(random, 0.5) else -1
@@ -296,20 +292,20 @@ def draw_drifts(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_timer_drifts(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """The same, and time-outs with them."""
+    """Draw clock drifts that also affect timeouts."""
     for fault in draw_drifts(nodes, random):
         assert isinstance(fault, ClockDrift), "drifts are what it draws"
         yield ClockDrift(aim=fault.aim, nodes=fault.nodes, drift_ppm=fault.drift_ppm, timers=True)
 
 
 def draw_stalls(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Disks that stand still."""
+    """Draw disks whose writes and syncs hang."""
     for aim in deck(random, PAUSE_AIMS):
         yield Disk(aim=aim, nodes=_draw_aim(aim, nodes, random), stalled=True)
 
 
 def draw_misdirections(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Writes that land elsewhere, always of the same minority."""
+    """Draw misdirected writes, always within the same minority."""
     victims = _draw_aim("minority", nodes, random)
     while True:
         probability = round(log_uniform(random, 0.01, 0.5), 3)
@@ -317,7 +313,7 @@ def draw_misdirections(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_power_losses(aims: Sequence[Aim], *, torn: bool) -> DrawFaults:
-    """Machines that lose what they had not synced, all of it or all but the beginning."""
+    """Draw power losses. With `torn`, the beginning of the first unsynced write survives."""
 
     def draw(nodes: Nodes, random: Random) -> Iterator[Fault]:
         for aim in deck(random, aims):
@@ -327,7 +323,7 @@ def draw_power_losses(aims: Sequence[Aim], *, torn: bool) -> DrawFaults:
 
 
 def draw_lies(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Disks whose syncs lie, until the power goes; always of the same minority."""
+    """Draw disks that skip syncs and then lose power, always within the same minority."""
     victims = _draw_aim("minority", nodes, random)
     while True:
         probability = 1.0 if chance(random, 0.5) else round(uniform(random, 0.1, 1), 2)
@@ -335,7 +331,7 @@ def draw_lies(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_bit_flips(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Bits of a disk that turn around; always of the same minority."""
+    """Draw bit flips on disk, always within the same minority."""
     victims = _draw_aim("minority", nodes, random)
     while True:
         places = tuple(round(random.random(), 6) for _ in range(integer(random, 1, 16)))
@@ -344,7 +340,7 @@ def draw_bit_flips(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_truncations(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Logs that lose their end; always of the same minority."""
+    """Draw truncations of a log, always within the same minority."""
     victims = _draw_aim("minority", nodes, random)
     while True:
         amount = round(log_uniform(random, 1, 16_384))
@@ -352,10 +348,10 @@ def draw_truncations(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_changes(changes: Sequence[Change]) -> DrawFaults:
-    """Changes of membership; each leaves a majority of the old members in.
+    """Draw membership changes, each of which keeps a majority of the old members.
 
-    Several nodes at once now and then: where one leaves or joins, any majority of the old members meets any of the new
-    ones, so that it takes two to see whether a joint configuration asks both.
+    Some remove several nodes at once. If only one node leaves or joins, every old majority overlaps every new one, so
+    it takes two to test whether a joint configuration consults both.
     """
 
     def draw(nodes: Nodes, random: Random) -> Iterator[Fault]:
@@ -367,7 +363,7 @@ def draw_changes(changes: Sequence[Change]) -> DrawFaults:
 
 
 def draw_hasty_changes(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Changes of several nodes at once, most of them asked for in pairs."""
+    """Draw membership changes, mostly of several nodes and mostly overlapped by a second change."""
     changes: tuple[Change, ...] = ("remove", "remove", "replace")
     for change in deck(random, changes):
         aim: Aim = pick(random, ("minority", "minority", "minority", "one"))
@@ -376,9 +372,10 @@ def draw_hasty_changes(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_distances(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Nodes that are far apart, or in two places: elections take as long as their time-outs differ.
+    """Draw wide-area delays, between all nodes or between two regions.
 
-    So several nodes run at once, votes are split, and answers arrive when nobody waits for them any more.
+    Messages then take about as long as the election timeouts differ. So several candidates run at once, votes are
+    split, and responses arrive too late.
     """
     while True:
         is_between = chance(random, 0.7)
@@ -391,10 +388,10 @@ def draw_distances(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_two_steps(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """By turns: the leader's links are slow in one direction, and it is cut off, mostly in the other one.
+    """Draw pairs of faults: a one-way delay on the leader's links, then a partition, mostly in the other direction.
 
-    So a leader that is none any more learns it late, and what was sent before still confirms it. Some of the others may
-    be enough: they elect another leader while the rest hears the old one.
+    A deposed leader then learns of it late, and responses that were sent earlier still confirm its leadership. Cutting
+    off only some followers may be enough: they elect a new leader while the rest still follow the old one.
     """
     while True:
         order = shuffled(random, nodes)
@@ -411,15 +408,15 @@ def draw_two_steps(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_moving_majorities(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """By turns: a majority that is cut off from the rest, and deaths of those who are in the next one as well.
+    """Draw pairs of faults: a partition around a majority, then a kill of the nodes that are also in the next one.
 
-    All that a quorum has promised rests on those who are in the next quorum too. Here they are as few as can be, and
-    have only their disks to remember it by.
+    A quorum's promises depend on the nodes that it shares with the next quorum. Here that overlap is minimal, and its
+    nodes restart, so they remember only what is on their disks.
     """
     group = shuffled(random, nodes)[: majority(len(nodes))]
     while True:
-        strangers = shuffled(random, [node for node in nodes if node not in group])
-        following = (group[-1], *strangers, *group[:-1])[: len(group)]
+        outsiders = shuffled(random, [node for node in nodes if node not in group])
+        following = (group[-1], *outsiders, *group[:-1])[: len(group)]
         shared = tuple(node for node in group if node in following)
         yield Partition(topology="halves", nodes=group)
         yield Kill(aim="named", nodes=pick(random, (shared, shared, shared, group, tuple(nodes))))
@@ -427,9 +424,9 @@ def draw_moving_majorities(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_troubled_transfers(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """By turns: a trouble, and leadership that is handed over in the same moment.
+    """Draw pairs of simultaneous faults: a disturbance, and a leadership transfer.
 
-    The successor is told to take over and does not hear it; or it is elected, and the old leader does not hear of it.
+    Either the successor misses the request to take over, or it is elected and the old leader learns of that late.
     """
     for trouble in deck(random, ("late", "deaf", "late", "dead")):
         successor = _draw_aim("one", nodes, random)
@@ -446,13 +443,13 @@ def draw_troubled_transfers(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def cut_off_trigger(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Whoever sets it off is alone."""
+    """Draw partitions that isolate the node that triggers them."""
     while True:
         yield Partition(topology="trigger", nodes=_draw_aim("one", nodes, random))
 
 
 def kill_trigger(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Whoever sets it off dies."""
+    """Draw kills of the node that triggers them."""
     while True:
         yield Kill(aim="trigger", nodes=_draw_aim("one", nodes, random))
 
@@ -469,7 +466,7 @@ def draw_upgrades(versions: Sequence[Version]) -> DrawFaults:
 
 
 def draw_stops(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Graceful stops."""
+    """Draw graceful stops."""
     for aim in deck(random, KILL_AIMS):
         yield Stop(aim=aim, nodes=_draw_aim(aim, nodes, random))
 
@@ -481,7 +478,7 @@ def draw_rolling_restarts(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_lost_responses(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Requests reach a node, but what it sends resets the connection, so that TCP cannot deliver it later."""
+    """Let requests reach a node, but replace its output with resets, so that TCP cannot deliver it later."""
     for node in deck(random, nodes):
         probability = round(uniform(random, 0.1, 0.4), 2)
         yield Reset(
@@ -490,7 +487,7 @@ def draw_lost_responses(nodes: Nodes, random: Random) -> Iterator[Fault]:
 
 
 def draw_late_responses(nodes: Nodes, random: Random) -> Iterator[Fault]:
-    """Requests reach a node at once, but what it sends takes seconds."""
+    """Let requests reach a node at once, but delay its output by seconds."""
     for node in deck(random, nodes):
         delay_ms = round(log_uniform(random, 1_000, 8_000))
         yield Latency(aim="one", nodes=(node,), delay_ms=delay_ms, direction="out", peers=(*nodes, CLIENTS))

@@ -31,7 +31,7 @@ def confined(
 ) -> Iterator[Fault]:
     """Yield the faults, with the destructive ones moved to the first nodes that any of them hits.
 
-    Those are at most a minority, or one node of two or less. With `count` they are that many, and are hit in turn.
+    These victims are at most a minority, but at least one node. With `count` there are that many, hit in turn.
     """
     limit = count or max(1, len(nodes) - majority(len(nodes)))
     victims: list[str] = []

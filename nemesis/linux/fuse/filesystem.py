@@ -1,5 +1,6 @@
-"""The operations that mfusepy calls, passed through to a real directory.
+"""The FUSE operations that mfusepy calls, passed through to a real directory.
 
+On the way, a `Gate` injects faults, and a `Journal` records how to undo each unsynced change.
 File handles are descriptors of the real files. The kernel keeps locks itself, and sends the dirty pages of a mapping
 as ordinary writes: on `msync`, on `fsync`, and when the mapping ends.
 
@@ -67,10 +68,10 @@ class FileSystem:
         self._gate = gate
         self._caller = caller
         self._sentinel = sentinel
-        self._inodes: dict[int, int] = {}  # by handle
+        self._inodes: dict[int, int] = {}  # the inode of each handle
         self._unreported: set[int] = set()  # the handles whose next sync reports the failure of another
-        self._hidden = {SENTINEL: sentinel.descriptor}
-        self._last_hidden: dict[int, NameChange] = {}  # by thread
+        self._hidden = {SENTINEL: sentinel.descriptor}  # the descriptor behind each hidden name
+        self._last_hidden: dict[int, NameChange] = {}  # the latest hiding of a file, by thread
 
     def init(self, _path: str) -> None:
         """Enter the real directory, before any other call. It cannot be done earlier: libfuse changes to `/`."""

@@ -32,7 +32,7 @@ class Gate:
         self._caller = caller
         self._lock = threading.Lock()
         self._is_aborted = False
-        self._passes = 0
+        self._passes = 0  # calls of `let_pass`; a change ends the current waits
         self._syncs_until_hold: int | None = None
         self._pattern = "*"
         self._is_holding = threading.Event()

@@ -1,13 +1,12 @@
-"""Changes the files below a directory, and remembers how to undo each change until it is synced.
+"""An undo log for the files below a directory: it remembers how to undo each change until that is synced.
 
-Rules of this module
-    1. Syncing a file makes its contents durable, and syncing a directory its entries. Many systems rely on ext4, where
-       syncing a file also commits its name and all name changes before that one; here that takes `NAME_DELAY_NS`. In
-       the ordered model it takes no time, and syncing any directory makes all name changes durable.
-    2. Owners, modes and times are durable at once.
-    3. Beyond the limits below, the oldest changes become durable, as when a kernel writes back under memory pressure.
-    4. One caller at a time.
-    5. A context manager records the change that its block makes, unless the block raises `OSError`.
+1. Syncing a file makes its contents durable, and syncing a directory its entries. Many systems rely on ext4, where
+   syncing a file also commits its name and all name changes before that one; here that takes `NAME_DELAY_NS`. In the
+   ordered model (`nemesis.crash_model`) it takes no time, and syncing any directory makes all name changes durable.
+2. Owners, modes and times are durable at once.
+3. Beyond the limits below, the oldest changes become durable, as when a kernel writes back under memory pressure.
+4. It is not thread-safe; callers hold a lock.
+5. Each context manager records the change that its block makes, unless the block raises `OSError`.
 """
 
 from __future__ import annotations
@@ -56,12 +55,16 @@ class _Undo(NamedTuple):
 
 
 class _FailedFile(NamedTuple):
+    """A file with writes that a failed sync has dropped."""
+
     descriptor: int
     dropped: DroppedWrites[_Undo]
 
 
 @dataclass(slots=True)
 class _DirtyFile:
+    """A file's unsynced changes, the undo record of each, and the memory that they take."""
+
     descriptor: int
     changes: list[Change] = field(default_factory=list)
     undo: list[_Undo] = field(default_factory=list)
@@ -172,14 +175,14 @@ class Journal:
             self._record(descriptor, Truncate(status.st_ino, size), _Undo(size, old, status.st_size))
         if cut_bytes > PENDING_BYTES_MAX:  # the undo record is incomplete
             self.write_backs += 1
-            self._drop(status.st_ino)
+            self._forget_undo(status.st_ino)
 
     def sync_file(self, descriptor: int, until_ns: int | None = None) -> None:
         """Make the name of a file durable, and its contents up to a `last_change_ns`; by default all."""
         inode = os.fstat(descriptor).st_ino
         file = self._files.get(inode)
         if file is None or until_ns is None or file.changes[-1].at_ns <= until_ns:
-            self._drop(inode)
+            self._forget_undo(inode)
         else:
             count = sum(change.at_ns <= until_ns for change in file.changes)
             freed = sum(map(_size_of, file.changes[:count], file.undo))
@@ -203,7 +206,7 @@ class Journal:
         for change, undo in zip(file.changes, file.undo, strict=True):
             self._failed[inode].dropped.add(change, undo)
         self._failed_bytes += file.held_bytes
-        self._drop(inode)
+        self._forget_undo(inode)
         return True
 
     def has_dropped_writes(self) -> bool:
@@ -227,10 +230,11 @@ class Journal:
     def _record(self, descriptor: int, change: Change, undo: _Undo) -> None:
         if (failed := self._failed.get(change.inode)) is not None:
             for part, earlier in failed.dropped.revive(change):
-                self._hold(descriptor, part, _Undo(part.at, earlier.under(part), undo.size))
-        self._hold(descriptor, change, undo)
+                self._add_pending(descriptor, part, _Undo(part.at, earlier.under(part), undo.size))
+        self._add_pending(descriptor, change, undo)
 
-    def _hold(self, descriptor: int, change: Change, undo: _Undo) -> None:
+    def _add_pending(self, descriptor: int, change: Change, undo: _Undo) -> None:
+        """Add a change and its undo record to the file's pending ones."""
         self.last_change_ns = max(self.last_change_ns + 1, self._now_ns())
         change = change._replace(at_ns=self.last_change_ns)
         file = self._files.get(change.inode)
@@ -250,11 +254,12 @@ class Journal:
     def _write_back(self) -> None:
         self.write_backs += 1
         for inode in [inode for inode, file in self._files.items() if not os.fstat(file.descriptor).st_nlink]:
-            self._drop(inode)
+            self._forget_undo(inode)
         while self._is_full():
-            self._drop(next(iter(self._files)))
+            self._forget_undo(next(iter(self._files)))
 
-    def _drop(self, inode: int) -> None:
+    def _forget_undo(self, inode: int) -> None:
+        """Forget a file's undo records, which makes its changes durable."""
         if (file := self._files.pop(inode, None)) is not None:
             self._held_bytes -= file.held_bytes
             os.close(file.descriptor)
@@ -360,7 +365,7 @@ class Journal:
     def sync_all(self) -> None:
         """Make all pending changes durable."""
         for inode in list(self._files):
-            self._drop(inode)
+            self._forget_undo(inode)
         self.sync_names()
 
     def inject_power_loss(self, torn_write: float, rng: RandomSource, *, is_sync_blocked: bool) -> Discarded:
@@ -375,7 +380,7 @@ class Journal:
         for (inode, file), kept in zip(list(self._files.items()), survivors, strict=True):
             _reset(file, kept)
             discards += crash_model.discarded(_name_of(file.descriptor, self._root), file.changes, kept)
-            self._drop(inode)
+            self._forget_undo(inode)
         discards += self.evict()
         self._commit_due_names()
         if self.is_strict:
@@ -386,7 +391,7 @@ class Journal:
         for change in reversed(self._names):
             _undo(change, self._real)
         self.sync_names()
-        byte_count = sum(one.end - one.start for one in discards if one.end)
+        byte_count = sum(discard.end - discard.start for discard in discards if discard.end)
         return Discarded(byte_count, len(names), summarize([*discards, *names]))
 
     def _survivors(self, rule: DiskRule, rng: RandomSource, *, reorders: bool) -> list[list[Change]]:
@@ -422,9 +427,9 @@ def _name_of(descriptor: int, root: str) -> str:
     )
 
 
-def _exchange(one: str, other: str) -> None:
+def _exchange(path: str, other: str) -> None:
     libc = ctypes.CDLL(None, use_errno=True)
-    if libc.renameat2(AT_FDCWD, os.fsencode(one), AT_FDCWD, os.fsencode(other), RENAME_EXCHANGE):
+    if libc.renameat2(AT_FDCWD, os.fsencode(path), AT_FDCWD, os.fsencode(other), RENAME_EXCHANGE):
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
 

@@ -85,7 +85,7 @@ class Commands:
             discards = self._journal.evict()
         if is_visible:
             self._expire_caches()
-        return Loss(sum(one.end - one.start for one in discards), discards=summarize(discards))
+        return Loss(sum(discard.end - discard.start for discard in discards), discards=summarize(discards))
 
     def sync_all(self) -> None:
         """Make everything durable, and let the kernel's caches expire: the harness changes the real files."""
@@ -100,7 +100,10 @@ class Commands:
         time.sleep(CACHE_S + TICK_S)
 
     def _wait_for_writers(self) -> list[str]:
-        """A process that was killed still writes its mapped pages, and closes its files only after that."""
+        """Wait until the node's files are closed, and return the names of any that stay open for writing.
+
+        A killed process still writes its mapped pages, and closes its files only after that.
+        """
         deadline_s = time.monotonic() + CLOSE_TIMEOUT_S
         while self._files.writers and time.monotonic() < deadline_s:
             time.sleep(POLL_S)
@@ -108,7 +111,8 @@ class Commands:
             return sorted({Path(f"/proc/self/fd/{handle}").readlink().name for handle in self._files.writers})
 
 
-def _obey(commands: Commands) -> None:
+def _serve_commands(commands: Commands) -> None:
+    """Execute the commands from standard input, then end the process."""
     try:
         commands.start()
         _print("ready")
@@ -135,13 +139,12 @@ def serve(pid: int, mountpoint: str, directory: str, rule_file: Path, seed: str,
     sentinel = Sentinel(f"/proc/{pid}/root{mountpoint}")
     journal = Journal(is_strict=is_strict)
     gate = Gate(MappedRule(rule_file), Random(f"{seed}/gate"), lambda: binding.fuse_get_context()[2])
-    files = FileSystem(
-        directory, journal, gate, sentinel, binding.fuse_get_context
-    )  # before the mount hides it
+    # This opens the real directory, which the mount may hide afterwards.
+    files = FileSystem(directory, journal, gate, sentinel, binding.fuse_get_context)
     os.umask(0)  # the kernel has applied the caller's
     device = mount.mount(pid, mountpoint)
     commands = Commands(files, journal, gate, sentinel, Random(f"{seed}/crashes"))
-    threading.Thread(target=_obey, args=(commands,), daemon=True).start()
+    threading.Thread(target=_serve_commands, args=(commands,), daemon=True).start()
 
     class Session(binding.FUSE):  # type: ignore[misc, name-defined]
         truncate_fuse_3 = binding.FUSE.ftruncate  # the binding's own drops the file handle

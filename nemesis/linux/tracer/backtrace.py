@@ -13,7 +13,7 @@ from splitbrain.nemesis.linux.tracer import call_frames
 from splitbrain.nemesis.linux.tracer.control import Stack
 from splitbrain.nemesis.linux.tracer.symbols import Binary
 
-FRAMES_MAX, SHOWN = 24, 2
+FRAMES_MAX, SHOWN = 24, 2  # the most frames to unwind, and the most callers to report
 _MAPPING = re.compile(rb"^(\w+)-(\w+) r-xp (\w+) \S+ \d+ +/(.*)$", re.MULTILINE)
 #: The functions of these libraries, and of the standard libraries of C, Go and Rust, say nothing about the server.
 _LIBRARY = re.compile(r"lib(c|ffi|pthread|stdc\+\+|c\+\+)[.-]|ld-")
@@ -52,7 +52,7 @@ def _frames(stack: Stack, root: Path) -> Iterator[tuple[str, str]]:
 
     instruction, pointer, frame_pointer = stack.instruction, stack.pointer, stack.frame_pointer
     for _ in range(FRAMES_MAX):
-        path, offset = _place_of(instruction - 1, stack.mappings)  # a return address lies behind its call
+        path, offset = _mapping_at(instruction - 1, stack.mappings)  # a return address lies behind its call
         with contextlib.closing(Binary(root / path)) as binary:
             address = binary.address_of(offset)
             is_wanted = not _LIBRARY.match(path.name) and not _INTERPRETER.match(path.name)
@@ -64,7 +64,7 @@ def _frames(stack: Stack, root: Path) -> Iterator[tuple[str, str]]:
             frame_pointer = word_at(pointer + rule.saved_rbp)
 
 
-def _place_of(address: int, mappings: bytes) -> tuple[Path, int]:
+def _mapping_at(address: int, mappings: bytes) -> tuple[Path, int]:
     """Return the file that is mapped at an address, and the offset in it."""
     for start, end, offset, path in _MAPPING.findall(mappings):
         if int(start, 16) <= address < int(end, 16):

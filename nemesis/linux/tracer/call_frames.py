@@ -10,17 +10,11 @@ from splitbrain.nemesis.linux.tracer.symbols import Binary
 
 RBP, RSP = 6, 7
 _INDEX_ENCODINGS = b"\x01\x1b\x03\x3b"  # a sorted table of 32-bit offsets
-# The instructions. The first three have their operand in their low six bits.
+# The DW_CFA opcodes. The first three have their operand in their low six bits.
 _ADVANCE, _OFFSET, _RESTORE = 0x40, 0x80, 0xC0
 _NOP, _REMEMBER, _RECALL, _DEFINE, _DEFINE_REGISTER, _DEFINE_OFFSET, _ARGUMENTS_SIZE = (
-    0,
-    10,
-    11,
-    12,
-    13,
-    14,
-    46,
-)
+    0, 10, 11, 12, 13, 14, 46,
+)  # fmt: skip
 _LONG_ADVANCES = {2: 1, 3: 2, 4: 4}  # the size of each one's operand
 
 
@@ -48,11 +42,11 @@ def rule_at(binary: Binary, address: int) -> Rule:
     if not 0 <= (distance := address - index.address - start) < code_size:
         return FRAME_POINTER
     program = io.BytesIO(binary.data[entry + 16 : entry + 4 + length])
-    program.read(_number(program))  # the augmentation
-    return _run(program, distance)
+    program.read(_read_uleb128(program))  # the augmentation
+    return _interpret(program, distance)
 
 
-def _run(program: io.BytesIO, distance: int) -> Rule:  # noqa: C901 - one case for each instruction
+def _interpret(program: io.BytesIO, distance: int) -> Rule:  # noqa: C901 - one case for each instruction
     """Interpret a function's instructions up to this distance from its start, or raise `ValueError`."""
     rule, remembered = Rule(), list[Rule]()
     while distance >= 0 and (byte := program.read(1)):
@@ -62,19 +56,19 @@ def _run(program: io.BytesIO, distance: int) -> Rule:  # noqa: C901 - one case f
         elif code in _LONG_ADVANCES:
             distance -= int.from_bytes(program.read(_LONG_ADVANCES[code]), "little")
         elif code in (_OFFSET, _RESTORE):
-            place = -8 * _number(program) if code == _OFFSET else 0
-            rule = rule._replace(saved_rbp=place) if operand == RBP else rule
+            saved_at = -8 * _read_uleb128(program) if code == _OFFSET else 0
+            rule = rule._replace(saved_rbp=saved_at) if operand == RBP else rule
         elif code == _REMEMBER:
             remembered.append(rule)
         elif code == _RECALL:
             rule = remembered.pop()
         elif code in (_DEFINE, _DEFINE_REGISTER, _DEFINE_OFFSET):
-            register = rule.register if code == _DEFINE_OFFSET else _number(program)
+            register = rule.register if code == _DEFINE_OFFSET else _read_uleb128(program)
             rule = Rule(
-                register, rule.offset if code == _DEFINE_REGISTER else _number(program), rule.saved_rbp
+                register, rule.offset if code == _DEFINE_REGISTER else _read_uleb128(program), rule.saved_rbp
             )
         elif code == _ARGUMENTS_SIZE:
-            _number(program)
+            _read_uleb128(program)
         elif code != _NOP:
             raise ValueError(f"call frame instruction {code}")
     if rule.register not in (RBP, RSP):
@@ -82,7 +76,7 @@ def _run(program: io.BytesIO, distance: int) -> Rule:  # noqa: C901 - one case f
     return rule
 
 
-def _number(program: io.BytesIO) -> int:
+def _read_uleb128(program: io.BytesIO) -> int:
     """Read an unsigned LEB128 number."""
     value = shift = 0
     while (byte := program.read(1)[0]) & 0x80:

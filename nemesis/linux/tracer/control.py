@@ -1,4 +1,8 @@
-"""The simulator's end of a tracer's control socket. The layouts are those of `control.c`."""
+"""The simulator's end of a tracer's control socket. The message layouts are those of `control.c`.
+
+The tracer (`virtual_time.h`) runs a program in steps. A step sets the program's clock, and lets it run until all its
+threads are blocked. During a step the tracer forwards socket calls, disk calls and sites (`nemesis.sites`) to Python.
+"""
 
 from __future__ import annotations
 

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 NAME_CHARS_MAX = 200
-_FUNCTION = 2
-_GO_1_2, _GO_1_16 = 0xFFFFFFFB, 0xFFFFFFFA  # later versions share a third layout
+_FUNCTION = 2  # STT_FUNC
+_GO_1_2, _GO_1_16 = 0xFFFFFFFB, 0xFFFFFFFA  # magic numbers of Go's table; later versions share a third layout
 
 
 class Section(NamedTuple):
@@ -34,8 +34,10 @@ class Binary:
         with path.open("rb") as file:
             self.data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
         start, size, count, names = self.read("Q10x3H", 40)
-        self._all = [Section(*self.read("I12x3QI", start + size * index)) for index in range(count)]
-        self.sections = {self.text(self._all[names].offset + one.name): one for one in self._all}
+        self._headers = [Section(*self.read("I12x3QI", start + size * index)) for index in range(count)]
+        self.sections = {
+            self.text(self._headers[names].offset + section.name): section for section in self._headers
+        }
 
     def close(self) -> None:
         """Unmap the file."""
@@ -63,7 +65,7 @@ class Binary:
             "<IB3xQQ", self.data[table.offset : table.offset + table.size]
         ):
             if start <= address < start + size and kind & 0xF == _FUNCTION:
-                return demangled(self.text(self._all[table.link].offset + name))
+                return demangled(self.text(self._headers[table.link].offset + name))
         return ""
 
     def _go_function_at(self, table: int, address: int) -> str:

@@ -226,7 +226,7 @@ def queue(clock):
     one = nfqueue.Queue.__new__(nfqueue.Queue)
     one._random, one._rules, one._waiting, one._count = Random(1), {}, [], 0
     one._buffer, one.socket, one._raw = bytearray(1 << 17), Kernel(), None
-    one._bound, one._before = set(), {}
+    one._bound, one._previous = set(), {}
     one._bind = lambda number, needs_payload: None
     return one
 
@@ -322,5 +322,5 @@ def test_closing_lets_everything_go(queue, clock):
 
 
 def test_refusals_name_the_remedy():
-    assert "CAP_NET_ADMIN" in nfqueue._refusal(1, 1)
-    assert "splitbrain doctor --heal" in nfqueue._refusal(1, 16)
+    assert "CAP_NET_ADMIN" in nfqueue._error_message(1, 1)
+    assert "splitbrain doctor --heal" in nfqueue._error_message(1, 16)
