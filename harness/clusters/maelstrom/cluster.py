@@ -1,10 +1,9 @@
-"""The cluster of Maelstrom's nodes: real processes on a simulated network.
+"""The cluster of Maelstrom nodes: it starts their processes, and routes their messages over a simulated network.
 
-Rules of this module
-    1. A node takes part once it has answered ``init``. Until then, messages for it wait.
-    2. A request to a node that is down was certainly not done, and says so. What was written to one that is killed then
-       is lost. One that is paused gets what came meanwhile when it goes on.
-    3. A node that ends by itself, or breaks the protocol, ends the run; what was recorded until then is judged.
+1. A node joins the run once it has responded to ``init``. Until then, messages for it wait.
+2. A request to a node that is down fails definitely, with `NotSent`. Input that a killed node had not handled is lost.
+   A paused node gets its accumulated input when it resumes.
+3. A node that exits by itself or violates the protocol ends the run. The history up to then is still checked.
 """
 
 from __future__ import annotations
@@ -48,9 +47,10 @@ from splitbrain.nemesis.target import ClockRule, ClusterEvent, Listener, Process
 
 T = TypeVar("T")
 
-BEGIN_S = 5.0
-DRIFT_SHARE_MAX = 0.05  # of the run; timers that gained more have sent too many messages to report a rate
-LOGS = "nodes"
+BEGIN_S = 5.0  # the timeout of the workload's setup requests
+#: If real timers gained more than this fraction of the run, they sent too many messages to report a rate.
+DRIFT_SHARE_MAX = 0.05
+LOGS = "nodes"  # the folder of the nodes' logs in the run directory
 CLOCKS = ("auto", "virtual", "real")
 _CLIENT = re.compile(r"c\d+")
 
@@ -85,13 +85,13 @@ class _NoInvariants:
         """There is nothing to check."""
 
     def committed(self, leader: Any) -> str:
-        """Say why the committed log is unknown."""
+        """Return why the committed log is unknown."""
         del leader
         return "a Maelstrom node does not export its log"
 
 
 class MaelstromCluster(SimulatedCluster[Any]):
-    """See the module; one instance serves one run."""
+    """The nodes, services and network of one run. `command` is the command line of a node."""
 
     def __init__(self, plan: Plan, command: Sequence[str], run_dir: Path | None) -> None:
         streams = Streams(plan.seed)
@@ -116,38 +116,38 @@ class MaelstromCluster(SimulatedCluster[Any]):
         network.wire, network.observer = self.journal, self.journal.lost
         tracer = tracer_of(plan)
         self.pace: Pace = (
-            RealTimePace(loop, self._heard, tracer)
+            RealTimePace(loop, self._route, tracer)
             if isinstance(tracer, str)
-            else VirtualTimePace(loop, self._heard, tracer, streams)
+            else VirtualTimePace(loop, self._route, tracer, streams)
         )
         self.machines = {name: Machine(name, SimClock(loop)) for name in self._nodes}
         for name, machine in self.machines.items():
-            network.attach(name, self._arrival(machine))
+            network.attach(name, self._node_receiver(machine))
         self._services = services(streams)
         network.reliable = frozenset(self._services)
         for name in self._services:
-            network.attach(name, self._request_to(name))
-        self._waiting: dict[tuple[str, int], asyncio.Future[Body]] = {}
-        self._numbers: dict[str, int] = {}
-        self._introduced: dict[str, int] = {}  # node -> msg_id of its last "init"
-        self._misdirected: dict[str, tuple[Machine, bytes]] = {}  # client -> an answer to what it never asked
+            network.attach(name, self._service_receiver(name))
+        self._waiting: dict[tuple[str, int], asyncio.Future[Body]] = {}  # by client and msg_id
+        self._last_msg_ids: dict[str, int] = {}  # client -> its last msg_id
+        self._init_msg_ids: dict[str, int] = {}  # node -> msg_id of its last "init"
+        self._misdirected: dict[str, tuple[Machine, bytes]] = {}  # client -> a response to no request
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        """Run to the end on virtual time; no process is left."""
+        """Run `main` to completion on virtual time, then kill all nodes."""
         try:
             return sim_loop.run(main(), self.loop)
         finally:
             self._end_all()
 
     def interrupt(self) -> None:
-        """End the run soon, also while a node is waited for."""
+        """End the run soon, even during a wait for a node."""
         self.pace.is_interrupted = True
         super().interrupt()
 
     network: MessageNetwork
 
     async def open(self) -> None:
-        """Start all nodes, introduce them to each other, and send what the workload begins with."""
+        """Start and initialize all nodes, then send the workload's setup requests."""
         await self._start_nodes([*self.machines.values()])
         for node, body in self._workload.begin(self._nodes, self.settings):
             try:
@@ -181,38 +181,38 @@ class MaelstromCluster(SimulatedCluster[Any]):
             self._scratch = None
 
     def transport(self) -> MaelstromTransport:
-        """The clients' way to the nodes."""
+        """Return the transport through which clients reach the nodes."""
         return MaelstromTransport(self)
 
-    # -- lives of nodes ---------------------------------------------------------------------------------------
+    # -- processes --------------------------------------------------------------------------------------------
 
-    def _logs(self) -> Path:
+    def _log_directory(self) -> Path:
         if self._run_dir is not None:
-            place = self._run_dir / LOGS
-            place.mkdir(exist_ok=True)
-            return place
+            directory = self._run_dir / LOGS
+            directory.mkdir(exist_ok=True)
+            return directory
         if self._scratch is None:
             self._scratch = tempfile.TemporaryDirectory(prefix="splitbrain-", ignore_cleanup_errors=True)
         return Path(self._scratch.name)
 
     async def _start_nodes(self, machines: Sequence[Machine]) -> None:
-        """Start processes, send each ``init``, and wait until all have answered."""
+        """Start processes, send each ``init``, and wait until all have responded."""
         waiting = []
-        logs = self._logs()
+        logs = self._log_directory()
         for machine in machines:
-            life = machine.life = self.pace.start(machine, self._command, logs / f"{machine.name}.log")
-            self._guard.add(life.pid)
+            new_process = machine.life = self.pace.start(machine, self._command, logs / f"{machine.name}.log")
+            self._guard.add(new_process.pid)
             machine.incarnation += 1
             for listener in self._listeners:
                 listener(ClusterEvent("started", machine.name, self.now_ns() / 1e6))
-            number = self._introduced[machine.name] = self._number("c0")
+            msg_id = self._init_msg_ids[machine.name] = self._next_msg_id("c0")
             body = {
                 "type": "init",
-                "msg_id": number,
+                "msg_id": msg_id,
                 "node_id": machine.name,
                 "node_ids": list(self._nodes),
             }
-            life.write(encode(Message("c0", machine.name, body)))
+            new_process.write(encode(Message("c0", machine.name, body)))
             waiting.append(machine)
         started = {machine: machine.life for machine in machines}
         early: list[tuple[Machine, bytes]] = []
@@ -224,72 +224,72 @@ class MaelstromCluster(SimulatedCluster[Any]):
                 if machine.life is started[machine] and not self._is_ready(machine, early)
             ]
             if late in waiting:
-                self._never_ready(late)
+                self._raise_init_timeout(late)
         for machine, process in started.items():
             if machine.life is process:  # or a fault killed it meanwhile
                 self.pace.add(machine)
         for machine, line in early:
-            self._heard(machine, line)
+            self._route(machine, line)
 
     def _is_ready(self, machine: Machine, early: list[tuple[Machine, bytes]]) -> bool:
-        """Whether it has answered ``init``; what it says besides is kept for later."""
-        life = machine.process
-        has_ended = life.ended() is not None
+        """Read a node's output, and return whether it has responded to ``init``. Other messages go into `early`."""
+        process = machine.process
+        has_ended = process.ended() is not None
         is_ready = False
-        for line in life.lines():
-            message = self._message(machine, line)
+        for line in process.lines():
+            message = self._decode(machine, line)
             if message.body["type"] == "init_ok":
-                number = self._introduced[machine.name]
-                if message.body.get("in_reply_to") != number:
+                msg_id = self._init_msg_ids[machine.name]
+                if message.body.get("in_reply_to") != msg_id:
                     raise SetupError(
                         f'{machine.name} answered "init" with {told(message.body)}; the protocol requires the '
-                        f'msg_id of the request, which was {number}, as "in_reply_to" of each answer'
+                        f'msg_id of the request, which was {msg_id}, as "in_reply_to" of each answer'
                     )
                 is_ready = True
-            elif message.dest in self._services:  # some ask them before they answer; time stands
+            elif message.dest in self._services:  # allowed before init_ok; the response is instant
                 answer = served(self._services[message.dest], machine.name, message.body)
-                life.write(encode(Message(message.dest, machine.name, answer)))
+                process.write(encode(Message(message.dest, machine.name, answer)))
             else:
                 early.append((machine, line))
         if has_ended and not is_ready:
-            raise SetupError(life.exit_message())
+            raise SetupError(process.exit_message())
         return is_ready
 
-    def _never_ready(self, machine: Machine) -> None:
-        life = machine.process
-        said = f"it wrote {shown(life.last)}" if life.last else "it wrote nothing"
+    def _raise_init_timeout(self, machine: Machine) -> None:
+        process = machine.process
+        output = f"it wrote {shown(process.last)}" if process.last else "it wrote nothing"
         raise SetupError(
             f'{machine.name} did not answer "init" within {INIT_S:g} s. The node must print '
             '{"src": NODE_ID, "dest": REQUEST_SRC, "body": {"type": "init_ok", "in_reply_to": REQUEST_MSG_ID}} '
-            f"and flush standard output. Instead, {said}; {life.last_words()}"
+            f"and flush standard output. Instead, {output}; {process.last_words()}"
         )
 
     def _end(self, machine: Machine) -> None:
-        life = machine.life
-        if life is None:
+        process = machine.life
+        if process is None:
             return
         self.pace.remove(machine)
         machine.life, machine.paused = None, False
         machine.inbox.clear()
-        life.end()
-        self._guard.remove(life.pid)
+        process.end()
+        self._guard.remove(process.pid)
 
     # -- messages ---------------------------------------------------------------------------------------------
 
-    def _message(self, machine: Machine, line: bytes) -> Message:
+    def _decode(self, machine: Machine, line: bytes) -> Message:
         try:
             return decode(line, machine.name)
         except MistakeError as error:
             raise CutShort(f"{machine.name} {error}; {machine.process.last_words()}") from None
 
-    def _heard(self, machine: Machine, line: bytes) -> None:
-        """A node wrote a line."""
-        message = self._message(machine, line)
+    def _route(self, machine: Machine, line: bytes) -> None:
+        """Route a line that a node wrote to its destination."""
+        message = self._decode(machine, line)
         dest = message.dest
         if dest in self.machines or dest in self._services:
             self.network.send(machine.name, dest, message)
         elif _CLIENT.fullmatch(dest):
-            self._answer(machine, message, line)
+            self._respond_to_client(machine, message, line)
         else:
             known = ", ".join((*self.machines, *self._services))
             raise CutShort(
@@ -297,8 +297,8 @@ class MaelstromCluster(SimulatedCluster[Any]):
                 f"{known}"
             )
 
-    def _answer(self, machine: Machine, message: Message, line: bytes) -> None:
-        """A client gets its answer, unless it has given up."""
+    def _respond_to_client(self, machine: Machine, message: Message, line: bytes) -> None:
+        """Deliver a response to its client, unless the request has timed out."""
         self.journal.at_once(message)
         number = message.body.get("in_reply_to")
         if number is None:
@@ -310,13 +310,13 @@ class MaelstromCluster(SimulatedCluster[Any]):
         if waiting is not None:
             self._misdirected.pop(message.dest, None)
             self.loop.post(self.network.answer_us(message.dest, number), _resolve, waiting, message.body)
-        elif type(number) is not int or not 0 < number <= self._numbers.get(message.dest, 0):
+        elif type(number) is not int or not 0 < number <= self._last_msg_ids.get(message.dest, 0):
             self._misdirected[message.dest] = machine, line
 
-    def _arrival(self, machine: Machine) -> Callable[[str, Message], None]:
+    def _node_receiver(self, machine: Machine) -> Callable[[str, Message], None]:
         return lambda _src, message: self.pace.deliver(machine, encode(message))
 
-    def _request_to(self, name: str) -> Callable[[str, Message], None]:
+    def _service_receiver(self, name: str) -> Callable[[str, Message], None]:
         service = self._services[name]
 
         def arrive(src: str, message: Message) -> None:
@@ -324,17 +324,17 @@ class MaelstromCluster(SimulatedCluster[Any]):
 
         return arrive
 
-    def _number(self, client: str) -> int:
-        """For its next request; no two have the same, since nodes may take the second one for a repeated one."""
-        number = self._numbers[client] = self._numbers.get(client, 0) + 1
+    def _next_msg_id(self, client: str) -> int:
+        """Return a client's next msg_id. It is never reused, since a node may treat a repeated one as a retry."""
+        number = self._last_msg_ids[client] = self._last_msg_ids.get(client, 0) + 1
         return number
 
     async def ask(self, client: str, node: str, body: Body, timeout_s: float) -> Body:
-        """A client's request; its answer, or `TimeoutError`."""
+        """Send a client's request and return the response; raise `NotSent` or `TimeoutError`."""
         machine = self.machines[node]
         if machine.life is None:
             raise NotSent(f"{node} is down")
-        number = self._number(client)
+        number = self._next_msg_id(client)
         message = Message(client, node, {**body, "msg_id": number})
         answer: asyncio.Future[Body] = self.loop.create_future()
         self._waiting[client, number] = answer
@@ -351,30 +351,30 @@ class MaelstromCluster(SimulatedCluster[Any]):
         if waiting is None or waiting.done():
             return
         waiting.set_exception(TimeoutError())
-        if client in self._misdirected:  # which is harmless as long as the right answer comes, too
+        if client in self._misdirected:  # a stray response is an error only if the right one never comes
             machine, line = self._misdirected[client]
-            sentence = (
+            problem = (
                 f"{machine.name} sent {shown(line)}, but {client} sent no such request, and has no reply to its "
                 f'request with the msg_id {number}; put the msg_id of the request into "in_reply_to", as a '
                 "whole number"
             )
-            self.loop.fail(CutShort(sentence))
+            self.loop.fail(CutShort(problem))
 
     def on_message(self, listener: MessageListener) -> None:
-        """Tell all messages between nodes from now on."""
+        """Report all messages between nodes to this listener from now on."""
         self.journal.hearing = listener
 
-    # -- what the harness asks --------------------------------------------------------------------------------
+    # -- the interface to the harness and the nemesis ---------------------------------------------------------
 
     def subscribe(self, listener: Listener) -> None:
         """Report each start of a node; the protocol has no other events."""
         self._listeners.append(listener)
 
-    def violations(self) -> None:  # type: ignore[override]  # nobody can look into these nodes
-        """Nobody knows their invariants."""
+    def violations(self) -> None:  # type: ignore[override]  # None stands for "not checked"
+        """Return None, since the internal state of these nodes is unknown."""
 
     def facts(self) -> dict[str, Any]:
-        """Counts of messages, and how well timers kept time."""
+        """Return the message counts, and how accurate the nodes' timers were."""
         facts = {
             "messages_sent": self.network.sent,
             "messages_lost": self.network.lost,
@@ -387,11 +387,11 @@ class MaelstromCluster(SimulatedCluster[Any]):
         return facts
 
     async def leader(self) -> str | None:
-        """Nobody knows."""
+        """Return None, since the protocol does not reveal a leader."""
         return None
 
     async def primaries(self) -> Sequence[str]:
-        """Likewise."""
+        """Return no nodes, since the protocol does not reveal leaders."""
         return []
 
     async def set_network(self, rules: Ruleset) -> None:
@@ -399,12 +399,12 @@ class MaelstromCluster(SimulatedCluster[Any]):
         self.network.set_rules(rules)
 
     async def kill(self, node: str) -> None:
-        """SIGKILL, when it has done what it was doing."""
+        """Kill the node (SIGKILL), once it is idle."""
         self.pace.settle()
         self._end(self.machines[node])
 
     async def start(self, node: str) -> None:
-        """A new process, which is introduced as the first one was."""
+        """Start a new process for a node that is down, and send it ``init``."""
         machine = self.machines[node]
         if machine.life is None:
             await self._start_nodes([machine])
@@ -416,13 +416,13 @@ class MaelstromCluster(SimulatedCluster[Any]):
             self.pace.pause(machine)
 
     async def resume(self, node: str) -> None:
-        """Let it continue; it now reads what arrived meanwhile."""
+        """Resume the node, which then reads the input that arrived during its pause."""
         machine = self.machines[node]
         if machine.life is not None and machine.paused:
             self.pace.resume(machine)
 
     async def probe_process(self, node: str) -> ProcessState:
-        """What we did to it."""
+        """Return the node's state according to our own records."""
         machine = self.machines[node]
         if machine.life is None:
             return "down"
@@ -437,7 +437,7 @@ class MaelstromCluster(SimulatedCluster[Any]):
         self.machines[node].clock.set_rule(rule)
 
     async def probe_troubles(self, node: str) -> dict[str, int]:
-        """None that we made."""
+        """Return no counters, since this cluster has no disk faults or slowdowns."""
         del node
         return {}
 
@@ -448,19 +448,19 @@ def _resolve(waiting: asyncio.Future[Body], answer: Body) -> None:
 
 
 class MaelstromTransport:
-    """Requests of clients, which no fault touches."""
+    """The clients' connection to the nodes, which network faults do not affect."""
 
     def __init__(self, cluster: MaelstromCluster) -> None:
         self._cluster = cluster
 
     async def request(self, node: str, request: Any, timeout_s: float) -> Body:
-        """Ask; the request is the client's name and the body."""
+        """Send a request, given as (client name, body), and return the response."""
         client, body = request
         return await self._cluster.ask(client, node, body, timeout_s)
 
     def give_up(self, error: CutShort) -> None:
-        """End the run."""
+        """End the run with this error."""
         self._cluster.loop.fail(error)
 
     async def close(self) -> None:
-        """Nothing is kept open."""
+        """Do nothing: there are no connections."""

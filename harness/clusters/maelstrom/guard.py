@@ -1,6 +1,6 @@
-"""A shell beside this process that kills the nodes should we be killed ourselves.
+"""A watchdog shell that kills the nodes if the harness itself is killed.
 
-It reads which process groups begin and end, and kills those that are left when the pipe closes.
+The shell reads from a pipe which process groups have started and ended. When the pipe closes, it kills the rest.
 """
 
 from __future__ import annotations
@@ -19,32 +19,32 @@ END_S = 5.0
 
 
 class Guard:
-    """See the module; without a shell there is none."""
+    """The handle of the watchdog, which starts on first use. Without `/bin/sh`, its methods do nothing."""
 
     def __init__(self) -> None:
         self._shell: subprocess.Popen[bytes] | None = None
 
     def add(self, group: int) -> None:
-        """It runs from now on."""
+        """Register a process group that has started."""
         if self._shell is None:
             with contextlib.suppress(OSError):
                 self._shell = subprocess.Popen(  # noqa: S603 - our own command line
                     ["/bin/sh", "-c", _SCRIPT], stdin=subprocess.PIPE, stdout=subprocess.DEVNULL,
                     stderr=subprocess.DEVNULL, start_new_session=True, bufsize=0,
                 )  # fmt: skip
-        self._tell("+", group)
+        self._send("+", group)
 
     def remove(self, group: int) -> None:
-        """It is gone."""
-        self._tell("-", group)
+        """Unregister a process group that has ended."""
+        self._send("-", group)
 
-    def _tell(self, what: str, group: int) -> None:
+    def _send(self, sign: str, group: int) -> None:
         if self._shell is not None and self._shell.stdin is not None:
             with contextlib.suppress(OSError):
-                self._shell.stdin.write(f"{what} {group}\n".encode())
+                self._shell.stdin.write(f"{sign} {group}\n".encode())
 
     def close(self) -> None:
-        """Let the shell end; twice does nothing."""
+        """End the watchdog. Idempotent."""
         shell, self._shell = self._shell, None
         if shell is not None:
             with contextlib.suppress(OSError, subprocess.TimeoutExpired):

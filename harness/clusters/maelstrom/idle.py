@@ -1,21 +1,19 @@
-"""Is a node idle? Whether all threads of a process and of its children are blocked, and whether one has a time-out.
+"""Detects whether a node on real time is idle: whether all its threads and children are blocked, and any has a timer.
 
-Theory of operation
-    Linux tells of each thread whether it sleeps (``/proc/PID/task/TID/stat``), and in which system call, with the
-    arguments (``syscall``). Writing to a pipe wakes its reader before the write returns, so a node that was just sent
-    something is never taken for idle. ``syscall`` alone would not do: while another processor is yet to take the woken
-    thread on, it still names the call in which the thread slept. So the state is read first, and counts.
+Linux shows whether each thread sleeps (``/proc/PID/task/TID/stat``), and in which system call with which arguments
+(``syscall``). Writing to a pipe wakes its reader before the write returns, so a node that was just sent input is never
+mistaken for idle. ``syscall`` alone is not enough: until another CPU picks up the woken thread, it still shows the call
+in which the thread slept. So the state is read first, and takes precedence.
 
-    Threads are looked at one after the other, and one could wake another behind our back. So the time that each has
-    run (``schedstat``) is read before and after: if none has changed, all were blocked at once in between. A shell
-    waits while programs that it called do the work, so each look ends with the question whether there are new children.
+Threads are polled one after another, and one could wake another in between. So each thread's CPU time (``schedstat``)
+is read before and after the poll; if none has changed, all were blocked at the same time. A shell waits while its
+children do the work, so each poll ends with a check for new children.
 
-    A thread that waits with a time-out shorter than `HOUSEKEEPING_S` has a timer. Longer ones are of run-time systems
-    that look after themselves now and then (the garbage collector of Go, each minute), as are some threads of the Java
-    machine, known by name.
+A thread has a timer if it waits with a timeout shorter than `HOUSEKEEPING_S`. Longer timeouts belong to the periodic
+work of runtimes, such as Go's garbage collector, and are ignored. So are some JVM threads, which are known by name.
 
-    Where Linux does not tell (another system, no permission), a node counts as idle when it wrote nothing for a while,
-    and always as one with a timer.
+Without this information (on another system, or without permission), `node` treats a process as idle after a short
+silence, and always as having a timer.
 """
 
 from __future__ import annotations
@@ -29,22 +27,22 @@ from enum import Enum
 from pathlib import Path
 
 HOUSEKEEPING_S = 30.0
-FAMILY_NS = 100_000_000  # children are looked for this often
+RESCAN_NS = 100_000_000  # the interval between full scans for threads and children
 READ_BYTES = 256
 CHILDREN_BYTES = 4096
 
 
 class State(Enum):
-    """What a node does."""
+    """The activity of a thread or a node."""
 
     BUSY = "busy"
-    WAITS = "waits"  # for input alone
-    TIMED = "timed"  # until something comes, or its time is over
+    WAITS = "waits"  # blocked on input, without a timer
+    TIMED = "timed"  # blocked with a timeout
     GONE = "gone"
 
 
-# By machine: the calls that wait, with the place of their time-out and its kind: "" for none at all, "ms" for
-# milliseconds of which -1 is for ever, "at" for a pointer that is null for ever.
+# For each architecture, the blocking system calls by number: the index of the timeout argument, and its form. "" is no
+# timeout; "ms" is milliseconds, with -1 for none; "at" and "futex" are a pointer to the time, with null for none.
 _CALLS = {
     "x86_64": {
         0: (0, ""), 19: (0, ""), 45: (0, ""), 47: (0, ""), 43: (0, ""), 288: (0, ""), 61: (0, ""), 247: (0, ""),
@@ -56,81 +54,81 @@ _CALLS = {
         133: (0, ""), 22: (3, "ms"), 72: (4, "at"), 73: (2, "at"), 98: (3, "futex"), 441: (3, "at"), 137: (2, "at"),
     },
 }  # fmt: skip
-_KNOWN = _CALLS.get(platform.machine(), {})
-_FUTEX_BITSET = 9  # its time-out is a moment and no duration
+_BLOCKING_CALLS = _CALLS.get(platform.machine(), {})
+_FUTEX_BITSET = 9  # FUTEX_WAIT_BITSET, whose timeout is an absolute time
 _FUTEX_REALTIME = 256
 _HOUSEKEEPERS = ("VM Periodic Tas", "Monitor Deflati", "Common-Cleaner", "G1 Service", "G1 Main Marker")
 
 
 def _open(path: str, opened: contextlib.ExitStack) -> int:
-    number = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    opened.callback(os.close, number)
-    return number
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    opened.callback(os.close, descriptor)
+    return descriptor
 
 
 class _Thread:
-    """One thread, through files that stay open."""
+    """A thread whose `/proc` files stay open, for fast polling. `mem` is the descriptor of its process's memory."""
 
-    __slots__ = ("call", "children", "is_child", "keeps_house", "mem", "place", "ran", "stat")
+    __slots__ = ("children", "is_child", "is_housekeeper", "mem", "path", "schedstat", "stat", "syscall")
 
-    def __init__(self, place: str, mem: int, *, is_child: bool) -> None:
-        self.place = place
+    def __init__(self, path: str, mem: int, *, is_child: bool) -> None:
+        self.path = path
         self.is_child = is_child
         with contextlib.ExitStack() as opened:
-            self.call, self.ran, self.stat = (
-                _open(f"{place}/{name}", opened) for name in ("syscall", "schedstat", "stat")
+            self.syscall, self.schedstat, self.stat = (
+                _open(f"{path}/{name}", opened) for name in ("syscall", "schedstat", "stat")
             )
             opened.pop_all()
         self.children: int | None = None
-        with contextlib.suppress(OSError):  # a kernel may be built without
-            self.children = os.open(f"{place}/children", os.O_RDONLY | os.O_CLOEXEC)
+        with contextlib.suppress(OSError):  # some kernels are built without this file
+            self.children = os.open(f"{path}/children", os.O_RDONLY | os.O_CLOEXEC)
         self.mem = mem
-        self.keeps_house = Path(f"{place}/comm").read_text(errors="replace").strip() in _HOUSEKEEPERS
+        self.is_housekeeper = Path(f"{path}/comm").read_text(errors="replace").strip() in _HOUSEKEEPERS
 
     def close(self) -> None:
-        os.close(self.call)
-        os.close(self.ran)
+        os.close(self.syscall)
+        os.close(self.schedstat)
         os.close(self.stat)
         if self.children is not None:
             os.close(self.children)
 
-    def begot(self) -> list[int]:
-        """The processes that it began and that are there still."""
+    def child_pids(self) -> list[int]:
+        """Return the pids of the thread's existing child processes."""
         return (
             [] if self.children is None else [*map(int, os.pread(self.children, CHILDREN_BYTES, 0).split())]
         )
 
     def state(self) -> State:  # noqa: PLR0911 - one for each way to wait
-        """What it does at this moment."""
+        """Return the thread's current activity."""
         if os.pread(self.stat, READ_BYTES, 0).rpartition(b") ")[2][:1] == b"R":  # it runs, or is about to
             return State.BUSY
-        said = os.pread(self.call, READ_BYTES, 0)
-        if said.startswith(b"-1"):  # it ends, or waits for memory
+        call_line = os.pread(self.syscall, READ_BYTES, 0)
+        if call_line.startswith(b"-1"):  # outside a system call: it is exiting, or in a page fault
             return State.WAITS if self.is_child and self._is_dead() else State.BUSY
-        if not said or said.startswith(b"running"):
+        if not call_line or call_line.startswith(b"running"):
             return State.BUSY
-        if self.keeps_house:
+        if self.is_housekeeper:
             return State.WAITS
-        words = said.split()
-        place, kind = _KNOWN.get(int(words[0]), (0, "unknown"))
+        words = call_line.split()
+        index, kind = _BLOCKING_CALLS.get(int(words[0]), (0, "unknown"))
         if not kind:
             return State.WAITS
         if kind == "unknown":
             return State.TIMED
-        given = int(words[1 + place], 16)
+        timeout = int(words[1 + index], 16)
         if kind == "ms":
-            ms = given & 0xFFFFFFFF
+            ms = timeout & 0xFFFFFFFF
             return State.WAITS if ms >= 1 << 31 or ms > HOUSEKEEPING_S * 1000 else State.TIMED
-        if given == 0:
+        if timeout == 0:
             return State.WAITS
-        return State.WAITS if self._left_s(given, int(words[2], 16), kind) > HOUSEKEEPING_S else State.TIMED
+        return State.WAITS if self._left_s(timeout, int(words[2], 16), kind) > HOUSEKEEPING_S else State.TIMED
 
     def _is_dead(self) -> bool:
-        """Whether it is over, and its parent has not asked how."""
-        return Path(f"{self.place}/stat").read_text(errors="replace").rpartition(")")[2][1:2] in "ZX"
+        """Whether the thread is a zombie or has exited."""
+        return Path(f"{self.path}/stat").read_text(errors="replace").rpartition(")")[2][1:2] in "ZX"
 
     def _left_s(self, at: int, operation: int, kind: str) -> float:
-        """How long a time-out is that lies in the memory of the process."""
+        """Read a timeout from the address `at` of the process, and return its length in seconds; 0 if unreadable."""
         try:
             seconds, nanoseconds = struct.unpack("qq", os.pread(self.mem, 16, at))
         except (OSError, struct.error):
@@ -142,18 +140,18 @@ class _Thread:
 
 
 class Watch:
-    """Looks at a process and its children."""
+    """The monitor of a process and its descendants. It works only if `can_look` is true."""
 
     def __init__(self, pid: int) -> None:
         self._pid = pid
         self._threads: dict[tuple[int, int], _Thread] = {}
         self._mems: dict[int, int] = {}
-        self._family: frozenset[int] = frozenset()
-        self._looked_ns = 0
-        self._busiest: _Thread | None = None
-        self.can_look = bool(_KNOWN) and self._can()
+        self._known_pids: frozenset[int] = frozenset()
+        self._scanned_ns = 0
+        self._last_busy: _Thread | None = None
+        self.can_look = bool(_BLOCKING_CALLS) and self._try_scan()
 
-    def _can(self) -> bool:
+    def _try_scan(self) -> bool:
         try:
             self._refresh()
         except PermissionError:
@@ -172,84 +170,86 @@ class Watch:
 
     @property
     def threads(self) -> int:
-        """How many threads there were when they were last counted."""
+        """The number of threads at the last scan."""
         return len(self._threads)
 
     def look(self) -> State:
-        """What the whole family does now; `BUSY` also where that is not certain."""
-        if time.monotonic_ns() - self._looked_ns > FAMILY_NS:
+        """Return the combined state of the process and its descendants; `BUSY` if in doubt."""
+        if time.monotonic_ns() - self._scanned_ns > RESCAN_NS:
             self._refresh()
         threads = self._threads.values()
         if len(threads) == 1:
-            state = self._state()
-            # A thread more would show: whoever begins one was running.
-            return self._again(state) if state is not State.BUSY else state
-        if self._busiest is not None and self._busy(self._busiest):
+            state = self._combined_state()
+            # No comparison of CPU times is needed: creating a second thread shows in the count of threads.
+            return self._confirm(state) if state is not State.BUSY else state
+        if self._last_busy is not None and self._busy(self._last_busy):
             return State.BUSY
-        before = self._ran()
-        state = self._state()
-        if state is State.BUSY or before != self._ran():
+        before = self._cpu_times()
+        state = self._combined_state()
+        if state is State.BUSY or before != self._cpu_times():
             return State.BUSY
-        return self._again(state)
+        return self._confirm(state)
 
     @staticmethod
     def _busy(thread: _Thread) -> bool:
-        """Whether the thread that ran last still does: mostly that is all there is to know."""
+        """Whether a thread is still running. Checking the last busy one first usually avoids polling the others."""
         try:
             return thread.state() is State.BUSY
         except OSError:
             return False
 
-    def _again(self, state: State) -> State:
-        """The state, unless there are threads or processes that were not looked at."""
-        if self._count() == len(self._threads) and self._knows_all():
+    def _confirm(self, state: State) -> State:
+        """Return the state, or `BUSY` if there are new threads or processes that the poll missed."""
+        if self._count_threads() == len(self._threads) and self._knows_all_children():
             return state
         self._refresh()
         return State.BUSY
 
-    def _knows_all(self) -> bool:
+    def _knows_all_children(self) -> bool:
         try:
-            return all(pid in self._family for thread in self._threads.values() for pid in thread.begot())
+            return all(
+                pid in self._known_pids for thread in self._threads.values() for pid in thread.child_pids()
+            )
         except OSError:  # a thread has ended
             return False
 
-    def _count(self) -> int:
-        found = 0
+    def _count_threads(self) -> int:
+        count = 0
         for pid in self._mems:
             with contextlib.suppress(OSError):
-                found += os.stat(f"/proc/{pid}/task").st_nlink - 2  # noqa: PTH116 - after each message
-        return found
+                count += os.stat(f"/proc/{pid}/task").st_nlink - 2  # noqa: PTH116 - a hot path
+        return count
 
-    def _state(self) -> State:
-        found = State.WAITS
+    def _combined_state(self) -> State:
+        combined = State.WAITS
         for thread in self._threads.values():
             try:
                 state = thread.state()
             except OSError:  # it has ended
-                self._looked_ns = 0
+                self._scanned_ns = 0
                 return State.BUSY
             if state is State.BUSY:
-                self._busiest = thread
+                self._last_busy = thread
                 return state
             if state is State.TIMED:
-                found = state
-        return found
+                combined = state
+        return combined
 
-    def _ran(self) -> list[bytes]:
-        found = []
+    def _cpu_times(self) -> list[bytes]:
+        times = []
         for thread in self._threads.values():
             with contextlib.suppress(OSError):
-                found.append(os.pread(thread.ran, READ_BYTES, 0))
-        return found
+                times.append(os.pread(thread.schedstat, READ_BYTES, 0))
+        return times
 
     def _refresh(self) -> None:
-        """Find the threads of the process, of its children, and of theirs."""
-        self._looked_ns = time.monotonic_ns()
-        found: set[tuple[int, int]] = set()
+        """Scan for the threads of the process and all its descendants."""
+        self._scanned_ns = time.monotonic_ns()
+        seen: set[tuple[int, int]] = set()
         pids = [self._pid]
         for pid in pids:
             try:
-                tids = os.listdir(f"/proc/{pid}/task")  # noqa: PTH208 - likewise
+                tids = os.listdir(f"/proc/{pid}/task")  # noqa: PTH208 - a hot path
             except OSError:
                 continue
             if pid not in self._mems:
@@ -258,20 +258,20 @@ class Watch:
                 except (FileNotFoundError, ProcessLookupError):
                     continue
             for tid in tids:
-                place = f"/proc/{pid}/task/{tid}"
+                path = f"/proc/{pid}/task/{tid}"
                 key = (pid, int(tid))
-                found.add(key)
+                seen.add(key)
                 if key not in self._threads:
                     try:
-                        self._threads[key] = _Thread(place, self._mems[pid], is_child=pid != self._pid)
+                        self._threads[key] = _Thread(path, self._mems[pid], is_child=pid != self._pid)
                     except (FileNotFoundError, ProcessLookupError):
-                        found.discard(key)
+                        seen.discard(key)
                         continue
                 with contextlib.suppress(OSError):
-                    pids += self._threads[key].begot()
-        for key in [key for key in self._threads if key not in found]:
+                    pids += self._threads[key].child_pids()
+        for key in [key for key in self._threads if key not in seen]:
             self._threads.pop(key).close()
-        self._family = frozenset(pids)  # also those that are dead, and have no threads to look at
-        self._busiest = None
+        self._known_pids = frozenset(pids)  # includes zombies, which have no threads to poll
+        self._last_busy = None
         for pid in [pid for pid in self._mems if pid not in pids]:
             os.close(self._mems.pop(pid))

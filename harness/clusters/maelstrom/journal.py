@@ -1,7 +1,7 @@
-"""All messages of a run: counted, and kept in ``messages.jsonl`` of its directory.
+"""The log of all messages of a run, which is stored as ``messages.jsonl`` in the run directory.
 
-A line is a list: when the message was sent and when it arrived, in microseconds of the run; from whom and to whom; its
-type; its body as JSON; and whether it was lost. Lines stand in the order of arrival.
+Each line is a JSON list: the times of sending and arrival in microseconds since the start of the run, the source, the
+destination, the type, the body as JSON text, and whether the message was lost. Lines are in order of arrival.
 """
 
 from __future__ import annotations
@@ -20,42 +20,49 @@ from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.workloads.maelstrom.messages import Body, Message
 
 LINES_MAX = 1_000_000
-PART_LINES = 4096
-_NOT_SAID = frozenset({"type", "msg_id", "in_reply_to"})
+PART_LINES = 4096  # the number of lines that are buffered for one write
+_ENVELOPE_FIELDS = frozenset({"type", "msg_id", "in_reply_to"})
 _encode = msgspec.json.Encoder().encode
 
 
-def _is_of_client(message: Message) -> bool:
+def _involves_client(message: Message) -> bool:
     return message.src[:1] == "c" or message.dest[:1] == "c"
 
 
-def _said(body: Body) -> str:
-    """A body in a few words: its type, and what it says."""
-    told = {name: value for name, value in body.items() if name not in _NOT_SAID}
-    return f"{body['type']} {_encode(told).decode()}" if told else str(body["type"])
+def _summarize(body: Body) -> str:
+    """Summarize a body as its type and its payload fields."""
+    payload = {name: value for name, value in body.items() if name not in _ENVELOPE_FIELDS}
+    return f"{body['type']} {_encode(payload).decode()}" if payload else str(body["type"])
 
 
 def between_nodes(path: Path) -> Iterator[tuple[int, int, str, str, str, bool]]:
-    """What nodes said to each other in a stored run: see `MessageListener`; nothing where there is no such file."""
+    """Yield the arguments of a `MessageListener` for each stored message without a client, if the file exists."""
     try:
         with path.open("rb") as lines:
             for line in lines:
                 sent_us, ended_us, src, dst, _, body, lost = msgspec.json.decode(line)
                 if src[:1] != "c" and dst[:1] != "c":
-                    yield sent_us * 1000, ended_us * 1000, src, dst, _said(msgspec.json.decode(body)), lost
+                    yield (
+                        sent_us * 1000,
+                        ended_us * 1000,
+                        src,
+                        dst,
+                        _summarize(msgspec.json.decode(body)),
+                        lost,
+                    )
     except (OSError, msgspec.DecodeError):
         return
 
 
 class Journal:
-    """Listens to the network (`harness.sim.kernel.network.Wire`) and to clients.
+    """The observer of the network (a `harness.sim.kernel.network.Wire`) and of the clients' messages.
 
     Attributes:
-        requests: of clients, once they have begun.
-        has_begun: whether they have.
-        opened_us: when they did.
-        hearing: is told of messages between nodes, in nanoseconds of the run.
-        shows_sent, shows_arrived: whether messages are shown on standard error, in all runs of this process.
+        requests: the number of client requests since the workload began.
+        has_begun: whether the workload has begun.
+        opened_us: when it began.
+        hearing: a listener for the messages between nodes, with times in nanoseconds since then.
+        shows_sent, shows_arrived: whether to print messages to standard error, in all runs of this process.
     """
 
     shows_sent = False
@@ -70,42 +77,42 @@ class Journal:
         self.opened_us = 0
         self.has_begun = False
         self.hearing: MessageListener | None = None
-        self._sent_us: dict[int, int] = {}  # by identity: each message is one value
+        self._sent_us: dict[int, int] = {}  # the sending time of each message in flight, by `id()`
 
     def sent(self, src: str, dst: str, message: Message) -> None:
-        """A node or a service sends it."""
+        """Note the time at which a node or a service sends a message."""
         del src, dst
         self._sent_us[id(message)] = self._loop.now_us
         if self.shows_sent:
             self._show("sent", message)
 
     def arrived(self, src: str, dst: str, message: Message) -> None:
-        """It is there; the second time says nothing new."""
+        """Log a message that has arrived, ignoring duplicates."""
         del src, dst
-        self._end(message, lost=False)
+        self._log(message, lost=False)
 
     def lost(self, src: str, dst: str, message: Message) -> None:
-        """It never will be."""
+        """Log a message that was lost."""
         del src, dst
-        self._end(message, lost=True)
+        self._log(message, lost=True)
 
     def at_once(self, message: Message) -> None:
-        """A client asks, or is answered: that takes no time."""
+        """Log a client's request or response, as arriving instantly."""
         self.requests += "in_reply_to" not in message.body and self.has_begun
         self._sent_us[id(message)] = self._loop.now_us
         if self.shows_sent:
             self._show("sent", message)
-        self._end(message, lost=False)
+        self._log(message, lost=False)
 
-    def _end(self, message: Message, *, lost: bool) -> None:
+    def _log(self, message: Message, *, lost: bool) -> None:
         sent_us = self._sent_us.pop(id(message), None)
         if sent_us is None:
             return
         if self.shows_arrived and not lost:
             self._show("arrived", message)
-        if self.hearing is not None and not _is_of_client(message):
+        if self.hearing is not None and not _involves_client(message):
             sent_ns, now_ns = ((at_us - self.opened_us) * 1000 for at_us in (sent_us, self._loop.now_us))
-            self.hearing(sent_ns, now_ns, message.src, message.dest, _said(message.body), lost)
+            self.hearing(sent_ns, now_ns, message.src, message.dest, _summarize(message.body), lost)
         if self._file is None or self._written >= LINES_MAX:
             return
         self._written += 1
@@ -123,13 +130,13 @@ class Journal:
             self._file.write(b"\n".join(self._lines) + b"\n")
             self._lines.clear()
 
-    def _show(self, what: str, message: Message) -> None:
+    def _show(self, event: str, message: Message) -> None:
         at_s = (self._loop.now_us - self.opened_us) / 1e6
         body = mask(_encode(message.body).decode())
-        sys.stderr.write(f"{at_s:10.6f} s  {what:<7}  {message.src} -> {message.dest}  {body}\n")
+        sys.stderr.write(f"{at_s:10.6f} s  {event:<7}  {message.src} -> {message.dest}  {body}\n")
 
     def close(self) -> None:
-        """Write what is left; twice does nothing."""
+        """Write the buffered lines and close the file. Idempotent."""
         self._flush()
         if self._file is not None:
             self._file.close()

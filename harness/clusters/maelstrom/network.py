@@ -1,13 +1,12 @@
 """The links between nodes and services: `harness.sim.kernel.network` with Maelstrom's latencies.
 
-Theory of operation
-    What becomes of a message is drawn from dice that are set by what it is: its link, what it says (but for the
-    numbers in `msg_id` and `in_reply_to`), and how often that was said before on this link. So neither the moment at
-    which a process wrote it nor a message more or less on the link changes its fate.
+A message's delay, loss and duplication are derived from its identity: its link, its body without `msg_id` and
+`in_reply_to`, and how often that body was sent on this link before. So they depend neither on when a process wrote it
+nor on the other messages on the link.
 
-    Each message takes the plan's skewed delay, which stands for the time that programs and a fast network
-    need; without it no two operations would ever overlap. ``--latency`` comes on top. The sum is rounded up to whole
-    milliseconds: so messages for several nodes often arrive at one moment, and the nodes compute side by side.
+Each message gets the plan's skewed delay, which stands for processing time and a fast network; without it no two
+operations would ever overlap. ``--latency`` is added to that. The arrival time is rounded up to a whole millisecond, so
+that messages for several nodes often arrive together and the nodes compute in parallel.
 """
 
 from __future__ import annotations
@@ -27,21 +26,21 @@ from splitbrain.harness.workloads.maelstrom.messages import Message
 GRID_US = 1000
 ANSWER_MIN_US, ANSWER_MEAN_US = 20, 200
 DISTRIBUTIONS = ("constant", "uniform", "exponential")
-_NUMBERS = ("msg_id", "in_reply_to")
+_ID_FIELDS = ("msg_id", "in_reply_to")
 _encode = msgspec.json.Encoder(order="deterministic").encode
 
 
 class _Identity:
-    """Takes the place of the clock by which dice are set."""
+    """A fake clock. `seeds.Dice` derives its numbers from `now_us`, which here holds a hash of the message."""
 
     now_us = 0
 
 
 class MessageNetwork(SimNetwork):
-    """See the module.
+    """A simulated network on which the fate of a message depends only on its identity.
 
     Attributes:
-        reliable: hosts whose links lose and repeat nothing: the services.
+        reliable: the hosts whose links neither lose nor duplicate messages: the services.
     """
 
     def __init__(
@@ -51,29 +50,29 @@ class MessageNetwork(SimNetwork):
         if distribution not in DISTRIBUTIONS:
             raise ConfigError(f"latency-dist is {distribution!r}; give {', '.join(DISTRIBUTIONS)}")
         self._identity = _Identity()
-        self._answers = streams.dice("client", self._identity)
-        self._said: dict[int, int] = {}
+        self._response_rng = streams.dice("client", self._identity)
+        self._send_counts: dict[int, int] = {}  # by the hash of link and content
         self._latency_us = latency_ms * 1000
         self._distribution = distribution
         self.reliable: frozenset[str] = frozenset()
 
     def send(self, src: str, dst: str, message: Message) -> None:
-        """Send it; its fate is its own."""
+        """Send a message, with random choices that are derived from its identity."""
         body = message.body
-        says = _encode({name: body[name] for name in body if name not in _NUMBERS})
-        what = zlib.crc32(says, zlib.crc32(f"{src}>{dst}".encode()))
-        nth = self._said[what] = self._said.get(what, 0) + 1
-        self._identity.now_us = (what << 24) + nth
+        content = _encode({name: body[name] for name in body if name not in _ID_FIELDS})
+        digest = zlib.crc32(content, zlib.crc32(f"{src}>{dst}".encode()))
+        nth = self._send_counts[digest] = self._send_counts.get(digest, 0) + 1
+        self._identity.now_us = (digest << 24) + nth
         super().send(src, dst, message)
 
     def answer_us(self, client: str, number: int) -> int:
-        """How long the answer to that request of a client takes.
+        """Return the delay of the response to a client's request with this msg_id.
 
-        Requests take no time, and answers little: more would hide what is wrong, and none would let all that a client
-        does one after the other happen at one moment.
+        Requests take no time, and responses very little. Longer delays would hide anomalies, and with none, all
+        consecutive operations of a client would happen at the same instant.
         """
         self._identity.now_us = zlib.crc32(f"{client}/{number}".encode())
-        return ANSWER_MIN_US + int(self._answers.skewed(ANSWER_MEAN_US))
+        return ANSWER_MIN_US + int(self._response_rng.skewed(ANSWER_MEAN_US))
 
     def _link(self, src: str, dst: str) -> _Link:
         link = self._links.get((src, dst))
@@ -87,11 +86,11 @@ class MessageNetwork(SimNetwork):
 
     def _delay_us(self, link: Any) -> int:
         now_us = self._loop.now_us
-        at_us = now_us + super()._delay_us(link) + int(self._own_us(link.rng))
+        at_us = now_us + super()._delay_us(link) + int(self._extra_latency_us(link.rng))
         return -(-at_us // GRID_US) * GRID_US - now_us
 
-    def _own_us(self, rng: HasRandom) -> float:
-        """The latency that the user asked for."""
+    def _extra_latency_us(self, rng: HasRandom) -> float:
+        """Draw the extra delay that ``--latency`` requests."""
         mean_us = self._latency_us
         if not mean_us or self._distribution == "constant":
             return mean_us

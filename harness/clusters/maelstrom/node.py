@@ -1,8 +1,7 @@
-"""One life of a node: a process, its pipes, and what it said last.
+"""One incarnation of a Maelstrom node: its process, its pipes and its log.
 
-Rules of this module
-    1. Nothing here waits for ever: a full pipe keeps its rest in `_unwritten`, and every wait has an end.
-    2. `end` kills the whole family of the process, which is a session of its own.
+No call blocks indefinitely: input that does not fit into the pipe is buffered, and every wait has a timeout. The
+process leads its own session, so `end` kills its descendants too.
 """
 
 from __future__ import annotations
@@ -27,9 +26,9 @@ UNWRITTEN_BYTES_MAX = 1 << 28
 LOG_BYTES_MAX = 1 << 26  # of standard error; a longer log keeps its first and last `LOG_BYTES_KEPT`
 LOG_BYTES_KEPT = 1 << 20
 LOG_CUT = b"\nsplitbrain: this log exceeded 64 MiB, and lines were dropped here\n"
-QUIET_S = 0.005  # where one cannot look into a process, it is idle after so long without a word
-ENDED_LOOKS = 32  # a process that has ended looks busy: it is asked for every so many looks
-WORDS_LINES = 12
+QUIET_S = 0.005  # a process that `idle` cannot inspect counts as idle after this long without input or output
+ENDED_LOOKS = 32  # an exited process appears busy, so its exit status is checked once in this many polls
+WORDS_LINES = 12  # the most lines of standard error that a message quotes
 WORDS_BYTES = 4096
 KILL_S = 5.0
 
@@ -38,9 +37,9 @@ class NodeProcess:
     """A node's process. It runs under `wrapper`, if that is given, which inherits the descriptor `wrapper_fd`.
 
     Attributes:
-        input_bytes: how much has been written to its standard input.
-        pid: of the process, and of its group.
-        stdout: the descriptor to wait at.
+        input_bytes: the number of bytes written to its standard input.
+        pid: the id of the process and of its process group.
+        stdout: the descriptor of its standard output, for polling.
         log: the file with its standard error.
         last: the last line that it wrote to standard output.
     """
@@ -60,9 +59,9 @@ class NodeProcess:
         self._unread = bytearray()
         self._unwritten = bytearray()
         self._watch: Watch | None = None
-        self._looks = 0
-        self._heard_s = time.monotonic()
-        self._process = _started(name, command, log, wrapper, wrapper_fd)
+        self._polls = 0
+        self._last_io_s = time.monotonic()
+        self._process = _spawn(name, command, log, wrapper, wrapper_fd)
         self.pid = self._process.pid
         assert self._process.stdin is not None, "asked for"
         assert self._process.stdout is not None, "asked for"
@@ -72,14 +71,14 @@ class NodeProcess:
         os.set_blocking(self.stdout, False)
 
     def write(self, line: bytes) -> None:
-        """Put a line on its standard input; one that no longer reads is found out by `ended`."""
-        self._heard_s = time.monotonic()
+        """Send a line to standard input. A closed pipe is ignored here; `ended` detects the exit."""
+        self._last_io_s = time.monotonic()
         self._unwritten += line
         if not self.flush() and len(self._unwritten) > UNWRITTEN_BYTES_MAX:
             raise CutShort(f"{self.name} does not read its standard input; read it line by line")
 
     def flush(self) -> bool:
-        """Write what did not fit before; whether nothing is left."""
+        """Write as much buffered input as the pipe takes, and return whether the buffer is empty."""
         while self._unwritten:
             try:
                 sent = os.write(self.stdin, self._unwritten[:PART_BYTES])
@@ -101,7 +100,7 @@ class NodeProcess:
                 if len(part) < PART_BYTES:
                     break
         if len(self._unread) > before:
-            self._heard_s = time.monotonic()
+            self._last_io_s = time.monotonic()
         return len(self._unread) - before
 
     def lines(self) -> list[bytes]:
@@ -117,25 +116,25 @@ class NodeProcess:
         return lines
 
     def state(self) -> State:
-        """What it does now; see `harness.clusters.maelstrom.idle`."""
+        """Return the current activity of the process; see `harness.clusters.maelstrom.idle`."""
         if self._watch is None:
             self._watch = Watch(self._process.pid)
         if self._watch.can_look:
             state = self._watch.look()
-            self._looks += 1
-            is_gone = state is State.BUSY and self._looks % ENDED_LOOKS == 0 and self.ended() is not None
+            self._polls += 1
+            is_gone = state is State.BUSY and self._polls % ENDED_LOOKS == 0 and self.ended() is not None
             return State.GONE if is_gone else state
         if self.ended() is not None:
             return State.GONE
-        return State.BUSY if time.monotonic() - self._heard_s < QUIET_S else State.TIMED
+        return State.BUSY if time.monotonic() - self._last_io_s < QUIET_S else State.TIMED
 
     @property
     def has_one_thread(self) -> bool:
-        """Whether it certainly does one thing after the other."""
+        """Whether the process is known to be single-threaded."""
         return self._watch is not None and self._watch.threads == 1
 
     def ended(self) -> int | None:
-        """Its exit code, negative for a signal; None while it runs."""
+        """Return the exit code, which is negative for a signal; None while the process runs."""
         return self._process.poll()
 
     def await_exit(self) -> None:
@@ -144,11 +143,11 @@ class NodeProcess:
             self._process.wait(KILL_S)
 
     def stop(self) -> None:
-        """SIGSTOP to the whole family."""
+        """Send SIGSTOP to the process group."""
         self._signal(signal.SIGSTOP)
 
     def go_on(self) -> None:
-        """SIGCONT."""
+        """Send SIGCONT to the process group."""
         self._signal(signal.SIGCONT)
 
     def _signal(self, number: int) -> None:
@@ -156,7 +155,7 @@ class NodeProcess:
             os.killpg(self._process.pid, number)
 
     def end(self) -> None:
-        """Kill it with its children, and close everything; twice does nothing."""
+        """Kill the process group, and close all descriptors. Idempotent."""
         if self._watch is not None:
             self._watch.close()
             self._watch = None
@@ -169,7 +168,7 @@ class NodeProcess:
                     pipe.close()
 
     def bound_log(self) -> None:
-        """Keep its standard error from filling the disk."""
+        """Cut the middle out of an oversized log, so that it cannot fill the disk."""
         with contextlib.suppress(OSError):
             if self.log.stat().st_size <= LOG_BYTES_MAX:
                 return
@@ -189,17 +188,17 @@ class NodeProcess:
         return f"{self.name} exited {how}; {rule}; {self.last_words()}"
 
     def last_words(self) -> str:
-        """What it said last on standard error, as the end of a sentence."""
+        """Return the tail of standard error, phrased as the last clause of an error message."""
         lines = read_tail(self.log, WORDS_BYTES)[-WORDS_LINES:]
         if not lines:
             return "it wrote nothing to standard error"
         return "its last output on standard error:\n" + "\n".join(f"    {line}" for line in lines)
 
 
-def _started(
+def _spawn(
     name: str, command: Sequence[str], log: Path, wrapper: Sequence[str], wrapper_fd: int | None
 ) -> subprocess.Popen[bytes]:
-    if _first_line(Path(command[0])).endswith(b"\r"):  # which some interpreters take for part of an option
+    if _shebang(Path(command[0])).endswith(b"\r"):  # some interpreters would read it as part of an option
         raise ConfigError(why_not_started(name, command, OSError(errno.ENOENT, "")))
     try:
         with log.open("ab") as errors:
@@ -213,31 +212,32 @@ def _started(
 
 
 def why_not_started(name: str, command: Sequence[str], error: OSError) -> str:
-    """Why a program cannot be run, and what helps."""
+    """Return an error message, with a remedy, for a program that cannot be started."""
     path = Path(command[0])
-    what = f"node {name} cannot be started: {shlex.join(command)}"
+    prefix = f"node {name} cannot be started: {shlex.join(command)}"
     if path.is_dir():
-        return f"{what}: that is a directory; give the program in it"
+        return f"{prefix}: that is a directory; give the program in it"
     if not path.exists():
-        return f"{what}: there is no such file; give the path of your program with --bin"
+        return f"{prefix}: there is no such file; give the path of your program with --bin"
     if error.errno == errno.EACCES and not os.access(path, os.X_OK):
-        return f"{what}: the file is not executable; run: chmod +x {shlex.quote(str(path))}"
-    first = _first_line(path)
+        return f"{prefix}: the file is not executable; run: chmod +x {shlex.quote(str(path))}"
+    first = _shebang(path)
     if first.startswith(b"#!") and first.endswith(b"\r"):
         return (
-            f"{what}: its first line ends with \\r\\n, (Windows line endings), so no interpreter is found; run: "
+            f"{prefix}: its first line ends with \\r\\n, (Windows line endings), so no interpreter is found; run: "
             f"sed -i 's/\\r$//' {shlex.quote(str(path))}"
         )
     if first.startswith(b"#!"):
         interpreter = first[2:].decode(errors="replace").strip()
-        return f"{what}: its #! line names {interpreter}, which does not exist; fix the line or install it"
+        return f"{prefix}: its #! line names {interpreter}, which does not exist; fix the line or install it"
     return (
-        f"{what}: the system cannot run it ({error.strerror}); a script needs a first line such as "
+        f"{prefix}: the system cannot run it ({error.strerror}); a script needs a first line such as "
         "#!/usr/bin/env python3, and a compiled program must be built for this machine"
     )
 
 
-def _first_line(path: Path) -> bytes:
+def _shebang(path: Path) -> bytes:
+    """Return a file's `#!` line; empty if it has none."""
     try:
         with path.open("rb") as file:
             first = file.readline(WORDS_BYTES).rstrip(b"\n")

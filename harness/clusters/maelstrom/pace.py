@@ -20,18 +20,19 @@ from splitbrain.harness.errors import CutShort, Interrupted, NodeCrash
 from splitbrain.harness.sim.kernel.clock import SimClock
 from splitbrain.harness.sim.kernel.loop import SimLoop
 
-BUSY_S_MAX = 20.0
-INIT_S = 10.0
+BUSY_S_MAX = 20.0  # the longest that a node may compute without becoming idle
+INIT_S = 10.0  # the timeout of "init"
 
 
 class Machine:
-    """Where a node runs, one process after the other.
+    """The state of a node that outlives its individual processes.
 
     Attributes:
-        life: the process that runs; None while none does.
-        inbox: lines that it is yet to be sent.
-        paused: it was stopped by a fault.
-        clock: what its process reads on virtual time.
+        life: the current process; None while the node is down.
+        inbox: the lines that have not been written to the process yet.
+        paused: whether a fault has paused it.
+        clock: the clock that its process reads on virtual time.
+        incarnation: the number of processes started so far.
     """
 
     def __init__(self, name: str, clock: SimClock) -> None:
@@ -54,7 +55,7 @@ class Machine:
 
 
 class Pace(ABC):
-    """Runs the nodes between the events of the simulator; `heard` receives each line that a node writes."""
+    """The scheduler of the nodes between the simulator's events; `heard` receives each line that a node writes."""
 
     def __init__(self, loop: SimLoop, heard: Callable[[Machine, bytes], None]) -> None:
         self._loop = loop

@@ -26,7 +26,7 @@ from splitbrain.harness.sim.kernel.loop import SimLoop
 
 CREDIT_NS = 1_000_000_000
 SPINS = 8  # polls without a pause: most nodes reply within that, if they get a CPU
-NAPS, NAP_S = 20, 40e-6  # and then these: a node that writes nothing does not wake us
+NAPS, NAP_S = 20, 40e-6  # further polls after short sleeps, since a node that writes nothing does not wake us
 POLL_MS = 1
 POLLING_S = 1.0
 
@@ -54,8 +54,11 @@ class RealTimePace(Pace):
         """Wait in real time, while simulated time stands still."""
         if self.is_interrupted:
             raise Interrupted("interrupted")
-        _doze(starting)
-        return next((one for one in starting if time.monotonic() - self._started_s[one.name] > INIT_S), None)
+        _wait_for_output(starting)
+        return next(
+            (machine for machine in starting if time.monotonic() - self._started_s[machine.name] > INIT_S),
+            None,
+        )
 
     def facts(self) -> dict[str, Any]:
         """Return the reason for real time, and by how much the nodes' timers ran ahead of the simulator."""
@@ -126,7 +129,7 @@ class RealTimePace(Pace):
             if polls < SPINS + NAPS:
                 time.sleep(NAP_S)
                 continue
-            _doze(waiting)
+            _wait_for_output(waiting)
             for machine in waiting:  # so that the same output does not wake us again
                 output[machine.name] += machine.process.lines()
         return output
@@ -178,7 +181,7 @@ class RealTimePace(Pace):
                 return False
 
 
-def _doze(machines: Iterable[Machine]) -> None:
+def _wait_for_output(machines: Iterable[Machine]) -> None:
     """Wait until one of these nodes writes, for a millisecond at most."""
     ready = select.poll()
     for machine in machines:

@@ -1,15 +1,14 @@
-"""The services that nodes can build on: ``lin-kv``, ``seq-kv``, ``lww-kv`` and ``lin-tso``.
+"""Maelstrom's built-in services, which nodes can send requests to.
 
-Guarantees
-    lin-kv   linearizable: each request takes effect at the moment at which it arrives.
-    seq-kv   sequentially consistent: all writes have one order. A read may see an old state, though never an older one
-             than its client has seen or written before.
-    lww-kv   last write wins: `REPLICAS` replicas, one of which serves each request; they tell each other now and then,
-             and of two writes of a key the later one stays. A compare-and-set is decided by one replica alone.
-    lin-tso  gives timestamps: whole numbers, each larger than all that were given before.
+    lin-kv   a linearizable store: each request takes effect when it arrives.
+    seq-kv   a sequentially consistent store: writes have a total order. A read may return an old state, but never one
+             older than its client has already read or written.
+    lww-kv   a last-write-wins store: a random one of `REPLICAS` replicas serves each request, and random pairs merge
+             their states, keeping the later write of each key. One replica alone decides a compare-and-set.
+    lin-tso  a timestamp oracle, which returns strictly increasing integers.
 
-Requests of the stores are ``read {key}``, ``write {key, value}`` and ``cas {key, from, to, create_if_not_exists}``.
-No fault touches a service; its links have the latency of all links.
+The stores accept ``read {key}``, ``write {key, value}`` and ``cas {key, from, to, create_if_not_exists}``. Faults do
+not affect services, and their links have the same latency as all others.
 """
 
 from __future__ import annotations
@@ -23,35 +22,35 @@ from splitbrain.harness.config.seeds import HasRandom, Streams, below
 from splitbrain.harness.workloads.maelstrom.messages import ERRORS, Body, RpcError
 
 REPLICAS = 5
-STATES_MAX = 32  # so far back a read of seq-kv may see
+STATES_MAX = 32  # the number of recent states that a read of seq-kv may return
 _encode = msgspec.json.Encoder(order="deterministic").encode
 
-MALFORMED, NOT_SUPPORTED, NO_KEY, DIFFERS = 12, 10, 20, 22
+MALFORMED, NOT_SUPPORTED, NO_KEY, DIFFERS = 12, 10, 20, 22  # Maelstrom's error codes
 
 
 class Service(Protocol):
-    """What answers requests."""
+    """A handler of requests from nodes."""
 
     def answer(self, client: str, body: Body) -> Body:
-        """The body of the answer, without `in_reply_to`.
+        """Return the body of the response, without `in_reply_to`.
 
         Raises:
-            RpcError: the request is refused.
+            RpcError: the request is rejected.
         """
 
 
 def _key(body: Body) -> str:
-    """Keys are any JSON; 1 and "1" are two."""
+    """Return the request's key as canonical JSON. A key can be any JSON value, so 1 and "1" differ."""
     if "key" not in body:
         raise RpcError(MALFORMED, f'a request "{body["type"]}" needs a "key"')
     return _encode(body["key"]).decode()
 
 
 def changed(state: Mapping[str, Any], body: Body) -> tuple[str, Any]:
-    """The key and the new value that a write or a cas leads to.
+    """Return the key and the new value that a write or a cas produces, without changing the state.
 
     Raises:
-        RpcError: it is refused.
+        RpcError: the request is malformed, or the comparison fails.
     """
     key, kind = _key(body), body["type"]
     needed = {"write": ("value",), "cas": ("from", "to")}.get(kind)
@@ -79,13 +78,12 @@ def _read(state: Mapping[str, Any], body: Body) -> Body:
 
 
 class LinKv:
-    """See the module."""
+    """The linearizable store ``lin-kv``."""
 
     def __init__(self) -> None:
         self._state: dict[str, Any] = {}
 
     def answer(self, client: str, body: Body) -> Body:
-        """At once, on the only state that there is."""
         del client
         if body["type"] == "read":
             return _read(self._state, body)
@@ -95,23 +93,23 @@ class LinKv:
 
 
 class SeqKv:
-    """See the module."""
+    """The sequentially consistent store ``seq-kv``."""
 
     def __init__(self, rng: HasRandom) -> None:
         self._rng = rng
         self._states: list[dict[str, Any]] = [{}]
         self._first = 0  # the number of the oldest state that is kept
-        self._seen: dict[str, int] = {}
+        self._seen: dict[str, int] = {}  # the number of the newest state that each client has seen
 
     def answer(self, client: str, body: Body) -> Body:
-        """Reads from a state that may be old, writes to the newest."""
+        """Serve a read from a random state that is new enough for the client, and a write from the newest."""
         newest = self._first + len(self._states) - 1
         if body["type"] == "read":
             oldest = max(self._first, self._seen.get(client, 0))
             at = self._seen[client] = oldest + below(self._rng, newest - oldest + 1)
             return _read(self._states[at - self._first], body)
         state = self._states[-1]
-        self._seen[client] = newest  # who is refused has seen why
+        self._seen[client] = newest  # a failed cas also reveals the newest state
         key, value = changed(state, body)
         self._states.append({**state, key: value})
         self._seen[client] = newest + 1
@@ -122,7 +120,7 @@ class SeqKv:
 
 
 class LwwKv:
-    """See the module."""
+    """The last-write-wins store ``lww-kv``. Each replica maps a key to (time, writing replica, value)."""
 
     def __init__(self, rng: HasRandom) -> None:
         self._rng = rng
@@ -130,7 +128,7 @@ class LwwKv:
         self._time = 0
 
     def answer(self, client: str, body: Body) -> Body:
-        """By some replica, after two others may have met."""
+        """Merge two random replicas, then serve the request from a random one."""
         del client
         self._merge(below(self._rng, REPLICAS), below(self._rng, REPLICAS))
         number = below(self._rng, REPLICAS)
@@ -143,22 +141,21 @@ class LwwKv:
         replica[key] = (self._time, number, value)
         return {"type": f"{body['type']}_ok"}
 
-    def _merge(self, one: int, other: int) -> None:
-        both = dict(self._replicas[one])
-        for key, entry in self._replicas[other].items():
-            if key not in both or entry[:2] > both[key][:2]:
-                both[key] = entry
-        self._replicas[one], self._replicas[other] = both, dict(both)
+    def _merge(self, first: int, second: int) -> None:
+        merged = dict(self._replicas[first])
+        for key, entry in self._replicas[second].items():
+            if key not in merged or entry[:2] > merged[key][:2]:
+                merged[key] = entry
+        self._replicas[first], self._replicas[second] = merged, dict(merged)
 
 
 class LinTso:
-    """See the module."""
+    """The timestamp oracle ``lin-tso``."""
 
     def __init__(self) -> None:
         self._last = -1
 
     def answer(self, client: str, body: Body) -> Body:
-        """The next number."""
         del client
         if body["type"] != "ts":
             raise RpcError(NOT_SUPPORTED, f'no request is called "{body["type"]}"; there is ts')
@@ -167,18 +164,18 @@ class LinTso:
 
 
 def services(streams: Streams) -> dict[str, Service]:
-    """All of them, empty."""
-    make: Mapping[str, Callable[[], Service]] = {
+    """Return a new instance of each service, by name."""
+    factories: Mapping[str, Callable[[], Service]] = {
         "lin-kv": LinKv,
         "seq-kv": lambda: SeqKv(streams.stream("service/seq-kv")),
         "lww-kv": lambda: LwwKv(streams.stream("service/lww-kv")),
         "lin-tso": LinTso,
     }
-    return {name: one() for name, one in make.items()}
+    return {name: factory() for name, factory in factories.items()}
 
 
 def served(service: Service, client: str, body: Body) -> Body:
-    """The answer with `in_reply_to`, be it an error."""
+    """Return a service's response, or the error for a rejected request, with `in_reply_to` set."""
     try:
         answer = service.answer(client, body)
     except RpcError as error:

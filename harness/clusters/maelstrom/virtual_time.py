@@ -1,4 +1,6 @@
-"""Runs nodes on the simulator's clock (`harness.clusters.tracing`): a step at each timeout, and for each message.
+"""Runs nodes on the simulator's clock, under the tracer (`harness.clusters.tracing`).
+
+A step runs a node until it is idle. A node gets one for each message, and whenever one of its timeouts is due.
 
 A node that connects a socket talks to something on real time. From then on the run is no faster than real time, and
 the node gets a step every `EXTERNAL_STEP_US`.
@@ -72,23 +74,24 @@ class VirtualTimePace(Pace):
     async def await_output(self, starting: Sequence[Machine]) -> Machine | None:
         """Run the nodes that can; if none can, sleep until the first of their timeouts."""
         now_us = self._loop.now_us
-        runnable = [one for one in starting if not one.paused]
+        runnable = [node for node in starting if not node.paused]
         due = [
-            one
-            for one in runnable
-            if self._tracees[one.name].stepped_input != one.process.input_bytes or self._due_us(one) <= now_us
+            node
+            for node in runnable
+            if self._tracees[node.name].stepped_input != node.process.input_bytes
+            or self._due_us(node) <= now_us
         ]
         if not due:
-            first = min(starting, key=lambda one: self._tracees[one.name].started_us)
+            first = min(starting, key=lambda node: self._tracees[node.name].started_us)
             left_us = self._tracees[first.name].started_us + int(INIT_S * US_PER_S) - now_us
             if left_us <= 0:
                 return first
-            wait_us = min(left_us, *(self._due_us(one) - now_us for one in runnable), US_PER_S)
-            if any(self._tracees[one.name].is_external for one in starting):
+            wait_us = min(left_us, *(self._due_us(node) - now_us for node in runnable), US_PER_S)
+            if any(self._tracees[node.name].is_external for node in starting):
                 wait_us = min(wait_us, EXTERNAL_STEP_US)
                 time.sleep(wait_us / US_PER_S)  # noqa: ASYNC251 - real time must pass too
             await asyncio.sleep(wait_us / US_PER_S)
-            due = [one for one in starting if one.life is not None and not one.paused]
+            due = [node for node in starting if node.life is not None and not node.paused]
         for machine in due:
             try:
                 self._step(machine)
@@ -154,10 +157,10 @@ class VirtualTimePace(Pace):
 
     def _advance(self, at_us: int) -> bool:
         now_us = self._loop.now_us
-        due = {one: self._due_us(one) for one in self._members.values() if not one.paused}
-        if external := [one for one in due if self._tracees[one.name].is_external]:
+        due = {node: self._due_us(node) for node in self._members.values() if not node.paused}
+        if external := [node for node in due if self._tracees[node.name].is_external]:
             step_us = (now_us // EXTERNAL_STEP_US + 1) * EXTERNAL_STEP_US
-            due |= {one: min(due[one], step_us) for one in external}
+            due |= {node: min(due[node], step_us) for node in external}
             time.sleep(max(0, min(at_us, *due.values()) - now_us) / US_PER_S)
         first_us = min(due.values(), default=NEVER_US)
         if first_us > at_us:
