@@ -15,14 +15,13 @@ from splitbrain.harness.commands.console import Console
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options."""
     parser.add_argument(
         "--system", default="raft", help="the system whose seeded bugs to list (default raft)"
     )
     parser.add_argument("--json", action="store_true", help="print a JSON list of objects")
 
 
-# What a bug breaks, by the letters of the catalogue in `raft.bugs`.
+# The guarantees that a bug can break, by their codes in the catalogue `raft.bugs`.
 BREAKS = {
     "LW": "lost writes",
     "SR": "stale reads",
@@ -36,7 +35,7 @@ BREAKS = {
 }
 
 
-# What it takes to see it, likewise.
+# The conditions that expose a bug, by their codes in the same catalogue.
 NEEDS = {
     "P": "partitions",
     "C": "crashes",

@@ -47,6 +47,7 @@ def _actions(parser: argparse.ArgumentParser) -> Iterator[argparse.Action]:
 
 
 def _names(option: str, **_: object) -> Iterable[str]:
+    """Return the values to offer for an option."""
     from splitbrain.harness import clusters, systems, workloads  # noqa: PLC0415 - slow to import
     from splitbrain.nemesis.plan.kinds import KINDS  # noqa: PLC0415
 

@@ -1,11 +1,10 @@
-"""`splitbrain doctor`: what this machine can do for each kind of cluster, and what helps where it cannot.
+"""`splitbrain doctor`: report which clusters and faults work on this machine, with remedies for those that do not.
 
-Nothing is assumed: each means is tried, in namespaces of our own that are gone afterwards. `--heal` removes what a
-splitbrain that was killed has left: processes that carry its label and whose owner is gone, and its directories.
+Each mechanism is tested by trying it, in temporary namespaces. `--heal` removes the leftovers of a killed splitbrain:
+its directories, and the processes that carry its label but whose owner is gone.
 
-The exit code answers a question: with `--cluster`, whether that kind can be had here, and with `--fault`, whether that
-fault can be had on it (on each of those named, or on all). Without a question it is 0, unless leftovers could not be
-removed.
+With `--cluster`, the exit code shows whether that kind of cluster is available. With `--fault`, it shows whether that
+fault is available on each of the named clusters, or on all. Otherwise it is 0, unless leftovers could not be removed.
 """
 
 from __future__ import annotations
@@ -30,12 +29,12 @@ from splitbrain.nemesis.linux.backend import NETWORK_FIELDS, Abilities
 from splitbrain.nemesis.linux.remedies import remedy
 from splitbrain.nemesis.plan.kinds import FAULTS
 
-NODES = ("n1", "n2", "n3", "n4", "n5")
+NODES = ("n1", "n2", "n3", "n4", "n5")  # the cluster for which sample faults are drawn
 FAULTS_DRAWN = 24  # enough for every variant of a kind to come up
 
 
 class FaultReport(msgspec.Struct, frozen=True):
-    """Whether a kind of fault can be had, by what means, and if not why."""
+    """Whether a kind of fault is available (`can`), with its mechanisms (`by`) or else the reason and a remedy."""
 
     can: bool
     by: str
@@ -44,7 +43,7 @@ class FaultReport(msgspec.Struct, frozen=True):
 
 
 class ClusterReport(msgspec.Struct, frozen=True):
-    """Whether a kind of cluster can be had, and its faults."""
+    """Whether a kind of cluster is available (`can`), the reason if not, and a report for each kind of fault."""
 
     can: bool
     reason: str
@@ -52,7 +51,6 @@ class ClusterReport(msgspec.Struct, frozen=True):
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options."""
     add = parser.add_argument
     add("--json", action="store_true", help="print one JSON object")
     add(
@@ -96,8 +94,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def main(args: argparse.Namespace) -> int:
-    """Examine, heal if asked to, tell, answer."""
-    wanted = _wanted(args)
+    """Remove leftovers if requested, examine the machine, print the report, and return the exit code."""
+    wanted = _requested_faults(args)
     healed = heal() if args.heal else None
     reports = examine(args)
     facts = machine.facts()
@@ -115,10 +113,11 @@ def main(args: argparse.Namespace) -> int:
     if any(line.startswith(leftovers.COULD_NOT) for line in healed or ()):
         return EXIT_INTERNAL
     needed = [name for name in reports if args.clusters or args.faults or CLUSTER_KINDS[name].needs_hosts]
-    return EXIT_VALID if all(_answers(reports[name], wanted) for name in needed) else EXIT_INTERNAL
+    return EXIT_VALID if all(_supports(reports[name], wanted) for name in needed) else EXIT_INTERNAL
 
 
-def _wanted(args: argparse.Namespace) -> list[str]:
+def _requested_faults(args: argparse.Namespace) -> list[str]:
+    """Validate `--cluster` and `--fault`, and return the requested kinds of fault."""
     for name in args.clusters or ():
         if cluster_kind(name).needs_hosts and not args.hosts:
             raise ConfigError(f"cluster {name!r} needs hosts; give each with --node user@host")
@@ -128,7 +127,7 @@ def _wanted(args: argparse.Namespace) -> list[str]:
     return list(args.faults or ())
 
 
-def _answers(report: ClusterReport, faults: Sequence[str]) -> bool:
+def _supports(report: ClusterReport, faults: Sequence[str]) -> bool:
     return report.can and all(report.faults[name].can for name in faults)
 
 
@@ -153,12 +152,12 @@ def _summary(facts: Mapping[str, machine.Fact], reports: Mapping[str, ClusterRep
 
 
 def heal() -> list[str]:
-    """Remove leftovers; returns what was found, and what could not be removed, as sentences."""
+    """Remove leftovers, and return a message for each one that was removed or could not be."""
     return leftovers.sweep()
 
 
 def examine(args: argparse.Namespace) -> dict[str, ClusterReport]:
-    """Examine the chosen kinds of cluster, or all; one that needs hosts, if some are given."""
+    """Examine the chosen kinds of cluster, or all. A kind that needs hosts is examined only if some are given."""
     config = Config(hosts=tuple(args.hosts or ()), ssh_key=args.ssh_key, ssh_known_hosts=args.ssh_known_hosts)
     return {
         name: _report(name, config)
@@ -177,9 +176,9 @@ def _report(cluster: str, config: Config) -> ClusterReport:
 
 
 def by_ability(refusals: Mapping[str, str]) -> dict[str, str]:
-    """Why what needs a library cannot be done, from why the libraries are not there."""
-    kinds = {name: abilities.library_of(name) for name in abilities.LOCAL}
-    return {name: refusals[kind] for name, kind in kinds.items() if kind is not None and kind in refusals}
+    """Convert the errors of missing shims into the reason why each capability that needs one is unavailable."""
+    shims = {name: abilities.library_of(name) for name in abilities.LOCAL}
+    return {name: refusals[shim] for name, shim in shims.items() if shim is not None and shim in refusals}
 
 
 @functools.cache
@@ -192,17 +191,17 @@ def _needs_of(name: str) -> tuple[str, ...]:
 def fault_report(
     name: str, found: Abilities | None, others: Mapping[str, str], refusals: Mapping[str, str]
 ) -> FaultReport:
-    """What becomes of a kind of fault, given what the machine can do.
+    """Return whether a kind of fault is available, given what the machine supports.
 
     Args:
-        name: the kind.
-        found: the backends for the network; None if it is simulated, and listed in `others`.
-        others: means for what is not the network.
-        refusals: why some of those do not work.
+        name: the kind of fault.
+        found: the result of probing the network; None if the network is simulated, and listed in `others`.
+        others: the mechanism for each other capability.
+        refusals: the reasons why some of those do not work.
     """
     backend = None if found is None else backends.choose(found)
     needs = _needs_of(name)
-    by: list[str] = []
+    mechanisms: list[str] = []
     means: str | None
     for need in needs:
         if backend is not None and need in NETWORK_FIELDS:
@@ -211,8 +210,8 @@ def fault_report(
             means, reason = others.get(need), refusals.get(need, "")
         if means is None or need in refusals:
             return FaultReport(False, "", reason or "not supported on this cluster", remedy(reason))
-        by.append(means)
-    return FaultReport(True, ", ".join(dict.fromkeys(by)))
+        mechanisms.append(means)
+    return FaultReport(True, ", ".join(dict.fromkeys(mechanisms)))
 
 
 def _table(reports: Mapping[str, ClusterReport], kinds: Iterable[str]) -> Iterator[str]:

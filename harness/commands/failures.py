@@ -13,7 +13,6 @@ from splitbrain.harness.nightly.publishing import Repository
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options."""
     add = parser.add_argument
     add(
         "action", choices=("restore", "publish"),

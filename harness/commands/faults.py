@@ -14,7 +14,6 @@ from splitbrain.nemesis.plan.kinds import DEFAULT_MIX, HUES, KINDS, FaultKind
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.add_argument(
         "--system", metavar="NAME", default="raft", help="also list the faults that this system defines"
     )
@@ -33,8 +32,8 @@ def main(args: argparse.Namespace) -> int:
         print_listing(
             category, {name: _describe(kind) for name, kind in KINDS.items() if kind.category == category}
         )
-    if own := {name: _describe(kind) for name, kind in catalogue.items() if name not in KINDS}:
-        print_listing(short(args.system), own)
+    if user_defined := {name: _describe(kind) for name, kind in catalogue.items() if name not in KINDS}:
+        print_listing(short(args.system), user_defined)
     sys.stdout.write(
         "Inject a fault with `splitbrain run --fault NAME`; `splitbrain doctor` shows which faults work "
         "on this machine.\n"

@@ -1,4 +1,7 @@
-"""`splitbrain hunt`: how soon the search finds each seeded bug."""
+"""`splitbrain hunt`: mutation testing, which measures how soon the search over seeds finds each seeded bug.
+
+A mutant is the system with one seeded change. An equivalent mutant is a harmless change, which no check may report.
+"""
 
 from __future__ import annotations
 
@@ -20,12 +23,11 @@ from splitbrain.harness.config import Config, seconds
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError, unknown_name
 from splitbrain.harness.verdict.signature import CRASH
 
-BUDGET, SHRINK = "60s", "10s"
-LIVENESS = "LV"  # among what a bug breaks
+BUDGET, SHRINK = "60s", "10s"  # the defaults of --budget and --shrink
+LIVENESS = "LV"  # the code for liveness in a bug's `breaks`
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options."""
     add = parser.add_argument
     add(
         "--bug",
@@ -57,18 +59,18 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def main(args: argparse.Namespace) -> int:
-    """Hunt all bugs, and tell what became of them, also after Ctrl-C.
+    """Search for each bug and print the results, including the partial ones after Ctrl-C.
 
-    Exit code 1 for a mutant that is no bug, 2 for a missed bug or an interruption.
+    The exit code is 1 if an equivalent mutant was reported, and 2 for a missed bug or an interruption.
     """
     mutants = _mutants(args)
     jobs = pool.job_count(args.jobs)
     console = Console(stderr=args.json or args.markdown)
 
-    def say(line: str) -> None:
+    def print_line(line: str) -> None:
         console.print(line, highlight=False, markup=False, soft_wrap=True)
 
-    found: dict[str, HuntResult] = {}
+    results_by_name: dict[str, HuntResult] = {}
     stream = pool.results(
         iter(mutants),
         min(jobs, len(mutants)),
@@ -81,23 +83,25 @@ def main(args: argparse.Namespace) -> int:
     with contextlib.closing(stream):
         try:
             for outcome in stream:
-                found[outcome.name] = outcome
-                say(told(outcome))
+                results_by_name[outcome.name] = outcome
+                print_line(told(outcome))
                 if outcome.first is not None:
-                    say(f"    to rerun this seed: {outcome.first.command}")
+                    print_line(f"    to rerun this seed: {outcome.first.command}")
         except KeyboardInterrupt:
             is_interrupted = True
-            say(f"interrupted; the search had finished for {len(found)} of {counted(len(mutants), 'bug')}")
-    results = [found[one.name] for one in mutants if one.name in found]
+            print_line(
+                f"interrupted; the search had finished for {len(results_by_name)} of {counted(len(mutants), 'bug')}"
+            )
+    results = [results_by_name[result.name] for result in mutants if result.name in results_by_name]
     summary = hunt.summary(results)
     if results:
-        say(_last_line(summary))
+        print_line(_summary_line(summary))
     if args.markdown:
         sys.stdout.write("\n".join(markdown(results, systems.by_name(args.system).bugs, args.budget)) + "\n")
     if args.json:
-        rows = [msgspec.to_builtins(one) | {"state": one.state} for one in results]
+        rows = [msgspec.to_builtins(result) | {"state": result.state} for result in results]
         sys.stdout.write(json.dumps(summary | {"interrupted": is_interrupted, "rows": rows}) + "\n")
-    states = {one.state for one in results}
+    states = {result.state for result in results}
     if "killed" in states:
         return EXIT_INVALID
     return EXIT_UNKNOWN if is_interrupted or states & {"missed", "failed"} else EXIT_VALID
@@ -153,7 +157,7 @@ def told(outcome: HuntResult) -> str:
     return line
 
 
-def _last_line(summary: dict[str, object]) -> str:
+def _summary_line(summary: dict[str, object]) -> str:
     missed = summary["missed"]
     assert isinstance(missed, list), "names"
     line = (
@@ -175,43 +179,43 @@ HEADER = (
 
 
 def markdown(results: Sequence[HuntResult], bugs: Mapping[str, Any], budget: str) -> list[str]:
-    """The table of a page: the bugs, and what became of them; below it what that comes to, in a sentence or two."""
+    """Return the lines of a Markdown table with the result for each bug, followed by a short summary."""
     lines = [HEADER, "|" + "---|" * (HEADER.count("|") - 1)]
-    for one in results:
-        if not one.is_equivalent:
-            bug = bugs[one.name]
-            what = f"`{one.name}` | {bug.summary} | {' '.join(bug.breaks)} | {' '.join(bug.needs)}"
-            size = " | " if one.size is None else f"{one.size[0]} | {one.size[1]}"
-            line = f"| {what} | {_cells(one.first)} | {_history(one)} | {size} |"
+    for result in results:
+        if not result.is_equivalent:
+            bug = bugs[result.name]
+            bug_cells = f"`{result.name}` | {bug.summary} | {' '.join(bug.breaks)} | {' '.join(bug.needs)}"
+            size = " | " if result.size is None else f"{result.size[0]} | {result.size[1]}"
+            line = f"| {bug_cells} | {_detection_cells(result.first)} | {_history_cell(result)} | {size} |"
             lines.append(line.replace("  |", " |").replace("  |", " |"))
-    return [*lines, "", *_in_words(hunt.summary(results), budget), *_of_safety(results, bugs)]
+    return [*lines, "", *_summary_sentences(hunt.summary(results), budget), *_safety_summary(results, bugs)]
 
 
-def _of_safety(results: Sequence[HuntResult], bugs: Mapping[str, Any]) -> Iterator[str]:
-    """No history is wrong for a bug that only stops progress."""
-    unsafe = [one for one in results if set(bugs[one.name].breaks) - {LIVENESS}]
-    if unsafe:
-        shown = sum(one.by_history is not None for one in unsafe)
-        yield f"Of {counted(len(unsafe), 'safety bug')}, histories alone showed {shown}."
+def _safety_summary(results: Sequence[HuntResult], bugs: Mapping[str, Any]) -> Iterator[str]:
+    """Summarize the safety bugs separately, since a liveness bug never makes a history invalid."""
+    safety_bugs = [result for result in results if set(bugs[result.name].breaks) - {LIVENESS}]
+    if safety_bugs:
+        shown = sum(result.by_history is not None for result in safety_bugs)
+        yield f"Of {counted(len(safety_bugs), 'safety bug')}, histories alone showed {shown}."
 
 
-def _in_words(summary: Mapping[str, Any], budget: str) -> Iterator[str]:
-    found = (
+def _summary_sentences(summary: Mapping[str, Any], budget: str) -> Iterator[str]:
+    text = (
         f"With {budget} of CPU time for each, {summary['dead']} of {summary['bugs']} bugs were found, "
         f"{summary['by_history']} by histories alone"
     )
     if summary["dead"]:
-        found += f"; the median took {summary['median_seconds']:.1f} s, the slowest {summary['slowest_seconds']:.1f} s"
-    yield f"{found}."
+        text += f"; the median took {summary['median_seconds']:.1f} s, the slowest {summary['slowest_seconds']:.1f} s"
+    yield f"{text}."
     if summary["median_size"] is not None:
         operations, faults = summary["median_size"]
-        left = f"{counted(operations, 'operation')} or fewer, and half to {counted(faults, 'fault')} or fewer"
-        yield f"Half of the first failures came down to {left}."
+        size = f"{counted(operations, 'operation')} or fewer, and half to {counted(faults, 'fault')} or fewer"
+        yield f"Half of the first failures came down to {size}."
 
 
-def _cells(first: Detection | None) -> str:
+def _detection_cells(first: Detection | None) -> str:
     return "missed | | " if first is None else f"{first.by} | {first.seed + 1} | {first.seconds:.1f}"
 
 
-def _history(one: HuntResult) -> str:
-    return "no" if one.by_history is None else f"{one.by_history.seconds:.1f}"
+def _history_cell(result: HuntResult) -> str:
+    return "no" if result.by_history is None else f"{result.by_history.seconds:.1f}"

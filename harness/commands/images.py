@@ -1,4 +1,4 @@
-"""`splitbrain images build`: the images in which `--cluster docker` runs its nodes and the load balancer."""
+"""`splitbrain images build`: build the images in which `--cluster docker` runs its nodes and the load balancer."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from splitbrain.harness.clusters.docker import images
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The one action, and its options."""
     parser.add_argument(
         "action",
         choices=("build",),
@@ -27,6 +26,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def main(args: argparse.Namespace) -> int:
-    """Build, and name what was built."""
+    """Build the images, and print their names."""
     images.build_all(args.base, lambda line: print(line, file=sys.stdout, flush=True))  # noqa: T201 - the output
     return 0

@@ -1,7 +1,7 @@
 """`splitbrain maelstrom`: test a node that speaks Maelstrom's protocol, with Maelstrom's own flags.
 
-`splitbrain maelstrom test ...` is the same. What the flags ask for becomes a configuration as any other, so
-that the run is stored, replayed, made smaller and repeated at night like all runs.
+`splitbrain maelstrom test ...` is an alias. The flags are translated into an ordinary `Config`, so the run can be
+stored, replayed, shrunk and repeated nightly like any other.
 """
 
 from __future__ import annotations
@@ -42,6 +42,7 @@ from splitbrain.harness.workloads.maelstrom import by_name as workload_by_name
 from splitbrain.harness.workloads.maelstrom.topologies import TOPOLOGIES
 
 DEFAULTS = {"rate_hz": 5.0, "fault_interval_s": 10.0, "op_timeout_ms": 5000, "recovery_s": 10.0}
+#: The general settings that this command offers as flags.
 _ROWS = (
     dataclasses.replace(
         SETTINGS["rate_hz"], help="operations per second, in total; 0 runs the nodes without load"
@@ -58,8 +59,8 @@ _OPTIONS = (
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Maelstrom's flags, and ours behind them."""
-    _take_words(parser)
+    """Add Maelstrom's flags, followed by our own."""
+    _accept_maelstrom_syntax(parser)
     add = parser.add_argument
     add(
         "-w",
@@ -181,17 +182,17 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
 
 
-def _take_words(parser: argparse.ArgumentParser) -> None:
-    """Let `test` stand in front, and the node's arguments behind ``--``, which argparse cannot tell from options."""
+def _accept_maelstrom_syntax(parser: argparse.ArgumentParser) -> None:
+    """Make the parser accept a leading `test`, and the node's arguments after ``--``, which may look like options."""
     parse = parser.parse_known_args
 
     def split(args: Sequence[str] | None = None, namespace: Any = None) -> Any:
         words = list(args or ())
         at = words.index("--") if "--" in words else len(words)
         ours = words[1:at] if words[:1] == ["test"] else words[:at]
-        found, rest = parse(ours, namespace)
-        found.args = words[at + 1 :]
-        return found, rest
+        parsed, rest = parse(ours, namespace)
+        parsed.args = words[at + 1 :]
+        return parsed, rest
 
     parser.parse_known_args = split  # type: ignore[method-assign, assignment]
 
@@ -217,8 +218,8 @@ def main(args: argparse.Namespace) -> int:
             execution = run_with_progress(plan, run_dir, console)
             if args.log_stderr:
                 _show_logs(execution.run_dir, console)
-            print_summary(_to_the_point(execution), console, command_of(plan.config, seed))
-            console.print(_efficiency(execution.results), highlight=False, soft_wrap=True)
+            print_summary(_focus_on_protocol_error(execution), console, command_of(plan.config, seed))
+            console.print(_efficiency_line(execution.results), highlight=False, soft_wrap=True)
         return summarize(execution)
 
     campaign = Campaign(
@@ -233,27 +234,27 @@ def main(args: argparse.Namespace) -> int:
 
 
 def _show_logs(run_dir: Path, console: Console) -> None:
-    """What nodes printed to standard error, each line behind the node's name."""
+    """Print the nodes' standard error, with the node's name before each line."""
     for log in sorted((run_dir / LOGS).glob("*.log")):
         with log.open(encoding="utf-8", errors="replace") as lines:
             for line in lines:
                 console.print(f"{log.stem}  {line.rstrip()}", highlight=False, markup=False, soft_wrap=True)
 
 
-def _efficiency(result: Results) -> str:
-    """The figures that the tasks of Maelstrom's learners ask for."""
+def _efficiency_line(result: Results) -> str:
+    """Return the message counts and latencies, which Maelstrom's exercises ask for."""
     facts, latency_ms = result.facts, result.latency_ms
     per_op = facts["messages_per_op"]
     if per_op is None:
         return "no message rate or latency is reported, because the nodes' timers ran too fast"
-    said = f"{facts['messages_sent']} messages between nodes, {per_op:g} per operation"
+    line = f"{facts['messages_sent']} messages between nodes, {per_op:g} per operation"
     if latency_ms:
-        said += f"; operation latency: median {latency_ms['p50']:g} ms, maximum {latency_ms['max']:g} ms"
-    return said
+        line += f"; operation latency: median {latency_ms['p50']:g} ms, maximum {latency_ms['max']:g} ms"
+    return line
 
 
-def _to_the_point(execution: Execution) -> Execution:
-    """A node that broke the protocol is told that, and not what else could not be found out because of it."""
+def _focus_on_protocol_error(execution: Execution) -> Execution:
+    """If a node violated the protocol, drop the other checks from the summary, unless one of them is invalid."""
     broken = [check for check in execution.checks if check.name == "harness" and check.valid != "valid"]
     if not broken or any(check.valid == "invalid" for check in execution.checks):
         return execution
@@ -261,10 +262,10 @@ def _to_the_point(execution: Execution) -> Execution:
 
 
 def config_of(args: argparse.Namespace) -> configs.Config:
-    """The configuration that the flags ask for.
+    """Translate the flags into a configuration.
 
     Raises:
-        ConfigError: a flag is wrong.
+        ConfigError: a flag is invalid.
     """
     workload = workload_by_name(args.workload)
     names = [*args.node, *filter(None, (args.nodes or "").split(","))]
@@ -283,25 +284,26 @@ def config_of(args: argparse.Namespace) -> configs.Config:
         "workload_options": options,
         "nodes": count,
         "hosts": names,
-        "concurrency": _clients(args.concurrency, count),
+        "concurrency": _parse_concurrency(args.concurrency, count),
         "faults": [name.strip() for name in args.nemesis.split(",") if name.strip() not in ("", "none")],
         "seed": args.seed,
         **flags.options_of(args, (row.name for row in _ROWS)),
     }
     if args.availability is not None:
-        values["checkers"] = [f"answered:share={_share(args.availability)}"]
+        values["checkers"] = [f"answered:share={_parse_availability(args.availability)}"]
     return settings.load(None, values, defaults=DEFAULTS).config
 
 
-def _clients(text: str, nodes: int) -> int:
-    """A number, or one with an n behind it for as many a node."""
+def _parse_concurrency(text: str, nodes: int) -> int:
+    """Parse `--concurrency`: a number of clients, or with the suffix `n` a number per node."""
     match = re.fullmatch(r"(\d+)(n?)", text)
     if match is None or not int(match[1]):
         raise ConfigError(f"concurrency is {text!r}; give a number of clients, or 4n for four per node")
     return int(match[1]) * (nodes if match[2] else 1)
 
 
-def _share(text: str) -> float:
+def _parse_availability(text: str) -> float:
+    """Parse `--availability` into a fraction."""
     try:
         share = 1.0 if text.removeprefix(":") == "total" else float(text)
     except ValueError:

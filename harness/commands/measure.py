@@ -1,20 +1,17 @@
-"""What each workload finds: a table of real runs, workload by seeded bug, or by system where there are no such bugs.
+"""`splitbrain workloads --measure`: a table of which workload detects which seeded bug, measured by running each pair.
 
-Theory of operation
-    For each pair of a workload and a bug, runs with the seeds 0, 1, ... until the workload's own checks say that a
-    history is invalid. What else a run may find (a broken invariant of the protocol, a node that died) does not
-    count: the table is to say what a user sees who has only the history. The row of no bug is the control: every
-    seed must be valid.
+For each pair, the seeds 0, 1, ... run until one of the workload's own checks finds the history invalid. Other findings,
+such as a violated protocol invariant or a crashed node, do not count: the table shows what a user sees who has only the
+history. The column without a bug is the control, where every seed must be valid.
 
-    Of other systems than the reference each column is one, such as a database and its variants that promise less. A
-    workload that a system does not serve is left out there.
+For systems other than the reference Raft, each column is a system instead of a bug, such as a database and its variants
+with weaker guarantees. A workload that a system does not support is skipped.
 
-Rules of this module
-    1. A cell is what was measured: the first seed that found the bug, or how many found nothing; never an estimate.
-    2. Each run is told of when it is over: one on real nodes takes as long as its time limit, a cell several of these.
-    3. Runs end with whoever asked for them.
-    4. Real nodes that did not get ready, as on a machine that is busy for a moment, are tried once more: a table takes
-       too long to be lost for that. The second time it is an error.
+1. A cell is a measurement and never an estimate: the first seed that found the bug, or the number that found nothing.
+2. Each run is reported when it ends, since a run on real nodes takes its whole time limit and a cell needs several.
+3. Runs end when the calling process does.
+4. A run whose nodes fail to become ready, as on a briefly busy machine, is retried once, so that a long measurement is
+   not lost. A second failure is an error.
 """
 
 from __future__ import annotations
@@ -41,11 +38,11 @@ from splitbrain.harness.subjects.cluster import summarize
 from splitbrain.harness.subjects.fitting import fitted
 from splitbrain.harness.systems.contract import OPERATIONS
 
-Say = Callable[[str], object]
+Say = Callable[[str], object]  # reports a line of progress
 
-NONE = "none"
-CELLS_EACH = 8  # that a worker process measures before a fresh one takes its place
-#: Bugs of the reference system, one or two of each kind; of those that clients can see.
+NONE = "none"  # the column without a bug
+CELLS_EACH = 8  # the cells that a worker process measures before it is replaced
+#: The default bugs: one or two of each kind that clients can observe.
 BUGS = (
     "stale-read",
     "ack-before-majority",
@@ -60,13 +57,13 @@ BUGS = (
 
 
 class Cell(msgspec.Struct, frozen=True):
-    """What became of one pair.
+    """The result for one pair of a workload and a bug or system.
 
     Attributes:
-        found_by: the seed whose history was found invalid; None for none of them.
-        seeds: how many were tried.
-        of_system: the column is a system, and not a bug.
-        not_valid: of these, how many were neither valid nor found invalid by the workload.
+        found_by: the first seed whose history was found invalid; None if there was none.
+        seeds: the number of seeds tried.
+        of_system: whether `bug` is the name of a system.
+        not_valid: the number of seeds that were neither valid nor found invalid by the workload.
     """
 
     workload: str
@@ -78,7 +75,7 @@ class Cell(msgspec.Struct, frozen=True):
 
     @property
     def text(self) -> str:
-        """As it stands in the table."""
+        """The cell's text in the table."""
         if not self.seeds:
             return "-"
         if self.bug == NONE or (self.of_system and self.found_by is None):
@@ -96,12 +93,12 @@ def measure(
     *,
     by_system: bool | None = None,
 ) -> Cell:
-    """Run one pair until the bug is found; `say` is told of each run.
+    """Run up to `seeds` seeds of one pair, until the bug is found; report each run through `say`.
 
-    With `by_system` the bug is the name of a system; without it, it is where `base` has another one than the reference.
+    If `by_system` is true, `bug` names a system. By default it is true if the system of `base` has no seeded bugs.
 
     Raises:
-        Interrupted: somebody wants it to end.
+        Interrupted: the user interrupted a run.
     """
     of_system = not systems.by_name(base.system).bugs if by_system is None else by_system
     if of_system:
@@ -111,21 +108,21 @@ def measure(
         config = fitted(config, changed_settings(config), say)
     else:
         config = msgspec.structs.replace(base, workload=workload, bug=None if bug == NONE else bug)
-    own = {"linearizable", *(short(call.name) for call in _calls(config))}
+    workload_checks = {"linearizable", *(short(call.name) for call in _checker_calls(config))}
     campaign = Campaign(Task(config, 0))
     for result in campaign.run(range(seeds), work=lambda task: _run(task, say)):
         say(
             f"  {Path(workload).name} {Path(bug).name} seed {result.seed}: {result.answered} of {result.ops} "
             f"operations ok, {result.wall_seconds:.0f} s"
         )
-        if own.intersection(result.broken):
+        if workload_checks.intersection(result.broken):
             not_valid = result.seed - campaign.tally.by_verdict["valid"]
             return Cell(workload, bug, result.seed, result.seed + 1, not_valid, of_system)
     return Cell(workload, bug, None, seeds, seeds - campaign.tally.by_verdict["valid"], of_system)
 
 
 def is_served(config: Config) -> bool:
-    """Whether the system does what the workload asks, which may be one of a user's own."""
+    """Whether the system supports all operations of the workload, which may be user-defined."""
     system, contract = systems.by_name(config.system), workloads.contract_of(config.workload)
     if contract in OPERATIONS or system.adapter is None:
         return contract in system.contracts
@@ -150,7 +147,7 @@ def _run(task: Task, say: Say) -> Result:
     raise AssertionError("the last attempt returns or raises")
 
 
-def _calls(config: Config) -> Iterable[CheckerCall]:
+def _checker_calls(config: Config) -> Iterable[CheckerCall]:
     return workloads.by_name(config.workload).checkers(workloads.settings_of(config))
 
 
@@ -164,48 +161,50 @@ def table(
     *,
     by_system: bool | None = None,
 ) -> str:
-    """The table in Markdown, with a sentence on how it was made; `say` is called here and in the workers.
+    """Measure all pairs, and return the Markdown table with a caption. `say` is called here and in the workers.
 
-    With `by_system`, `bugs` are the systems that are to be measured; without it, they are where `base` has another
-    system than the reference.
+    If `by_system` is true, `bugs` names systems. By default it is true if the system of `base` has no seeded bugs.
     """
     by_system = not systems.by_name(base.system).bugs if by_system is None else by_system
     columns = tuple(bugs) if by_system else (NONE, *bugs)
     pairs = [(name, bug) for name in names for bug in columns]
     cells: dict[tuple[str, str], Cell] = {}
     for start in range(0, len(pairs), CELLS_EACH * jobs):
-        for cell in _cells(
+        for cell in _measure_cells(
             base, pairs[start : start + CELLS_EACH * jobs], seeds, jobs, say, by_system=by_system
         ):
             cells[cell.workload, cell.bug] = cell
             say(f"{Path(cell.workload).name} {Path(cell.bug).name}: {cell.text}")
-    how = (
+    caption = (
         f"Measured on `{base.cluster}` with {base.nodes} nodes, {base.concurrency} clients, {base.rate_hz:g} "
         f"operations per second for {base.time_limit_s:g} s, faults {', '.join(base.faults) or 'none'}, seeds 0 to "
         f"{seeds - 1}. Bold numbers are the first seed that the workload's own checkers found invalid; · means none."
     )
-    heads = " | ".join(f"`{Path(bug).name}`" if bug != NONE else "no bug" for bug in columns)
-    lines = [how, "", f"| workload | {heads} |", "|---" * (len(columns) + 1) + "|"]
+    headings = " | ".join(f"`{Path(bug).name}`" if bug != NONE else "no bug" for bug in columns)
+    lines = [caption, "", f"| workload | {headings} |", "|---" * (len(columns) + 1) + "|"]
     for name in names:
         row = " | ".join(cells[name, bug].text for bug in columns)
         lines.append(f"| `{Path(name).name}` | {row} |")
     return "\n".join(lines) + "\n"
 
 
-def _cells(
+def _measure_cells(
     base: Config, pairs: Sequence[tuple[str, str]], seeds: int, jobs: int, say: Say, *, by_system: bool
 ) -> Generator[Cell, None, None]:
-    """As they come, from fresh processes: long ones get large. None waits for a worker, where none could recall it."""
+    """Yield cells as they finish, from a new pool of workers, since long-lived ones grow large.
+
+    A pair is submitted only when a worker is free, because a queued task could not be recalled.
+    """
     executor = pool.local(jobs)()
     waiting = list(pairs)
-    under_way: set[Future[Cell]] = set()
+    in_flight: set[Future[Cell]] = set()
     try:
-        while waiting or under_way:
-            while waiting and len(under_way) < jobs:
-                under_way.add(
+        while waiting or in_flight:
+            while waiting and len(in_flight) < jobs:
+                in_flight.add(
                     executor.submit(measure, base, *waiting.pop(0), seeds, say, by_system=by_system)
                 )
-            done, under_way = wait(under_way, return_when=FIRST_COMPLETED)
+            done, in_flight = wait(in_flight, return_when=FIRST_COMPLETED)
             yield from (future.result() for future in done)
     finally:
         executor.shutdown()

@@ -1,4 +1,4 @@
-"""`splitbrain nightly`: saved failures first, then fresh seeds for as long as there is time."""
+"""`splitbrain nightly`: recheck the saved failures, then run new seeds until the time budget is spent."""
 
 from __future__ import annotations
 
@@ -25,7 +25,6 @@ JOB_PAGE = "GITHUB_STEP_SUMMARY"  # GitHub Actions names a file there, and shows
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options."""
     add = parser.add_argument
     add(
         "settings", type=Path, nargs="?", metavar="FILE",
@@ -53,76 +52,76 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def main(args: argparse.Namespace) -> int:
-    """Run the night, write its reports."""
+    """Lock the artifacts directory, perform the nightly run, and write its reports."""
     if args.seed is not None and not 0 <= args.seed <= MAX_SEED:
         raise ConfigError(f"seed is {args.seed}; give a whole number from 0 to {MAX_SEED}")
     jobs = pool.job_count(args.jobs)
     file = args.settings or settings.default_file()
-    wanted = settings.read(file, budget=args.budget, only=args.suite, shard=args.shard)
+    nightly_settings = settings.read(file, budget=args.budget, only=args.suite, shard=args.shard)
     try:
-        wanted.artifacts.mkdir(parents=True, exist_ok=True)
+        nightly_settings.artifacts.mkdir(parents=True, exist_ok=True)
     except OSError as error:
-        raise reports.unwritable(wanted.artifacts, error) from None
-    with taken(wanted.artifacts) as is_free:
+        raise reports.unwritable(nightly_settings.artifacts, error) from None
+    with taken(nightly_settings.artifacts) as is_free:
         if not is_free:
             raise SetupError(
-                f"artifacts {wanted.artifacts}: in use by another nightly run; wait for it, or set another "
+                f"artifacts {nightly_settings.artifacts}: in use by another nightly run; wait for it, or set another "
                 "folder in the config file"
             )
-        reports.prepare(wanted.artifacts)
-        return _night(args, wanted, jobs)
+        reports.prepare(nightly_settings.artifacts)
+        return _run_and_report(args, nightly_settings, jobs)
 
 
-def _night(args: argparse.Namespace, wanted: Settings, jobs: int) -> int:
+def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> int:
     console = Console(stderr=args.json)
 
-    def say(line: str) -> None:
+    def print_line(line: str) -> None:
         console.print(line, highlight=False, markup=False, soft_wrap=True)
 
     def save(night: Night) -> None:
         try:
-            reports.write(night, wanted.artifacts)
-        except SetupError as error:  # the page below tells it
+            reports.write(night, config.artifacts)
+        except SetupError as error:  # the summary that is printed below includes it
             night.trouble(str(error))
 
     seed = args.seed if args.seed is not None else fresh_seed()
-    say(
-        f"nightly run with root seed {seed}: {counted(len(wanted.suites), 'suite')}, time budget {wanted.budget_s:g} s"
+    print_line(
+        f"nightly run with root seed {seed}: {counted(len(config.suites), 'suite')}, time budget {config.budget_s:g} s"
     )
-    done = night.run(wanted, seed, jobs, say, save)
+    result = night.run(config, seed, jobs, print_line, save)
     options = [word for name in args.suite for word in ("--suite", name)] + ["--shard", args.shard] * bool(
         args.shard
     )
-    done.arguments = (*[str(args.settings)] * bool(args.settings), *options)
-    save(done)  # at once: whoever interrupts a job gives it seconds
-    _fit(done, wanted)
-    save(done)
-    text = reports.markdown(done)
+    result.arguments = (*[str(args.settings)] * bool(args.settings), *options)
+    save(result)  # before pruning: an interrupted CI job has only seconds left
+    _prune_runs(result, config)
+    save(result)
+    text = reports.markdown(result)
     if job_page := os.environ.get(JOB_PAGE):
         try:
             with Path(job_page).open("a", encoding="utf-8", errors="replace") as file:
                 file.write(text)
         except OSError as error:
-            say(f"{JOB_PAGE} {job_page}: cannot be written ({error.strerror})")
-    say(
+            print_line(f"{JOB_PAGE} {job_page}: cannot be written ({error.strerror})")
+    print_line(
         f"\n{text}\n"
-        + one_line(f"reports are in {wanted.artifacts}; saved failures are in {wanted.failures}")
+        + one_line(f"reports are in {config.artifacts}; saved failures are in {config.failures}")
     )
     if args.json:
-        sys.stdout.write(json.dumps(reports.to_json(done)) + "\n")
-    return EXIT_INTERNAL if done.has_disagreement else EXIT_CODES[done.valid]
+        sys.stdout.write(json.dumps(reports.to_json(result)) + "\n")
+    return EXIT_INTERNAL if result.has_disagreement else EXIT_CODES[result.valid]
 
 
-def _fit(done: Night, wanted: Settings) -> None:
-    """No more runs than there is room for; those that the page names stay."""
-    shown = {Path(one.run_dir).name for one in done.findings if one.run_dir is not None}
+def _prune_runs(result: Night, config: Settings) -> None:
+    """Prune the stored runs to `artifacts_size`, keeping those that the report refers to."""
+    reported = {Path(finding.run_dir).name for finding in result.findings if finding.run_dir is not None}
     try:
-        size = prune.fit(wanted.artifacts / "runs", wanted.artifacts_size, shown)
+        size = prune.fit(config.artifacts / "runs", config.artifacts_size, reported)
     except SplitbrainError as error:
-        done.trouble(str(error))
+        result.trouble(str(error))
         return
-    if size > wanted.artifacts_size:
-        done.notes.append(
+    if size > config.artifacts_size:
+        result.notes.append(
             f"The runs take {shown_size(size)}, more than artifacts_size; one run of each failure is always "
             "kept."
         )

@@ -1,4 +1,4 @@
-"""`splitbrain plot RUN_DIR`: draw a stored run."""
+"""`splitbrain plot RUN_DIR`: plot a stored run as an SVG file."""
 
 from __future__ import annotations
 
@@ -13,7 +13,6 @@ from splitbrain.harness.report import plot
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options."""
     parser.add_argument("run_dir", type=Path, metavar="RUN_DIR", help="directory of a stored run")
     parser.add_argument(
         "--output",
@@ -24,7 +23,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def main(args: argparse.Namespace) -> int:
-    """Draw it, and say where."""
+    """Write the plot, and print its path."""
     file: Path = args.output or args.run_dir / store.PLOT
     plot.save(args.run_dir, upgraded(read_results(args.run_dir), args.run_dir), file)
     sys.stdout.write(f"{file}\n")

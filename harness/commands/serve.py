@@ -1,4 +1,4 @@
-"""`splitbrain serve`: the store as pages in a browser."""
+"""`splitbrain serve`: start a web server for browsing stored runs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,6 @@ LOOPBACK = ("127.0.0.1", "localhost", "::1")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options."""
     add = parser.add_argument
     add(
         "folders", type=Path, nargs="*", metavar="DIR",
@@ -57,9 +56,9 @@ def main(args: argparse.Namespace) -> int:
     app = make_app(Site(args.folders), {args.host, *LOOPBACK, *args.allow_host})
     listener = _listen(args.host, args.port)
     port = listener.getsockname()[1]
-    shown = f"[{args.host}]" if ":" in args.host else args.host
+    url_host = f"[{args.host}]" if ":" in args.host else args.host
     sys.stdout.write(
-        f"http://{shown}:{port}/ shows {', '.join(str(one) for one in args.folders) or 'what is here'}; "
+        f"http://{url_host}:{port}/ shows {', '.join(str(folder) for folder in args.folders) or 'what is here'}; "
         "press Ctrl-C to stop\n"
     )
     sys.stdout.flush()

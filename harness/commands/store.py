@@ -17,12 +17,12 @@ from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_VALID, ConfigError
 from splitbrain.harness.record import files, links
 from splitbrain.harness.verdict.signature import describe
 
-LISTED = 50
-PASSES = 100
+LISTED = 50  # the default of --limit
+PASSES = 100  # the default of --passes
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """A command each."""
+    """Add a subcommand for each action."""
     actions = parser.add_subparsers(dest="action", metavar="ACTION", required=True)
     for name, (add, act, summary) in _ACTIONS.items():
         action = actions.add_parser(name, help=summary, description=summary)
@@ -35,7 +35,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def main(args: argparse.Namespace) -> int:
-    """Do it."""
+    """Run the chosen action."""
     act: Callable[[argparse.Namespace], int] = args.act
     return act(args)
 
@@ -73,30 +73,30 @@ def _list(args: argparse.Namespace) -> int:
     if args.limit < 0:
         raise ConfigError(f"--limit is {args.limit}; give a number of at least 1, or 0 for all")
     rows = listing.rows(listing.folder_of(args.store))
-    found = listing.matching(rows, args.words, args.state or ())
-    shown = found[: args.limit or None]
+    matches = listing.matching(rows, args.words, args.state or ())
+    shown = matches[: args.limit or None]
     if args.json:
         sys.stdout.writelines(msgspec.json.encode(to_json(row)).decode() + "\n" for row in shown)
         return EXIT_VALID
-    if not found:
+    if not matches:
         _print("no run" + (" matches" if rows else f" in {args.store}"))
         return EXIT_VALID
-    wide = max(len(row.name) for row in shown)
-    _print(f"{'state':<10} {'run':<{wide}} {'operations':>10} {'faults':>6} {'size':>7}  finding")
+    name_width = max(len(row.name) for row in shown)
+    _print(f"{'state':<10} {'run':<{name_width}} {'operations':>10} {'faults':>6} {'size':>7}  finding")
     for row in shown:
         figures = f"{row.ops:>10} {row.faults:>6} {listing.shown_size(row.size):>7}"
         finding = row.signature
         if row.state == "invalid":
             finding = f'{describe(row.signature)}; signature "{row.signature}"'
-        _print(f"{row.state:<10} {row.name:<{wide}} {figures}  {finding or row.why}".rstrip())
-    size = listing.shown_size(sum(row.size for row in found))
-    more = f" ({len(shown)} shown; --limit 0 shows all)" if len(shown) < len(found) else ""
-    _print(f"{counted(len(found), 'run')}{more}, {size} in total")
+        _print(f"{row.state:<10} {row.name:<{name_width}} {figures}  {finding or row.why}".rstrip())
+    size = listing.shown_size(sum(row.size for row in matches))
+    more = f" ({len(shown)} shown; --limit 0 shows all)" if len(shown) < len(matches) else ""
+    _print(f"{counted(len(matches), 'run')}{more}, {size} in total")
     return EXIT_VALID
 
 
 def to_json(row: Row) -> dict[str, object]:
-    """A row with all its fields."""
+    """Return all fields of a row, including those with default values."""
     return {name: getattr(row, name) for name in row.__struct_fields__}
 
 
@@ -116,21 +116,26 @@ def _show(args: argparse.Namespace) -> int:
     try:
         text = (run_dir / files.REPORT).read_text(encoding="utf-8", errors="replace")
     except FileNotFoundError:
-        how = "is still in progress" if files.is_under_way(run_dir) else "has not finished"
-        text = f"the run {how}; `{files.command('check', run_dir)}` checks what it has recorded\n"
+        state = "is still in progress" if files.is_under_way(run_dir) else "has not finished"
+        text = f"the run {state}; `{files.command('check', run_dir)}` checks what it has recorded\n"
     except OSError as error:
         raise ConfigError(f"{run_dir / files.REPORT}: {error.strerror}; make it readable") from None
     size = listing.shown_size(listing.size_of(run_dir.resolve()))
-    _print(*_changed(run_dir), *text.rstrip("\n").expandtabs().split("\n"), "", f"{run_dir}, {size}:")
+    _print(
+        *_stale_report_warning(run_dir),
+        *text.rstrip("\n").expandtabs().split("\n"),
+        "",
+        f"{run_dir}, {size}:",
+    )
     for file in listing.files_of(run_dir.resolve()):
         name = str(file.relative_to(run_dir.resolve()))
         _print(f"  {name:<24} {listing.shown_size(file.stat().st_size):>7}")
     return EXIT_VALID
 
 
-def _changed(run_dir: Path) -> list[str]:
-    """What to say first where the report is of another history; `verify` tells of files that cannot be read."""
-    from splitbrain.checkers import HistoryError  # noqa: PLC0415 - a list is to be quick
+def _stale_report_warning(run_dir: Path) -> list[str]:
+    """Return a warning if the history has changed since the report was written. `verify` reports unreadable files."""
+    from splitbrain.checkers import HistoryError  # noqa: PLC0415 - keeps `list` fast
     from splitbrain.harness.record.results import find_results  # noqa: PLC0415 - as above
     from splitbrain.harness.report.page import judged  # noqa: PLC0415 - as above
 
@@ -169,30 +174,32 @@ def _add_prune(parser: argparse.ArgumentParser) -> None:
 
 
 def _prune(args: argparse.Namespace) -> int:
-    from splitbrain.harness import config as configs  # noqa: PLC0415 - a list is to be quick
-    from splitbrain.harness.archive import prune  # noqa: PLC0415 - a list is to be quick
+    from splitbrain.harness import config as configs  # noqa: PLC0415 - keeps `list` fast
+    from splitbrain.harness.archive import prune  # noqa: PLC0415 - keeps `list` fast
 
     if args.passes < 0:
         raise ConfigError(f"--passes is {args.passes}; give the number of valid runs to keep, 0 or more")
     size_max = prune.bytes_of(args.size, "--size") if args.size is not None else None
     after_s = configs.seconds(args.compress_after, "--compress-after")
-    done = prune.tidy(
+    result = prune.tidy(
         listing.folder_of(args.store), passes=args.passes, size_max=size_max, pack_after_s=after_s,
         dry_run=args.dry_run,
     )  # fmt: skip
     would = "would " if args.dry_run else ""
-    _print(*[f"{would}remove {row.name} ({row.state}, {listing.shown_size(row.size)})" for row in done.gone])
-    _print(*[f"{would}compress {row.name}" for row in done.packed])
-    failures = sum(1 for row in done.kept if row.state == "invalid")
+    _print(
+        *[f"{would}remove {row.name} ({row.state}, {listing.shown_size(row.size)})" for row in result.gone]
+    )
+    _print(*[f"{would}compress {row.name}" for row in result.packed])
+    failures = sum(1 for row in result.kept if row.state == "invalid")
     _print(
         *(["dry run: nothing was changed; pruning would have this result:"] if args.dry_run else []),
         (
-            f"{counted(len(done.gone), 'run')} removed, {len(done.packed)} compressed, {len(done.kept)} kept "
+            f"{counted(len(result.gone), 'run')} removed, {len(result.packed)} compressed, {len(result.kept)} kept "
             f"(including {counted(failures, 'invalid run')})"
         ),
-        f"disk space: {listing.shown_size(done.size)} in use, {listing.shown_size(max(0, done.free))} freed",
+        f"disk space: {listing.shown_size(result.size)} in use, {listing.shown_size(max(0, result.free))} freed",
     )
-    if size_max is not None and done.size > size_max:
+    if size_max is not None and result.size > size_max:
         _print(
             f"the store is still larger than {args.size}, because failures and unfinished runs are never "
             "removed"
@@ -200,12 +207,12 @@ def _prune(args: argparse.Namespace) -> int:
     return EXIT_VALID
 
 
-def _runs(args: argparse.Namespace, is_meant: Callable[[Row], bool]) -> list[Path]:
-    """Those that are named, else those of the store that are meant."""
+def _selected_runs(args: argparse.Namespace, is_default: Callable[[Row], bool]) -> list[Path]:
+    """Return the runs named on the command line, or by default those in the store that match the predicate."""
     if args.runs:
         return [listing.find(args.store, name) for name in args.runs]
     folder = listing.folder_of(args.store)
-    return [folder / row.name for row in listing.rows(folder) if is_meant(row)]
+    return [folder / row.name for row in listing.rows(folder) if is_default(row)]
 
 
 # -- export ------------------------------------------------------------------------------------------------------
@@ -225,9 +232,9 @@ def _add_export(parser: argparse.ArgumentParser) -> None:
 
 
 def _export(args: argparse.Namespace) -> int:
-    from splitbrain.harness.archive.export import export  # noqa: PLC0415 - a list is to be quick
+    from splitbrain.harness.archive.export import export  # noqa: PLC0415 - keeps `list` fast
 
-    runs = _runs(args, lambda row: row.state == "invalid")
+    runs = _selected_runs(args, lambda row: row.state == "invalid")
     if not runs:
         raise ConfigError(f"store {args.store}: no run has failed; name the runs to export")
     size = export(runs, args.output)
@@ -246,18 +253,19 @@ def _add_verify(parser: argparse.ArgumentParser) -> None:
 
 
 def _verify(args: argparse.Namespace) -> int:
-    from splitbrain.harness.archive.verify import faults  # noqa: PLC0415 - a list is to be quick
+    from splitbrain.harness.archive.verify import faults  # noqa: PLC0415 - keeps `list` fast
 
-    runs = _runs(args, lambda row: row.state != "running")
+    runs = _selected_runs(args, lambda row: row.state != "running")
     damaged = 0
     for run_dir in runs:
-        found = faults(run_dir)
-        damaged += bool(found)
-        _print(*[f"{run_dir}: {fault}" for fault in found])
+        problems = faults(run_dir)
+        damaged += bool(problems)
+        _print(*[f"{run_dir}: {problem}" for problem in problems])
     _print(f"{counted(len(runs), 'run')}: {len(runs) - damaged} intact, {damaged} damaged or unfinished")
     return EXIT_BAD_INPUT if damaged else EXIT_VALID
 
 
+#: For each action: the function that adds its options, the function that performs it, and its help.
 _ACTIONS = {
     "list": (_add_list, _list, "list the runs, the newest first"),
     "show": (_add_run, _show, "show a run's report and files"),

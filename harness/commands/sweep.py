@@ -1,4 +1,7 @@
-"""`splitbrain sweep`: one configuration under many seeds, on all cores."""
+"""`splitbrain sweep`: run one configuration with many seeds, on all cores.
+
+Each result is appended to a results file, from which `--resume` continues an interrupted sweep.
+"""
 
 from __future__ import annotations
 
@@ -26,8 +29,8 @@ from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.fitting import fitted
 
 SEEDS_DEFAULT = "0:100"
-SEEDS_UNTIL = f"0:{10**9}"
-UNTIL_UNKNOWN_S = 60.0
+SEEDS_UNTIL = f"0:{10**9}"  # the practically endless range of a sweep with --until
+UNTIL_UNKNOWN_S = 60.0  # the time limit for resuming such a sweep, if its results file has none
 UNTIL_UNKNOWN = (
     f"the results file does not say how long the sweep was to run; it continues for {UNTIL_UNKNOWN_S:g} "
     "seconds, or for the time given by --until"
@@ -37,7 +40,7 @@ replace = msgspec.structs.replace
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options of a run, and those of a sweep."""
+    """Add the options of `run`, and those of a sweep."""
     flags.add_run_flags(parser, hidden=("seed", "fault_plan"))
     parser.add_argument(
         "--json", action="store_true", help="print one JSON object as the last line of standard output"
@@ -100,10 +103,10 @@ def main(args: argparse.Namespace) -> int:
         console.print(GUIDED, highlight=False, markup=False, soft_wrap=True)
     with contextlib.ExitStack() as stack:
         resolved = settings.load(args.config, flags.options_of(args))
-        file = stack.enter_context(_open(args, resolved, until_s))
+        file = stack.enter_context(_open_results_file(args, resolved, until_s))
         if until_s is None:
-            until_s = _kept_until_s(file.header, console)
-        # Clusters of real nodes want the machine for themselves, or time-outs tell more of it than of the system.
+            until_s = _stored_until_s(file.header, console)
+        # Real clusters run one at a time by default. Otherwise timeouts would reflect the machine's load.
         jobs = pool.job_count(args.jobs, None if file.header.config.cluster_kind.is_parallel else 1)
         # A queued seed starts even after --until, and on real time it takes minutes.
         workers: Workers = pool.local_workers(jobs, queued=int(file.header.config.cluster_kind.is_parallel))
@@ -115,16 +118,16 @@ def main(args: argparse.Namespace) -> int:
         tally = display.tally
         lines = display.closing_lines()
         if tally.is_interrupted:
-            again = [
+            resume_command = [
                 "splitbrain",
                 "sweep",
                 "--resume",
                 str(file.path),
                 *["--dask", args.dask] * bool(args.dask),
             ]
-            if args.resume is not None and args.until is not None:  # which the file does not have
-                again += ["--until", args.until]
-            lines.insert(0, f"interrupted; resume with: {shell_command(*again)}")
+            if args.resume is not None and args.until is not None:  # the results file lacks this value
+                resume_command += ["--until", args.until]
+            lines.insert(0, f"interrupted; resume with: {shell_command(*resume_command)}")
         for line in (*lines, one_line(f"results in {file.path}")):
             console.print(line, highlight=False, markup=False, soft_wrap=True)
         if args.json:
@@ -132,8 +135,8 @@ def main(args: argparse.Namespace) -> int:
     return tally.exit_code
 
 
-def _kept_until_s(header: Header, console: Console) -> float | None:
-    """The time limit that the results file has; without one the seeds of `--until` would never end."""
+def _stored_until_s(header: Header, console: Console) -> float | None:
+    """Return the time limit from the results file, or a default if its seeds are endless and it has none."""
     if header.until_s is not msgspec.UNSET:
         return header.until_s
     if (header.first, header.last) != seed_range(SEEDS_UNTIL):
@@ -142,7 +145,8 @@ def _kept_until_s(header: Header, console: Console) -> float | None:
     return UNTIL_UNKNOWN_S
 
 
-def _open(args: argparse.Namespace, resolved: Resolved, until_s: float | None) -> ResultsFile:
+def _open_results_file(args: argparse.Namespace, resolved: Resolved, until_s: float | None) -> ResultsFile:
+    """Validate the options, and create the results file or reopen it for `--resume`."""
     if args.seed is not None:
         raise ConfigError(f"--seed {args.seed} is for one run; a sweep takes --seeds A:B")
     if args.fault_plan is not None:
@@ -164,18 +168,18 @@ def _open(args: argparse.Namespace, resolved: Resolved, until_s: float | None) -
             "--swarm randomizes the faults and the load, and --as-stated randomizes nothing; remove one of them"
         )
     config, explicit = resolved
-    by_default = (
+    default_seeds = (
         SEEDS_DEFAULT if config.scenario is None else f"0:{settings.load_test(config.scenario.test).seeds}"
     )
-    first, last = seed_range(args.seeds or (by_default if args.until is None else SEEDS_UNTIL))
+    first, last = seed_range(args.seeds or (default_seeds if args.until is None else SEEDS_UNTIL))
     stated = None if args.swarm or args.as_stated else explicit
-    is_drawn = config.cluster_kind.is_simulated and config.system == systems.RAFT and stated is not None
-    # What cannot be run is told once, and not for each seed. Faults that seeds draw fit the other settings.
-    draws_faults = is_drawn and "faults" not in (stated or ())
+    is_randomized = config.cluster_kind.is_simulated and config.system == systems.RAFT and stated is not None
+    # Validate once here, rather than fail for each seed. Faults that a seed draws always fit the other settings.
+    draws_faults = is_randomized and "faults" not in (stated or ())
     config = config if draws_faults else fitted(config, explicit)
-    without = replace(config, faults=()) if draws_faults else config
+    checked_config = replace(config, faults=()) if draws_faults else config
     subject = subject_of(config)
-    subject.validate(subject.draw(Task(without, first)))
+    subject.validate(subject.draw(Task(checked_config, first)))
     return results_file.create(
         Path(config.store),
         Header(config, first, last, swarm=args.swarm, stated=stated, until_s=until_s),
@@ -199,6 +203,7 @@ def _reject_other_settings(resolved: Resolved, file: ResultsFile) -> None:
 def _sweep(
     file: ResultsFile, workers: Workers, until_s: float | None, stated: tuple[str, ...], console: Console
 ) -> SweepDisplay:
+    """Run the seeds that the results file lacks, recording and displaying each result."""
     header = file.header
     task = Task(header.config, header.first, swarm=header.swarm, stated=header.stated)
     campaign = Campaign(task, stated, until_s=until_s)

@@ -27,11 +27,11 @@ PLAIN_INTERVAL_S = 5.0
 
 
 class SweepDisplay:
-    """Shows a tally; a context manager for as long as seeds run.
+    """The display of a sweep's tally. Use it as a context manager while seeds run.
 
     Args:
-        tally: may hold the results of a resumed sweep.
-        total: how many seeds there will be; None for a sweep with a time limit.
+        tally: the results so far, which may include those of a resumed sweep.
+        total: the total number of seeds; None for a sweep with a time limit.
     """
 
     def __init__(self, tally: Tally, total: int | None, console: Console) -> None:
@@ -70,7 +70,7 @@ class SweepDisplay:
             self._print(self._progress())
 
     def closing_lines(self) -> list[str]:
-        """Return the groups with what to type next, what was not tested, and the totals."""
+        """Return the final summary: each group of failures with its commands, what was not tested, and the totals."""
         lines = []
         groups = self._groups()
         for group in groups[:GROUPS_SHOWN]:
@@ -132,7 +132,9 @@ class SweepDisplay:
     def _groups(self) -> list[Group]:
         """Return the invalid groups first, and the more frequent first."""
         groups = self.tally.groups.values()
-        return sorted(groups, key=lambda one: (one.first.valid != "invalid", -one.count, one.first.signature))
+        return sorted(
+            groups, key=lambda group: (group.first.valid != "invalid", -group.count, group.first.signature)
+        )
 
     def _per_minute(self) -> float:
         elapsed_s = time.monotonic() - self._started_s
@@ -154,9 +156,9 @@ class SweepDisplay:
 
     def _progress(self) -> str:
         tally = self.tally
-        of = f" of {self._total}" if self._total is not None else ""
+        of_total = f" of {self._total}" if self._total is not None else ""
         return (
-            f"{tally.seeds}{of} seeds run ({self._per_minute():.0f} per minute), of which "
+            f"{tally.seeds}{of_total} seeds run ({self._per_minute():.0f} per minute), of which "
             f"{tally.by_verdict['invalid']} invalid, {tally.by_verdict['unknown']} unknown"
         )
 

@@ -23,7 +23,6 @@ class _Entry(NamedTuple):
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     parser.add_argument("--json", action="store_true", help="print a JSON list of objects")
 
 
@@ -36,8 +35,8 @@ def main(args: argparse.Namespace) -> int:
     print_listing(
         "systems",
         {
-            one.name: f"{one.summary} {one.missing or 'Workloads: ' + ', '.join(one.workloads)}"
-            for one in entries
+            entry.name: f"{entry.summary} {entry.missing or 'Workloads: ' + ', '.join(entry.workloads)}"
+            for entry in entries
         },
     )
     sys.stdout.write(

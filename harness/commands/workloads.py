@@ -1,4 +1,4 @@
-"""`splitbrain workloads`: list what clients can be made to ask."""
+"""`splitbrain workloads`: list the workloads, or with `--measure` test which bugs each one finds."""
 
 from __future__ import annotations
 
@@ -22,6 +22,7 @@ from splitbrain.harness.subjects.fitting import adapted
 from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.harness.workloads.base import Workload, defaults_of
 
+#: The general settings that `--measure` offers as flags.
 _SETTINGS = (
     *DEPLOYMENT_SETTINGS, "store", "nodes", "time_limit_s", "rate_hz", "faults", "fault_interval_s", "concurrency",
     "op_timeout_ms",
@@ -30,7 +31,6 @@ _DEFAULTS = {"time_limit_s": 20.0}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options."""
     add = parser.add_argument
     add("--json", action="store_true", help="print a JSON list of objects")
     add(
@@ -65,16 +65,16 @@ def main(args: argparse.Namespace) -> int:
     if args.measure:
         return _measure(args)
     if args.json:
-        sys.stdout.write(json.dumps([_described(workload) for workload in WORKLOADS.values()]) + "\n")
+        sys.stdout.write(json.dumps([_to_json(workload) for workload in WORKLOADS.values()]) + "\n")
         return 0
     console = Console()
     for workload in WORKLOADS.values():
         console.print(Text(workload.name, style="bold"))
         console.print(Padding(Text(workload.summary), (0, 0, 0, 4)))
         for name, option in workload.options.items():
-            said = f"--option {name}=VALUE  {option.help} (default: {json.dumps(option.default)})"
-            console.print(Padding(Text(said), (0, 0, 0, 8)))
-        console.print(Padding(Text(f"checks: {_checker(workload)}"), (0, 0, 1, 4)))
+            line = f"--option {name}=VALUE  {option.help} (default: {json.dumps(option.default)})"
+            console.print(Padding(Text(line), (0, 0, 0, 8)))
+        console.print(Padding(Text(f"checks: {_checker_names(workload)}"), (0, 0, 1, 4)))
     return 0
 
 
@@ -93,16 +93,16 @@ def _measure(args: argparse.Namespace) -> int:
         raise ConfigError("--seeds and --jobs must be 1 or more")
     base = load(None, _DEFAULTS | flags.options_of(args, _SETTINGS))
     clusters.check(plans.draw(base, 0))
-    _say(
+    _print_progress(
         f"{len(names)} workloads, each without a bug and with {len(bugs)} seeded bugs: up to {args.seeds} "
         f"runs of {base.time_limit_s:g} s for each pair"
     )
-    sys.stdout.write(table(base, names, bugs, args.seeds, args.jobs, _say))
+    sys.stdout.write(table(base, names, bugs, args.seeds, args.jobs, _print_progress))
     return 0
 
 
 def _measure_systems(args: argparse.Namespace, names: list[str]) -> int:
-    """Workload by system."""
+    """Print the table with a column for each system instead of each bug."""
     if args.bug:
         raise ConfigError("only the system raft has seeded bugs; remove --bug, or --system")
     if args.seeds < 1 or args.jobs < 1:
@@ -116,27 +116,27 @@ def _measure_systems(args: argparse.Namespace, names: list[str]) -> int:
         ]
         for column in columns
     }
-    names = [name for name in names if any(name in mine for mine in served.values())]
+    names = [name for name in names if any(name in supported for supported in served.values())]
     if not names:
         raise ConfigError(
             f"{', '.join(args.systems)} support none of these workloads; see docs/own-system.md"
         )
-    for column, mine in served.items():
-        for workload in mine[:1]:
-            own = msgspec.structs.replace(config, system=column, workload=workload)
-            clusters.check(plans.draw(adapted(own, changed_settings(own), lambda _note: None), 0))
-    _say(
+    for column, supported in served.items():
+        for workload in supported[:1]:
+            sample = msgspec.structs.replace(config, system=column, workload=workload)
+            clusters.check(plans.draw(adapted(sample, changed_settings(sample), lambda _note: None), 0))
+    _print_progress(
         f"{len(names)} workloads on {len(columns)} systems: up to {args.seeds} runs of {config.time_limit_s:g} s each"
     )
-    sys.stdout.write(table(config, names, columns, args.seeds, args.jobs, _say, by_system=True))
+    sys.stdout.write(table(config, names, columns, args.seeds, args.jobs, _print_progress, by_system=True))
     return 0
 
 
-def _say(line: str) -> None:
+def _print_progress(line: str) -> None:
     sys.stderr.write(line + "\n")
 
 
-def _described(workload: Workload) -> dict[str, Any]:
+def _to_json(workload: Workload) -> dict[str, Any]:
     return {
         "name": workload.name,
         "summary": workload.summary,
@@ -144,12 +144,12 @@ def _described(workload: Workload) -> dict[str, Any]:
             {"name": name, "default": option.default, "help": option.help}
             for name, option in workload.options.items()
         ],
-        "checker": _checker(workload),
+        "checker": _checker_names(workload),
     }
 
 
-def _checker(workload: Workload) -> str:
-    """The model and the checkers, in words."""
+def _checker_names(workload: Workload) -> str:
+    """Return the names of a workload's model and checkers."""
     calls = workload.checkers(defaults_of(workload.options))
     names = [f"linearizable ({workload.model})"] if workload.model else []
     return ", ".join([*names, *(call.name for call in calls)])

@@ -13,7 +13,7 @@ import pytest
 from rich.console import Console
 
 from splitbrain.harness.campaign import results_file as results
-from splitbrain.harness.commands.sweep import UNTIL_UNKNOWN_S, _kept_until_s
+from splitbrain.harness.commands.sweep import UNTIL_UNKNOWN_S, _stored_until_s
 from tests.tiers import STALE_READ
 
 SMALL = ("--time-limit", "2", "--rate", "40", "--jobs", "2", "--json")
@@ -78,9 +78,9 @@ def test_a_file_that_does_not_say_how_long_resumes_and_ends(cli, tmp_path):
     again = cli("sweep", "--resume", path, "--until", "1s", "--json", cwd=tmp_path)
     assert again.json["resumed"] >= 1
     with results.resume(path) as file:
-        assert _kept_until_s(file.header, Console()) == UNTIL_UNKNOWN_S
+        assert _stored_until_s(file.header, Console()) == UNTIL_UNKNOWN_S
         limited = msgspec.structs.replace(file.header, last=100)
-        assert _kept_until_s(limited, Console()) is None
+        assert _stored_until_s(limited, Console()) is None
 
 
 @pytest.mark.long

@@ -1,4 +1,8 @@
-"""`splitbrain init NAME`: an adapter for a database of your own to fill in, its test, and a nightly job."""
+"""`splitbrain init NAME`: write templates for testing a user's database: an adapter, its test, and a nightly job.
+
+With `--compose FILE`, it writes the test and the settings for an application instead. The templates are the `.txt`
+files of this package.
+"""
 
 from __future__ import annotations
 
@@ -21,12 +25,13 @@ from splitbrain.harness.errors import EXIT_VALID, ConfigError, SetupError
 APPLICATION_NAME = "deployment"
 NAME_CHARS_MAX = 60  # it also names a nightly suite
 _NAME = re.compile(rf"[A-Za-z][A-Za-z0-9_-]{{0,{NAME_CHARS_MAX - 1}}}")
-#: NAME.py would be imported in the place of these, or NAME.toml be read by other tools.
-_TAKEN = frozenset({"splitbrain", "msgspec", "networkx", "rich", "pytest", "pluggy", "conftest", "pyproject"})
+#: Reserved names: NAME.py would shadow these modules, or other tools would read NAME.toml.
+_RESERVED = frozenset(
+    {"splitbrain", "msgspec", "networkx", "rich", "pytest", "pluggy", "conftest", "pyproject"}
+)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options."""
     parser.add_argument("name", metavar="NAME", nargs="?", help="the name of the database, such as mydb")
     parser.add_argument(
         "--compose", type=Path, metavar="FILE",
@@ -46,7 +51,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def main(args: argparse.Namespace) -> int:
-    """Write them; a file that is there is never written over."""
+    """Write the files, unless one of them already exists."""
     if args.compose is not None:
         return _init_application(args)
     if args.name is None or args.port is not None:
@@ -104,8 +109,8 @@ def _init_application(args: argparse.Namespace) -> int:
 
 
 def _write_all(directory: Path, templates: Mapping[str, str], fields: Mapping[str, str]) -> None:
-    if there := [file for file in templates if (directory / file).exists()]:
-        raise ConfigError(f"{directory / there[0]} already exists; remove it, or choose another name")
+    if existing := [file for file in templates if (directory / file).exists()]:
+        raise ConfigError(f"{directory / existing[0]} already exists; remove it, or choose another name")
     for file, template in templates.items():
         text = resources.files(__name__).joinpath(template).read_text(encoding="utf-8")
         _write(directory / file, Template(text).substitute(fields))
@@ -120,7 +125,7 @@ def _names(given: str) -> tuple[str, str]:
         )
     name = given.lower().replace("-", "_")
     klass = "".join(part.capitalize() for part in name.split("_"))
-    if keyword.iskeyword(name) or keyword.iskeyword(klass) or name in sys.stdlib_module_names | _TAKEN:
+    if keyword.iskeyword(name) or keyword.iskeyword(klass) or name in sys.stdlib_module_names | _RESERVED:
         raise ConfigError(
             f"name is {given!r}, which Python or a package uses; give another, such as my_{name}"
         )

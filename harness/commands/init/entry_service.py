@@ -20,7 +20,10 @@ class EntryService(NamedTuple):
 
 
 def entry_service(deployment: Deployment, port: int | None = None) -> EntryService | None:
-    """Prefer a service with dependencies and a published port; None if none declares any port, or the given one."""
+    """Guess the service that clients use, preferring one with dependencies and a published port.
+
+    Return None if no service declares a port, or none declares the given `port`.
+    """
     depths = {name: depth for depth, group in enumerate(deployment.start_order()) for name in group}
     roles = roles_of(deployment.nodes)
     ranked = sorted(
@@ -42,4 +45,5 @@ def entry_service(deployment: Deployment, port: int | None = None) -> EntryServi
 
 
 def _url(service: ServiceSpec) -> re.Match[str] | None:
+    """Find a local HTTP URL in the service's health check."""
     return _LOCAL_URL.search(" ".join(service.health_check.command)) if service.health_check else None
