@@ -172,9 +172,8 @@ def lose(directory: Path, synced: Path, *, torn: bool) -> dict[str, int]:
     durable: list[str] = []
     for file in _files(directory):
         inode = file.stat().st_ino
-        if (
-            notes := notes_by_inode.pop(inode, UNKNOWN)
-        ) == UNKNOWN:  # a file with several names is undone once
+        # The pop makes sure that a file with several names is undone only once.
+        if (notes := notes_by_inode.pop(inode, UNKNOWN)) == UNKNOWN:
             continue
         if notes.is_mapped:  # msync may have made any of it durable
             durable.append(f"m {inode}\n")
