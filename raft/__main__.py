@@ -5,7 +5,7 @@ python -m splitbrain.raft --name n1 --data-dir data/n1 \
         --member n2=127.0.0.1:7002,127.0.0.1:8002 \
         --member n3=127.0.0.1:7003,127.0.0.1:8003
 
-SIGTERM hands leadership over and ends it; SIGHUP reads certificates anew.
+SIGTERM transfers leadership and stops the server; SIGHUP reloads the certificates.
 """
 
 from __future__ import annotations
@@ -26,35 +26,35 @@ from splitbrain.raft.wal import CorruptLog
 
 
 def main(argv: list[str] | None = None) -> int:
-    """Runs a server until SIGTERM or SIGINT; 254 for bad settings, 255 if it had to give up."""
+    """Run a server until SIGTERM or SIGINT. Return 0, 254 for invalid settings, or 255 after a fatal error."""
     if sys.platform in ("win32",):  # noqa: FURB171 - with `==`, type checkers skip the rest
-        return _end(254, SettingsError("the server needs Linux or macOS; on Windows use WSL"))
+        return _report_exit(254, SettingsError("the server needs Linux or macOS; on Windows use WSL"))
     try:
         settings = load(sys.argv[1:] if argv is None else argv)
     except SettingsError as error:
-        return _end(254, error)
-    # The disk's thread wakes up to say that it is done, and must not wait 5 ms, Python's default, for its turn.
+        return _report_exit(254, error)
+    # The disk thread needs the GIL to report a finished sync, and must not wait Python's default of 5 ms for it.
     sys.setswitchinterval(0.000_5)
     memory.tune_allocator()
-    gc.freeze()  # what is imported stays: the collector need not look at it again
-    gc.set_threshold(50_000)  # nothing in the path of a request makes cycles
+    gc.freeze()  # imported objects live forever, so the collector can skip them
+    gc.set_threshold(50_000)  # handling a request creates no reference cycles
     logs.set_up(settings.name, settings.log_format, settings.log_level)
     try:
         with asyncio.Runner(loop_factory=loop_factory()) as runner:
             runner.run(_serve(settings))
     except SettingsError as error:
-        return _end(254, error)
+        return _report_exit(254, error)
     except (Broken, CorruptLog, DirectoryInUse, OSError) as error:
-        return _end(255, error)
-    return _end(0)
+        return _report_exit(255, error)
+    return _report_exit(0)
 
 
-def _end(code: int, error: Exception | None = None) -> int:
-    """Says why; where even that cannot be written, as to a log on a full disk, the exit code is still what it is."""
+def _report_exit(code: int, error: Exception | None = None) -> int:
+    """Print the error and return the exit code, even if stderr cannot be written, as on a full disk."""
     try:
         sys.stderr.write(f"raft: {error}\n" if error else "")
         sys.stderr.flush()
-    except OSError:  # what is left in the buffer would fail once more when Python ends, and change the code
+    except OSError:  # flushing the buffer would fail again at exit, and change the exit code
         os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
     return code
 
@@ -72,12 +72,12 @@ async def _serve(settings: Settings) -> None:
 
 
 def loop_factory() -> type[asyncio.AbstractEventLoop] | None:
-    """The uvloop event loop where it is installed: the same, with less time spent."""
+    """Return uvloop's faster event loop class if it is installed, else None."""
     try:
-        found: type[asyncio.AbstractEventLoop] = importlib.import_module("uvloop").Loop
+        loop_class: type[asyncio.AbstractEventLoop] = importlib.import_module("uvloop").Loop
     except ImportError:
         return None
-    return found
+    return loop_class
 
 
 if __name__ == "__main__":

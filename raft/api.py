@@ -1,45 +1,43 @@
-"""What a client may ask of a node, and what it is answered.
+"""The requests that a client may send to a node, and their responses.
 
-Definite and indefinite answers
-    A checker of histories lives by the difference between "it did not happen" and "nobody knows", so every
-    answer says which it is:
+Definite and indefinite responses
+    A history checker must distinguish "it did not happen" from "it may have happened", so every response says which:
 
-    answer       the request ...
+    response     the request ...
     Done         took effect, exactly once
     Mismatch     was decided, and changed nothing: the condition did not hold
-    Expired      was decided, and changed nothing: the lease or the session it names is not there (any more)
+    Expired      was decided, and changed nothing: the lease or session that it names has ended or never existed
     OverLimit    was decided, and changed nothing: it exceeds a limit (`raft.limits`), and would again if repeated
     Compacted    reads events that the store no longer has
     NotLeader    did not and never will take effect through this attempt: it was not appended to the log, or
-                 the entry that was appended lost its place to a committed entry of another leader
+                 its entry was replaced by a committed entry of another leader
     Refused      did not and never will take effect through this attempt: overload, or a full table
     Unknown      may have taken effect, may yet do so, or may never: the node stopped being the leader after
                  it had appended the entry, and cannot know whether a later leader has it
 
-    Each answer speaks of one attempt. Whoever repeats a request (same `client`, same `seq`) knows it never
+    A response describes one attempt. A client that retries a request (same `client`, same `seq`) knows that it never
     happened only if that is true of every attempt.
 
 Retries
     `client` and `seq` make writes exactly-once (thesis 6.3): a write repeated with the same pair takes effect
-    once, and every attempt that is answered gets the answer of the first. A client has one request
-    outstanding at a time, and its `seq` grows. If that answer was large and is no longer cached
-    (`raft.sessions`), the retry gets Unknown, and still does not take effect again.
+    once, and later attempts get the response of the first. A client has one request in flight at a time, and its
+    `seq` increases. If the first response was large and is no longer cached (`raft.sessions`), the retry gets Unknown,
+    and still does not take effect again.
 
-    A client of any name has a session from its first write on, which is forgotten only when too many others have
-    written since. `OpenSession` gives a session with a stated life time, whose name begins with "@": once it has
-    expired, every request in it is answered Expired, so that a retry that comes too late is never taken for new.
+    Every client gets an implicit session with its first write. It is evicted only when too many other clients have
+    written since. `OpenSession` creates a session with a time to live, whose name begins with "@". Once that has
+    expired, every request in it gets Expired, so a late retry is never mistaken for a new request.
 
 Revisions
-    The store counts the entries that changed a key: that is the `revision` of every answer, the order of all
-    changes. A key remembers the revision that created it and the last one that changed it, and how many did
-    (`version`). A change and what it replaced can be asked for by revision (`Watch`). The answer to a command
-    about one key says in `mod_revision` which change it made, or which one it saw (0: the key is absent).
+    The store counts the entries that changed a key. That count is the `revision` in a response, and orders all
+    changes. A key records the revision that created it, the last one that changed it, and how many changed it
+    (`version`). `Watch` returns the changes after a revision. For a command on one key, `mod_revision` in the response
+    is the change that it made or saw (0: the key is absent).
 
 Time
-    Leases and sessions end by the cluster's own clock, which is part of the log (`raft.clock`): it never runs
-    faster than the leader's monotonic clock, and stands still while nobody leads. So a lease ends no earlier
-    than `ttl_ms` after the last Grant or KeepAlive that was answered, counted from when it was asked for, and
-    it may end later.
+    Leases and sessions expire by the cluster's clock, which is part of the log (`raft.clock`). It never runs faster
+    than the leader's monotonic clock, and stops while there is no leader. So a lease expires no earlier than `ttl_ms`
+    after the last successful Grant or KeepAlive was sent, and may expire later.
 """
 
 from __future__ import annotations
@@ -52,7 +50,7 @@ import msgspec
 Json: TypeAlias = Any  # None, bool, int, float, str, or a list or dict of such
 
 TTL_MS_MAX = 366 * 24 * 3_600_000
-_DEPTH_MAX = 8  # of conditions in conditions
+_DEPTH_MAX = 8  # of nested `If` commands
 _TARGETS = ("value", "create", "mod", "version", "lease")
 _RELATIONS = ("=", "!=", "<", ">", "<=", ">=")
 
@@ -61,14 +59,14 @@ _RELATIONS = ("=", "!=", "<", ">", "<=", ">=")
 
 
 class Get(msgspec.Struct, frozen=True, array_like=True, tag="get"):
-    """Reads a key, linearizably: its value, or with `detail` its record (see `Range`), None if absent."""
+    """A linearizable read of a key's value, or with `detail` of its record (see `Range`); None if it is absent."""
 
     key: str
     detail: bool = False
 
 
 class Put(msgspec.Struct, frozen=True, array_like=True, tag="put"):
-    """Sets a key; with a lease it goes when the lease ends, without one it stays."""
+    """A write of a key. With a lease, the key is deleted when the lease ends."""
 
     key: str
     value: Json
@@ -76,7 +74,7 @@ class Put(msgspec.Struct, frozen=True, array_like=True, tag="put"):
 
 
 class Cas(msgspec.Struct, frozen=True, array_like=True, tag="cas"):
-    """Sets a key to `new` if it holds `expected`; an absent key holds None.
+    """A compare-and-set: it sets a key to `new` if the key holds `expected`; an absent key holds None.
 
     Values are compared by their JSON text, so that `true`, `1` and `1.0` are three values. The key keeps its
     lease.
@@ -88,9 +86,9 @@ class Cas(msgspec.Struct, frozen=True, array_like=True, tag="cas"):
 
 
 class Delete(msgspec.Struct, frozen=True, array_like=True, tag="delete"):
-    """Removes a key, which need not exist, or with `end` all from `key` up to but not including `end`.
+    """A deletion of a key, which need not exist, or with `end` of the range from `key` up to but excluding `end`.
 
-    With `end` the answer is how many there were. An end of "" is behind all keys.
+    With `end`, the response is the number of keys deleted. An `end` of "" means no upper bound.
     """
 
     key: str
@@ -98,11 +96,11 @@ class Delete(msgspec.Struct, frozen=True, array_like=True, tag="delete"):
 
 
 class Range(msgspec.Struct, frozen=True, array_like=True, tag="range"):
-    """Reads the keys from `start` on, up to but not including `end`, linearizably, in order.
+    """A linearizable read of the keys from `start` up to but excluding `end`, in order.
 
-    The answer is `[[key, value], ...]`, at most `limit` of them; with `detail` it is `{"records": [...], "more":
-    whether there are others}`, a record being `{"key", "value", "create_revision", "mod_revision", "version",
-    "lease"}`. `prefix_end` gives the end for a prefix; None and "" are behind all keys.
+    The response is `[[key, value], ...]`, with at most `limit` pairs. With `detail` it is `{"records": [...], "more":
+    whether there are others}`, where a record is `{"key", "value", "create_revision", "mod_revision", "version",
+    "lease"}`. `prefix_end` computes the `end` for a prefix; None and "" mean no upper bound.
     """
 
     start: str = ""
@@ -112,18 +110,18 @@ class Range(msgspec.Struct, frozen=True, array_like=True, tag="range"):
 
 
 class Txn(msgspec.Struct, frozen=True, array_like=True, tag="txn"):
-    """Several reads and writes at one point in time, all or none.
+    """An atomic list of reads and writes.
 
-    Each of `ops` is `["r", key, null]`, `["w", key, value]` or `["append", key, value]`; the answer is the
+    Each of `ops` is `["r", key, null]`, `["w", key, value]` or `["append", key, value]`; the response is the
     same list with the reads filled in. Each of `guards` is `[key, expected]`: if one does not hold, nothing
-    happens, and the answer is Mismatch with what that key holds.
+    happens, and the response is Mismatch with that key's value.
     """
 
     ops: tuple[tuple[str, str, Json], ...]
     guards: tuple[tuple[str, Json], ...] = ()
 
     def __post_init__(self) -> None:
-        """Refuses what no replica could apply, before it is in anybody's log."""
+        """Reject operations that no replica could apply, before they reach a log."""
         for kind, _, _ in self.ops:
             if kind not in ("r", "w", "append"):
                 raise ValueError(f'{kind!r} is not an operation of a transaction; use "r", "w" and "append"')
@@ -132,8 +130,8 @@ class Txn(msgspec.Struct, frozen=True, array_like=True, tag="txn"):
 class Compare(msgspec.Struct, frozen=True, array_like=True):
     """A condition: the key's `target` stands in `relation` to `operand`.
 
-    The target is "value" (an absent key holds None; values know only = and !=), "create", "mod" or "version"
-    (numbers, 0 if the key is absent) or "lease" (a name, "" for none; knows only = and !=).
+    The target is "value" (None for an absent key), "create", "mod" or "version" (numbers, 0 for an absent key), or
+    "lease" (a name, "" for none). Values and leases support only = and !=.
 
     >>> Compare("x", "create", "=", 0)  # the key is absent
     Compare(key='x', target='create', relation='=', operand=0)
@@ -145,7 +143,7 @@ class Compare(msgspec.Struct, frozen=True, array_like=True):
     operand: Json
 
     def __post_init__(self) -> None:
-        """Refuses what no replica could decide."""
+        """Reject conditions that no replica could evaluate."""
         if self.target not in _TARGETS:
             raise ValueError(f"{self.target!r} is not a field of a key; use {', '.join(_TARGETS)}")
         if self.target in ("value", "lease"):
@@ -158,11 +156,10 @@ class Compare(msgspec.Struct, frozen=True, array_like=True):
 
 
 class If(msgspec.Struct, frozen=True, array_like=True, tag="if"):
-    """A transaction of etcd's shape: `then` if every one of `compare` holds, else `otherwise`, at one point in time.
+    """An etcd-style transaction: atomically run `then` if all conditions in `compare` hold, else `otherwise`.
 
-    The answer is `{"succeeded": bool, "results": [...]}`, a result for each command of the branch that was
-    taken: what the command alone would be answered as its value. A command that cannot be done (a Put with a
-    lease that has ended) undoes the whole.
+    The response is `{"succeeded": bool, "results": [...]}`. The results are the values that the commands of the chosen
+    branch would return alone. If one command is impossible (a Put with an expired lease), none takes effect.
     """
 
     compare: tuple[Compare, ...] = ()
@@ -170,13 +167,12 @@ class If(msgspec.Struct, frozen=True, array_like=True, tag="if"):
     otherwise: tuple[Branch, ...] = ()
 
     def __post_init__(self) -> None:
-        """Refuses conditions in conditions in conditions without end."""
         if self.depth > _DEPTH_MAX:
             raise ValueError(f"conditions are nested {self.depth} deep; at most {_DEPTH_MAX} are allowed")
 
     @property
     def depth(self) -> int:
-        """How deep conditions are nested: 1 without any inside."""
+        """The nesting depth: 1 if no branch contains an `If`."""
         inner = (c.depth for branch in (self.then, self.otherwise) for c in branch if isinstance(c, If))
         return 1 + max(inner, default=0)
 
@@ -185,16 +181,15 @@ Branch: TypeAlias = Get | Put | Delete | Range | If
 
 
 class Watch(msgspec.Struct, frozen=True, array_like=True, tag="watch"):
-    """Asks for the changes of a key, or of those from `key` up to `end` ("": of all), that came after a revision.
+    """A request for the changes after a revision, to one key or to the range from `key` to `end` ("": unbounded).
 
-    With `after` None, changes from now on. The answer is `{"revision": r, "events": [...]}`: every change
-    with a revision in (after, r], in order; ask again with `after=r` for what follows. An event is
-    `{"type": "put", ...}` with the fields of a record, or `{"type": "delete", "key", "mod_revision"}`. If
-    there is none yet, the answer comes with the first one, or empty after `wait_ms`. What the store has
-    forgotten is answered Compacted.
+    With `after` None, it starts at the current revision. The response is `{"revision": r, "events": [...]}`: every
+    change with a revision in (after, r], in order. Repeat it with `after=r` to continue. An event is
+    `{"type": "put", ...}` with the fields of a record, or `{"type": "delete", "key", "mod_revision"}`. If there is no
+    event yet, the response comes with the first one, or empty after `wait_ms`. If the store has discarded the events,
+    the response is Compacted.
 
-    Any node answers, from what it has applied: never out of order and never with a gap, but on a node that
-    is cut off, late.
+    Any node serves watches from its applied state. Events are in order and without gaps, but late on an isolated node.
     """
 
     key: str
@@ -208,53 +203,51 @@ class Watch(msgspec.Struct, frozen=True, array_like=True, tag="watch"):
 
 
 class Grant(msgspec.Struct, frozen=True, array_like=True, tag="grant"):
-    """Makes a lease, and answers `{"lease": name, "ttl_ms"}`; Mismatch if there is one of that name."""
+    """A request for a new lease. The response is `{"lease": name, "ttl_ms"}`, or Mismatch if the name is taken."""
 
     ttl_ms: int
-    lease: str = ""  # a name is found if none is given
+    lease: str = ""  # the store generates a name if this is empty
 
     def __post_init__(self) -> None:
-        """Refuses life times that cannot be."""
         _check_ttl(self.ttl_ms)
 
 
 class KeepAlive(msgspec.Struct, frozen=True, array_like=True, tag="keep-alive"):
-    """Lets a lease live for another `ttl_ms` from now, and answers as Grant does; without a lease, the session."""
+    """A renewal of a lease for another `ttl_ms`, answered like Grant. Without a lease, it renews the session."""
 
     lease: str = ""
 
 
 class Revoke(msgspec.Struct, frozen=True, array_like=True, tag="revoke"):
-    """Ends a lease: its keys are deleted with it. Answers how many there were."""
+    """A request to end a lease and delete its keys. The response is the number of keys."""
 
     lease: str
 
 
 class LeaseInfo(msgspec.Struct, frozen=True, array_like=True, tag="lease"):
-    """Reads `{"lease", "ttl_ms", "left_ms", "keys"}`, linearizably; `left_ms` is a lower bound."""
+    """A linearizable read of a lease's `{"lease", "ttl_ms", "left_ms", "keys"}`; `left_ms` is a lower bound."""
 
     lease: str
 
 
 class Leases(msgspec.Struct, frozen=True, array_like=True, tag="leases"):
-    """Reads the names of all leases."""
+    """A read of the names of all leases."""
 
 
 class OpenSession(msgspec.Struct, frozen=True, array_like=True, tag="open-session"):
-    """Opens a session, and answers `{"session": name, "ttl_ms"}`: use the name as `Request.client`.
+    """A request for a new session. The response is `{"session": name, "ttl_ms"}`; use the name as `Request.client`.
 
-    Every write in it lets it live for another `ttl_ms`; `KeepAlive()` is a write that does nothing else.
+    Every write in the session renews it for `ttl_ms`. `KeepAlive()` is a write that does nothing else.
     """
 
     ttl_ms: int
 
     def __post_init__(self) -> None:
-        """Refuses life times that cannot be."""
         _check_ttl(self.ttl_ms)
 
 
 class CloseSession(msgspec.Struct, frozen=True, array_like=True, tag="close-session"):
-    """Ends the session of the request."""
+    """A request to end the session in which it is sent."""
 
 
 def _check_ttl(ttl_ms: int) -> None:
@@ -278,29 +271,29 @@ class Request(msgspec.Struct, frozen=True, array_like=True):
 
 
 def prefix_end(prefix: str) -> str:
-    """The end of the range of all keys that begin with `prefix`; "", which is no end, where there is none.
+    """Return the exclusive end of the range of keys that begin with `prefix`; "" if the range is unbounded.
 
     >>> prefix_end("jobs/"), prefix_end("")
     ('jobs0', '')
     """
-    for at in range(len(prefix) - 1, -1, -1):
-        after = ord(prefix[at]) + 1
-        if after == 0xD800:
-            after = 0xE000  # no text holds what is between
-        if after <= 0x10FFFF:
-            return prefix[:at] + chr(after)
+    for position in range(len(prefix) - 1, -1, -1):
+        successor = ord(prefix[position]) + 1
+        if successor == 0xD800:
+            successor = 0xE000  # skip the surrogates, which valid text cannot contain
+        if successor <= 0x10FFFF:
+            return prefix[:position] + chr(successor)
     return ""
 
 
-# -- answers -------------------------------------------------------------------------------------------------
+# -- responses -----------------------------------------------------------------------------------------------
 
 
 class Done(msgspec.Struct, frozen=True, array_like=True, tag="done", repr_omit_defaults=True):
-    """It took effect; `value` is what was read (None for an absent key), None for plain writes."""
+    """Success. `value` is the result of a read (None for an absent key), and None for plain writes."""
 
     value: Json = None
-    mod_revision: int = 0  # of the one key it is about: the change that it made or saw
-    revision: int = 0  # of the store, after it
+    mod_revision: int = 0  # for a command on one key: the change that it made or saw
+    revision: int = 0  # of the store, after the command
 
 
 class Mismatch(msgspec.Struct, frozen=True, array_like=True, tag="mismatch", repr_omit_defaults=True):
@@ -312,14 +305,14 @@ class Mismatch(msgspec.Struct, frozen=True, array_like=True, tag="mismatch", rep
 
 
 class Expired(msgspec.Struct, frozen=True, array_like=True, tag="expired"):
-    """Definite: nothing happened, for there is no such lease or session. It was there once, or never."""
+    """Definite: nothing happened, because the lease or session has ended or never existed."""
 
     what: Literal["lease", "session"]
     name: str
 
 
 class Compacted(msgspec.Struct, frozen=True, array_like=True, tag="compacted"):
-    """The events up to and including `revision` are forgotten: read the keys, and watch from there."""
+    """The events up to and including `revision` were discarded: read the keys, and watch from there."""
 
     revision: int
 
@@ -331,19 +324,19 @@ class OverLimit(msgspec.Struct, frozen=True, array_like=True, tag="over-limit"):
 
 
 class NotLeader(msgspec.Struct, frozen=True, array_like=True, tag="not-leader"):
-    """Definite: nothing happened through this attempt. `leader` is whom to ask, if this node knows."""
+    """Definite: nothing happened through this attempt. `leader` is the current leader, if this node knows it."""
 
     leader: str | None
 
 
 class Unknown(msgspec.Struct, frozen=True, array_like=True, tag="unknown"):
-    """Indefinite: it may have happened, and may still happen."""
+    """Indefinite: the request may have taken effect, or may still do so."""
 
     reason: str
 
 
 class Refused(msgspec.Struct, frozen=True, array_like=True, tag="refused"):
-    """Definite: this node would not take the request."""
+    """Definite: this node rejected the request."""
 
     reason: str
 

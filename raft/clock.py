@@ -1,18 +1,17 @@
-"""The cluster's clock: time as part of the log, so that what ends by time ends on every node at the same entry.
+"""The cluster's clock: time is part of the log, so every node expires a lease or session at the same entry.
 
 Theory of operation
-    A leader stamps entries that need the time. The state machine's clock is the largest stamp it has seen. A
-    leader's stamp is where the clock of the log stood when its term began, plus what its own monotonic clock
-    says has passed since (LogCabin does the same). So no two machines' clocks are ever compared, wall clocks
-    play no part, and the clock stands still while nobody leads: whoever could not renew a lease because of
-    that has not lost it.
+    A leader puts a timestamp on the entries that need one. The state machine's clock is the largest timestamp that it
+    has applied. A leader's timestamp is the value of that clock when its term began, plus the time elapsed since on its
+    own monotonic clock (as in LogCabin). So the clocks of two machines are never compared, and wall clocks play no
+    part. The clock stops while there is no leader, so a client does not lose a lease that it could not renew then.
 """
 
 from __future__ import annotations
 
 
 class ClusterClock:
-    """One node's idea of the cluster's time, in microseconds.
+    """One node's estimate of the cluster's time, in microseconds.
 
     >>> clock = ClusterClock(now_us=999_000)
     >>> clock.lead(3, clock_us=500, now_us=1_000_000)
@@ -24,19 +23,19 @@ class ClusterClock:
 
     def __init__(self, now_us: int) -> None:
         self._term = -1
-        self._base_us = 0
+        self._base_us = 0  # the cluster's time at the local time `_at_us`
         self._at_us = now_us
 
     def lead(self, term: int, clock_us: int, now_us: int) -> None:
-        """This node leads in a term; the first time that it says so, its time begins where the log's stands."""
+        """Note that this node leads in a term. The first call in a term sets the time to the log's, `clock_us`."""
         if term != self._term:
             self._term, self._base_us, self._at_us = term, clock_us, now_us
 
     def applied(self, clock_us: int, now_us: int) -> None:
-        """The clock of the log has come this far."""
+        """Advance to the time of the applied log, if that is later."""
         if clock_us > self.read(now_us):
             self._base_us, self._at_us = clock_us, now_us
 
     def read(self, now_us: int) -> int:
-        """What time it is: of use for stamps on the leader only, elsewhere an estimate."""
+        """Return the cluster's time. Only the leader may use it for timestamps; elsewhere it is an estimate."""
         return self._base_us + max(0, now_us - self._at_us)

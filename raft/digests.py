@@ -1,12 +1,12 @@
-"""Digests of a server's state at entries that all servers choose alike, for who compares replicas.
+"""Digests of a server's state at log indexes that all servers agree on, for comparing replicas.
 
 Theory of operation
-    Servers that have applied the same entries hold the same state. But who asks them one after the other meets each at
-    another entry. So a question also orders a digest of what is to come: after the next entry whose index is a multiple
-    of `EVERY`. Servers that are asked at about the same time take it after the same entry, and tell it when they are
-    asked again. A server that nobody asks makes no digest at all.
+    Servers that have applied the same entries hold the same state, but a client that polls them in turn finds each at
+    a different index. So a request for digests also schedules one for the next index that is a multiple of `EVERY`.
+    Servers that are polled at about the same time take it at the same index, and return it at the next poll. A server
+    that is never polled computes no digest.
 
-    A digest is a mapping from parts of the state to their digests, so that it can be said what differs.
+    A digest maps each part of the state to its hash, so a comparison can name the part that differs.
 """
 
 from __future__ import annotations
@@ -21,46 +21,46 @@ if TYPE_CHECKING:
     from splitbrain.raft.core import Entry
     from splitbrain.raft.kv import KeyValue
 
-EVERY = 64
-KEPT = 8
-KEYS_MAX = 1_000  # that have a digest each; of more there is one for all
+EVERY = 64  # entries between the indexes at which digests are scheduled
+KEPT = 8  # digests that a server retains
+KEYS_MAX = 1_000  # up to this many keys are hashed one by one; more share one hash
 
 Digest = dict[str, str]
 
 
 class Digests:
-    """Those of one server.
+    """The recent digests of one server.
 
     Attributes:
-        due: the entry after which one is to be taken; 0 where nobody has asked for it.
+        due: the index of the latest scheduled digest; 0 before the first request.
     """
 
     def __init__(self) -> None:
         self.due = 0
         self._taken: dict[int, Digest] = {}
 
-    def stops(self, entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
-        """Entries that are to be applied, in two parts where a digest is due between them."""
-        upto = self.due - entries[0].index + 1
-        if 0 < upto < len(entries):
-            yield entries[:upto]
-            entries = entries[upto:]
+    def split(self, entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
+        """Split a batch of entries after the one at which a digest is due, if it contains that entry."""
+        count = self.due - entries[0].index + 1
+        if 0 < count < len(entries):
+            yield entries[:count]
+            entries = entries[count:]
         yield entries
 
     def applied(self, index: int, machine: KeyValue) -> None:
-        """That entry was the last one."""
+        """Take a digest if one is due at the index that was just applied."""
         if index == self.due:
             self.take(index, machine)
 
     def take(self, index: int, machine: KeyValue) -> None:
-        """Of the state after that entry."""
+        """Record the digest of the state at this index, and drop the oldest beyond `KEPT`."""
         if index not in self._taken:
             self._taken[index] = digest_of(machine)
         for old in list(self._taken)[:-KEPT]:
             del self._taken[old]
 
-    def told(self, index: int, machine: KeyValue) -> dict[int, Digest]:
-        """The last ones by their entries, with that of now, after the entry `index`; and another one is ordered."""
+    def poll(self, index: int, machine: KeyValue) -> dict[int, Digest]:
+        """Return the recent digests by index, including one of the current `index`, and schedule the next."""
         if self.due <= index:
             self.due = index - index % EVERY + EVERY
         self.take(index, machine)
@@ -68,8 +68,8 @@ class Digests:
 
 
 def digest_of(machine: KeyValue) -> Digest:
-    """The state in parts, each as a short digest; each key is a part of its own."""
+    """Return a short hash of each part of the state. Up to `KEYS_MAX`, each key is a separate part."""
     parts = machine.parts()
     if len(parts["keys"]) <= KEYS_MAX:
         parts |= {f"key {record.key}": record for record in parts.pop("keys")}
-    return {name: hashlib.blake2b(canonical(held), digest_size=8).hexdigest() for name, held in parts.items()}
+    return {name: hashlib.blake2b(canonical(part), digest_size=8).hexdigest() for name, part in parts.items()}

@@ -13,8 +13,8 @@ if sys.platform != "win32":  # there, only the simulator imports this module
 
 #: Space is preallocated only if this many times as much is free.
 _FREE_FACTOR = 64
-_OPEN_MAX = 8
-_NAME_ANOTHER = "name a directory that can be written"
+_OPEN_FILES_MAX = 8  # cached file descriptors
+_DEFAULT_REMEDY = "name a directory that can be written"
 _REMEDIES = {
     errno.ENOSPC: "free some space, and start this server again",
     errno.EDQUOT: "raise the quota or remove other files, and start this server again",
@@ -38,7 +38,7 @@ def unusable(directory: str | Path, error: OSError) -> OSError:
     >>> print(unusable("data/n1", OSError(errno.ENOSPC, "No space left on device")))
     data_dir data/n1 cannot be used: No space left on device; free some space, and start this server again
     """
-    remedy = _REMEDIES.get(error.errno or 0, _NAME_ANOTHER)
+    remedy = _REMEDIES.get(error.errno or 0, _DEFAULT_REMEDY)
     return OSError(f"data_dir {directory} cannot be used: {error.strerror or error}; {remedy}")
 
 
@@ -77,18 +77,18 @@ class FileDisk:
         """Return the name of the server that claimed the directory; None if the claim is missing or damaged."""
         line = os.pread(self._lock, os.fstat(self._lock).st_size, 0)
         name, _, _ = line.rpartition(b" ")
-        return name.decode() if name and line == _claim_of(name) else None
+        return name.decode() if name and line == _encode_claim(name) else None
 
     def claim(self, name: str) -> None:
         """Record the owner of the directory in the lock file."""
-        line = _claim_of(name.encode())
+        line = _encode_claim(name.encode())
         os.ftruncate(self._lock, 0)
         self._write(self._lock, 0, line)
         if self._syncs:
             os.fsync(self._lock)
 
     def names(self) -> list[str]:
-        """All files but the lock."""
+        """Return the names of all files except the lock."""
         return sorted(path.name for path in self.directory.iterdir() if path.name != "lock")
 
     def read(self, name: str) -> bytes:
@@ -108,16 +108,16 @@ class FileDisk:
         Return False if the disk is nearly full, to leave its space for data.
         """
         handle = self._handle(name)
-        now = os.fstat(handle).st_size
-        if size > now:
+        current_size = os.fstat(handle).st_size
+        if size > current_size:
             disk = os.fstatvfs(handle)
-            if disk.f_bavail * disk.f_frsize < _FREE_FACTOR * (size - now):
+            if disk.f_bavail * disk.f_frsize < _FREE_FACTOR * (size - current_size):
                 return False
-            self._write(handle, now, bytes(size - now))
+            self._write(handle, current_size, bytes(size - current_size))
         return True
 
     def sync(self, name: str) -> None:
-        """Makes the contents of a file durable."""
+        """Make the contents of a file durable."""
         handle = self._handle(name)
         if self._syncs:
             os.fdatasync(handle)
@@ -133,25 +133,23 @@ class FileDisk:
             os.close(handle)
 
     def rename(self, old: str, new: str) -> None:
-        """Rename a file."""
         self._close(old)
         self._close(new)
         (self.directory / old).rename(self.directory / new)
 
     def truncate(self, name: str, size: int) -> None:
-        """Truncate a file to this size."""
         os.ftruncate(self._handle(name), size)
         self._ends[name] = min(size, self._ends[name])
 
     def remove(self, name: str) -> None:
-        """Removes a file."""
         self._close(name)
         (self.directory / name).unlink()
 
     def _handle(self, name: str) -> int:
+        """Return a cached descriptor for writing to a file, creating the file if needed."""
         handle = self._open.get(name)
         if handle is None:
-            while len(self._open) >= _OPEN_MAX:  # the oldest file is no longer written
+            while len(self._open) >= _OPEN_FILES_MAX:  # the oldest file is no longer written
                 self._close(next(iter(self._open)))
             flags = os.O_CREAT | os.O_WRONLY | os.O_CLOEXEC
             handle = self._open[name] = os.open(self.directory / name, flags, 0o600)
@@ -159,13 +157,13 @@ class FileDisk:
         return handle
 
     @staticmethod
-    def _write(handle: int, at: int, data: bytes) -> int:
+    def _write(handle: int, offset: int, data: bytes) -> int:
         """Write all data at an offset, and return the offset after it."""
         view = memoryview(data)
         while view:
-            count = os.pwrite(handle, view, at)
-            view, at = view[count:], at + count
-        return at
+            count = os.pwrite(handle, view, offset)
+            view, offset = view[count:], offset + count
+        return offset
 
     def _close(self, name: str) -> None:
         handle = self._open.pop(name, None)
@@ -173,6 +171,6 @@ class FileDisk:
             os.close(handle)
 
 
-def _claim_of(name: bytes) -> bytes:
-    """A line with a checksum: damage to it must not look like the name of another server."""
+def _encode_claim(name: bytes) -> bytes:
+    """Encode an owner's name with a checksum, so that damage cannot look like the name of another server."""
     return b"%b %08x\n" % (name, zlib.crc32(name))

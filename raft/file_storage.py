@@ -20,9 +20,11 @@ from typing import Protocol
 from splitbrain.raft.core import Record, Saved, SaveEntries, SaveSnapshot
 from splitbrain.raft.wal import Disk, Wal
 
-_FEW_ENTRIES = 4
-_QUICK_S = 0.001
-_SLOWER, _QUICKER = 1.5, 0.9  # 1.5 * 0.9**4 is about 1
+_SMALL_BATCH_ENTRIES = 4
+_FAST_SYNC_S = 0.001
+# The estimated sync time grows after a slower sync and decays after a faster one. Since 1.5 * 0.9**4 is about 1, it
+# settles where one sync in five is slower.
+_ESTIMATE_GROWTH, _ESTIMATE_DECAY = 1.5, 0.9
 
 
 class OpenDisk(Disk, Protocol):
@@ -33,7 +35,7 @@ class OpenDisk(Disk, Protocol):
 
 
 class Worker(Protocol):
-    """Runs disk jobs one at a time, without blocking the event loop."""
+    """A runner of disk jobs, one at a time, that does not block the event loop."""
 
     def submit(self, job: Callable[[], None], then: Callable[[BaseException | None], None]) -> None:
         """Run the job, and then call `then` in the event loop with the job's exception or None."""
@@ -71,7 +73,15 @@ class DiskThread:
 
 
 class FileStorage:
-    """Commits to the log through a worker; small batches in the event loop if `quick`, and all inline if `at_once`."""
+    """A `raft.host.Storage` that commits to the log through a worker.
+
+    Args:
+        wal: the log.
+        failed: called with the exception of a failed commit, in place of the sync's callback.
+        worker: runs the commits.
+        at_once: commit inside `sync`, without the worker.
+        quick: commit small batches in the event loop while the disk is fast.
+    """
 
     def __init__(
         self,
@@ -85,7 +95,7 @@ class FileStorage:
         self.wal = wal
         self._at_once = at_once
         self._quick = quick
-        self._usual_s = 10 * _QUICK_S  # estimates the 80th percentile of sync times, from above
+        self._sync_estimate_s = 10 * _FAST_SYNC_S  # estimates the 80th percentile of sync times, from above
         self.syncs = 0
         self.sync_seconds = 0.0
         self._failed = failed
@@ -97,32 +107,34 @@ class FileStorage:
         return self.wal.load()
 
     def write(self, records: Sequence[Record]) -> None:
-        """Queues records for the next sync."""
+        """Queue records for the next sync."""
         self._pending.extend(records)
 
     def sync(self, done: Callable[[], None]) -> None:
-        """Writes and syncs what is queued; the node asks for one sync at a time."""
+        """Commit the queued records, then call `done`. The node has at most one sync in flight."""
         batch, self._pending = self._pending, []
         if self._at_once:
             self.wal.commit(batch)
             done()
             return
-        began = time.monotonic()
+        requested = time.monotonic()
 
         def job() -> None:
             started = time.monotonic()
             self.wal.commit(batch)
-            self._usual_s *= _SLOWER if time.monotonic() - started > self._usual_s else _QUICKER
+            self._sync_estimate_s *= (
+                _ESTIMATE_GROWTH if time.monotonic() - started > self._sync_estimate_s else _ESTIMATE_DECAY
+            )
 
         def then(error: BaseException | None) -> None:
-            if error is not None:  # nothing is durable any more
+            if error is not None:  # the contents of the disk are now unknown
                 self._failed(error)
                 return
             self.syncs += 1
-            self.sync_seconds += time.monotonic() - began
+            self.sync_seconds += time.monotonic() - requested
             done()
 
-        if self._quick and self._usual_s < _QUICK_S and _is_small(batch):
+        if self._quick and self._sync_estimate_s < _FAST_SYNC_S and _is_small(batch):
             asyncio.get_running_loop().call_soon(_run_job, job, then)
         else:
             self._worker.submit(job, then)
@@ -145,4 +157,4 @@ def _run_job(job: Callable[[], None], then: Callable[[BaseException | None], Non
 def _is_small(records: Sequence[Record]) -> bool:
     """Whether a batch is small enough to be written in the event loop."""
     entries = sum(len(record.entries) for record in records if isinstance(record, SaveEntries))
-    return entries <= _FEW_ENTRIES and not any(isinstance(record, SaveSnapshot) for record in records)
+    return entries <= _SMALL_BATCH_ENTRIES and not any(isinstance(record, SaveSnapshot) for record in records)

@@ -1,7 +1,6 @@
-"""Frames: how bytes are kept apart and kept honest, in files and on connections alike.
+"""Checksummed frames, which delimit records in files and messages on connections.
 
-A frame is a length, a checksum of length and body, and the body. The checksum covers the length, so that a
-damaged length is not followed into the middle of nowhere.
+A frame is a length, a checksum and a body. The checksum covers the length too, so a damaged length is detected.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ import errno
 import struct
 import zlib
 
-_HEADER = struct.Struct("<II")
+_HEADER = struct.Struct("<II")  # length, checksum
 HEADER_BYTES = _HEADER.size
 FRAME_BYTES_MAX = 1 << 30
 
@@ -23,7 +22,7 @@ def _checksum(length: int, *parts: bytes | memoryview) -> int:
 
 
 def frame(body: bytes) -> bytes:
-    """Wraps a body.
+    """Prefix a body with its header.
 
     >>> frame(b"abc")[8:]
     b'abc'
@@ -35,7 +34,7 @@ def header_of(*parts: bytes) -> bytes:
     """Compute the header of a frame whose body is these parts, without joining them.
 
     Raises:
-        OSError: nobody could read it back.
+        OSError: the body is longer than `unframe` accepts.
     """
     length = sum(map(len, parts))
     if length > FRAME_BYTES_MAX:
@@ -46,7 +45,7 @@ def header_of(*parts: bytes) -> bytes:
 
 
 def unframe(data: bytes, at: int) -> tuple[bytes, int] | None:
-    """The body of the frame at a place and the place after it; None if there is no intact frame.
+    """Return the body of the frame at an offset and the offset after it; None if no intact frame starts there.
 
     >>> unframe(frame(b"abc"), 0)
     (b'abc', 11)
@@ -64,11 +63,11 @@ def unframe(data: bytes, at: int) -> tuple[bytes, int] | None:
 
 
 class BadFrame(Exception):
-    """A peer sent something that is no frame; the connection is worth nothing any more."""
+    """A peer sent an invalid frame, so its connection must be closed."""
 
 
 class Unframer:
-    """Takes bytes as they come from a connection, and gives the bodies of whole frames.
+    """An incremental decoder of the frames on a connection. The first frame may have its own size limit.
 
     >>> unframer = Unframer(bytes_max=100)
     >>> list(unframer.feed(frame(b"abc") + frame(b"de")[:5]))
@@ -88,23 +87,23 @@ class Unframer:
         return len(self._buffer)
 
     def feed(self, data: bytes) -> list[bytes]:
-        """The frames that these bytes complete."""
+        """Add received bytes, and return the bodies of the frames that they complete; raise `BadFrame` if invalid."""
         buffer = self._buffer
         buffer += data
-        at = 0
+        offset = 0
         bodies: list[bytes] = []
-        while len(buffer) - at >= HEADER_BYTES:
-            length, checksum = _HEADER.unpack_from(buffer, at)
+        while len(buffer) - offset >= HEADER_BYTES:
+            length, checksum = _HEADER.unpack_from(buffer, offset)
             if not 0 < length <= self._bytes_max:
                 raise BadFrame(f"a frame of {length} bytes; at most {self._bytes_max} are taken")
-            end = at + HEADER_BYTES + length
+            end = offset + HEADER_BYTES + length
             if end > len(buffer):
                 break
-            body = bytes(buffer[at + HEADER_BYTES : end])
+            body = bytes(buffer[offset + HEADER_BYTES : end])
             if _checksum(length, body) != checksum:
                 raise BadFrame("a frame whose checksum is wrong")
             bodies.append(body)
             self._bytes_max = self._later_bytes_max
-            at = end
-        del buffer[:at]
+            offset = end
+        del buffer[:offset]
         return bodies

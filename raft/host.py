@@ -7,8 +7,8 @@ re-entrantly, and a callback never blocks.
 Rules of this module
     1. Time is `now_us`: monotonic microseconds, meaningful only as differences on one host.
     2. `send` may lose, delay, duplicate and reorder messages; it never blocks and never fails.
-    3. What `Storage.write` was given is durable only after the callback of a later `sync` has run. A crash
-       may lose any suffix of what was not synced (and real disks more than that: see the storage module).
+    3. Records passed to `Storage.write` are durable only after the callback of a later `sync` has run. A crash
+       may lose any suffix of the unsynced records (real disks can do worse: see `raft.wal`).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class Timer(Protocol):
     """A pending call."""
 
     def cancel(self) -> None:
-        """Forget the call; cancelling twice, or after it ran, does nothing."""
+        """Cancel the call; cancelling twice, or after it ran, does nothing."""
 
 
 class Storage(Protocol):
@@ -50,10 +50,10 @@ class Host(Protocol):
         """This node's disk."""
 
     def now_us(self) -> int:
-        """Monotonic time in microseconds."""
+        """Return the monotonic time in microseconds."""
 
     def random(self) -> float:
-        """A number in [0, 1) from this node's own stream."""
+        """Return a number in [0, 1) from this node's own random stream."""
 
     def call_later(self, delay_us: int, callback: Callable[..., None], *args: Any) -> Timer:
         """Call back once, `delay_us` microseconds from now."""

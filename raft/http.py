@@ -1,19 +1,21 @@
-"""The HTTP/1.1 side: what clients and operators see of a server. `docs/raft-http.md` has every call.
+"""The HTTP API of a server, for clients and operators. `docs/raft-http.md` documents every endpoint.
 
     GET PUT POST DELETE  /v1/keys/{key}     read, set, compare and set, remove
     GET DELETE           /v1/keys?prefix=   the keys of a prefix, or from start= to end=
     POST                 /v1/txn            compare, then, else; or a list of reads, writes and appends
-    GET                  /v1/watch?key=     changes as they come, one JSON a line
+    GET                  /v1/watch?key=     a stream of changes, one JSON value per line
     GET POST DELETE      /v1/leases[/{id}]  list, grant, read, keep alive, revoke
     POST DELETE          /v1/sessions[/{id}]
     POST                 /v1/request        a whole `raft.api.Request`; 200 and the `Response`, whatever it is
-    GET POST             /members           who belongs to the cluster; add, promote, remove
-    POST                 /transfer          hands leadership over
+    GET POST             /members           list, add, promote, remove
+    POST                 /transfer          transfer leadership
     GET                  /health /leader /status /metrics /v1/log /v1/digest
 
-A server that is not the leader answers 307 with the leader's address, or 503 if it knows none; where it may, it
-passes the call on instead. 504 means that nobody knows whether the write took effect. A write is made safe to
-repeat by the headers `Client` and `Seq`: repeat it with the same pair, and it takes effect once.
+A server that is not the leader responds 307 with the leader's address, or 503 if it knows none. If proxying is enabled,
+it forwards the request instead. 504 means that the write may or may not have taken effect. The headers `Client` and
+`Seq` make a write safe to retry: with the same pair, it takes effect once.
+
+A `Call` is an HTTP request and an `Answer` an HTTP response; `Request` and `Response` are those of `raft.api`.
 """
 
 from __future__ import annotations
@@ -58,7 +60,7 @@ from splitbrain.raft.security import token_matches
 if TYPE_CHECKING:
     from splitbrain.raft.server import Server
 
-_WATCH_WAIT_MS = 10_000  # after which a stream says that nothing has happened
+_WATCH_WAIT_MS = 10_000  # an idle stream sends an empty list of events this often
 _OPEN_PATHS = ("/health", "/leader")  # for probes, which have no token
 _decode_request = msgspec.json.Decoder(Request).decode
 
@@ -74,7 +76,7 @@ class _Waiting:
 
 
 class HttpFront:
-    """Answers clients on behalf of one server."""
+    """The HTTP front end of one server: it authorizes and routes requests, and enforces their timeout."""
 
     def __init__(self, server: Server) -> None:
         settings = server.settings
@@ -86,7 +88,7 @@ class HttpFront:
         self._traffic = metrics.Traffic()
         self._proxy = Proxy(settings.name, server.tls.dial_clients, settings.request_timeout_ms / 1000)
         self._timeout_s = settings.request_timeout_ms / 1000
-        # Calls that name no client get a session of their own, for nobody will repeat them.
+        # Requests without a `Client` header use this server's own sessions, since they are never retried.
         self._anonymous = f"anonymous-{uuid.uuid4().hex}"
         self._count = itertools.count(1)
         self._waiting: deque[_Waiting] = deque()  # in the order of their deadlines
@@ -98,7 +100,7 @@ class HttpFront:
         }
 
     def close(self) -> None:
-        """Ends all connections."""
+        """Close all connections, and cancel the forwarded requests."""
         self.http1.close()
         self._proxy.close()
         for task in self._tasks:
@@ -107,7 +109,7 @@ class HttpFront:
             self._timer.cancel()
 
     def handle(self, call: Call, respond: Respond) -> Callable[[], None] | None:
-        """Answers one call, now or later; returns what is to be done if its client goes before."""
+        """Respond to one request, now or later. Return a callback to run if the client disconnects first, or None."""
         try:
             self._authorize(call)
             refuse_deep(call.body)
@@ -124,10 +126,10 @@ class HttpFront:
             respond(Answer(refusal.status, error(refusal.status, str(refusal)).body, headers))
         except (msgspec.DecodeError, UnicodeDecodeError, ValueError) as cause:
             respond(error(400, f"invalid request: {cause}"))
-        except Exception as cause:  # noqa: BLE001 - a client is told, and its connection lives on
-            what = f"{type(cause).__name__}: {cause}"
+        except Exception as cause:  # noqa: BLE001 - report it to the client, and keep the connection
+            reason = f"{type(cause).__name__}: {cause}"
             logs.log.error("a call failed", exc_info=cause, extra={"fields": {"path": call.path}})
-            respond(error(500, f"internal server error: {what}"))
+            respond(error(500, f"internal server error: {reason}"))
         return None
 
     def _authorize(self, call: Call) -> None:
@@ -153,8 +155,8 @@ class HttpFront:
 
     def _on_request(self, call: Call, respond: Respond) -> Callable[[], None] | None:
         def reply(response: Response) -> None:
-            if isinstance(response, NotLeader) and self._passes_on(call):
-                self._pass_on(response.leader, call, respond)
+            if isinstance(response, NotLeader) and self._should_forward(call):
+                self._forward(response.leader, call, respond)
             else:
                 respond(Answer(200, encode(response)))
 
@@ -164,7 +166,7 @@ class HttpFront:
             request = Request(
                 request.client, request.seq, msgspec.structs.replace(request.command, wait_ms=wait_ms)
             )
-        self._ask(request, reply)
+        self._submit(request, reply)
         return (
             (lambda: self._server.node.watches.forget(reply)) if isinstance(request.command, Watch) else None
         )
@@ -175,14 +177,15 @@ class HttpFront:
         def reply(response: Response) -> None:
             if not isinstance(response, NotLeader):
                 respond(answer_of(kind, key, response))
-            elif self._passes_on(call):
-                self._pass_on(response.leader, call, respond)
+            elif self._should_forward(call):
+                self._forward(response.leader, call, respond)
             else:
                 respond(redirect(self._server, response.leader, call))
 
-        self._ask(self._request(call, command), reply)
+        self._submit(self._request(call, command), reply)
 
     def _request(self, call: Call, command: Command) -> Request:
+        """Attach the client name and sequence number from the headers to a command, or anonymous ones."""
         client, seq = call.headers.get("client"), call.headers.get("seq", "")
         if client is None:
             number = next(self._count)
@@ -193,12 +196,12 @@ class HttpFront:
             )
         return Request(client, int(seq), command)
 
-    def _ask(self, request: Request, reply: Reply) -> None:
-        """Puts a request to the node, and replies what it answers, or Unknown if that takes too long."""
+    def _submit(self, request: Request, reply: Reply) -> None:
+        """Submit a request to the node, and reply with its response, or with Unknown after the timeout."""
         if (reason := limits.oversized(request)) is not None:
             raise Refusal(413, reason)
         loop, timeout_s = self._loop, self._timeout_s
-        if isinstance(request.command, Watch):  # which has a time of its own
+        if isinstance(request.command, Watch):  # a watch has its own timeout
             self._server.node.on_request(request, reply)
             return
         waiting = _Waiting(reply, loop.time() + timeout_s)
@@ -218,7 +221,7 @@ class HttpFront:
             reply(response)
 
     def _expire(self) -> None:
-        """One timer serves all requests, for they all get the same time."""
+        """Time out the overdue requests. One timer serves them all, because they all have the same timeout."""
         self._timer = None
         loop, queue = self._loop, self._waiting
         while queue and (queue[0].reply is None or queue[0].deadline_s <= loop.time()):
@@ -226,14 +229,14 @@ class HttpFront:
         if queue:
             self._timer = loop.call_later(queue[0].deadline_s - loop.time(), self._expire)
 
-    # -- the leader is elsewhere -------------------------------------------------------------------
+    # -- forwarding to the leader ------------------------------------------------------------------
 
-    def _passes_on(self, call: Call) -> bool:
-        wish = call.headers.get("proxy")
-        wanted = self._server.settings.proxy if wish is None else wish.lower() in ("1", "true", "yes")
+    def _should_forward(self, call: Call) -> bool:
+        header = call.headers.get("proxy")
+        wanted = self._server.settings.proxy if header is None else header.lower() in ("1", "true", "yes")
         return wanted and FORWARDED not in call.headers
 
-    def _pass_on(self, leader: str | None, call: Call, respond: Respond) -> None:
+    def _forward(self, leader: str | None, call: Call, respond: Respond) -> None:
         member = self._server.member(leader)
         if member is None or leader == self._server.settings.name:
             respond(error(503, "this server is not the leader, and no leader is known"))
@@ -242,31 +245,31 @@ class HttpFront:
         async def forward() -> None:
             respond(await self._proxy.forward(member.clients, call))
 
-        self._keep(asyncio.get_running_loop().create_task(forward()))
+        self._track_task(asyncio.get_running_loop().create_task(forward()))
 
-    def _keep(self, task: asyncio.Task[None]) -> None:
+    def _track_task(self, task: asyncio.Task[None]) -> None:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
-    # -- changes as they come ----------------------------------------------------------------------
+    # -- watches -----------------------------------------------------------------------------------
 
     def _on_watch(self, call: Call, respond: Respond) -> Callable[[], None] | None:
-        """One answer if the call says how long it waits, and otherwise a stream."""
+        """Send one response if the request gives `wait_ms`, and otherwise a stream."""
         watch = watch_of(call)
         if watch.wait_ms:
 
             def reply(response: Response) -> None:
                 respond(answer_of(Watch, "", response))
 
-            self._ask(self._watching(watch), reply)
+            self._submit(self._watch_request(watch), reply)
             return lambda: self._server.node.watches.forget(reply)
         content = ("Content-Type", "application/x-ndjson")
-        respond(Answer(200, b"", (content, ("Cache-Control", "no-store")), self._changes(watch)))
+        respond(Answer(200, b"", (content, ("Cache-Control", "no-store")), self._stream_changes(watch)))
         return None  # the stream ends with its connection
 
-    async def _changes(self, watch: Watch) -> AsyncIterator[bytes]:
+    async def _stream_changes(self, watch: Watch) -> AsyncIterator[bytes]:
         after = watch.after
-        if after is None:  # from now on, which is said at once
+        if after is None:  # start at the current revision, and report that at once
             after = self._server.node.machine.keys.revision
             yield _line({"revision": after, "events": []})
         while True:
@@ -291,13 +294,13 @@ class HttpFront:
             if not future.done():
                 future.set_result(response)
 
-        self._ask(self._watching(watch), reply)
+        self._submit(self._watch_request(watch), reply)
         try:
             return await future
         finally:
             self._server.node.watches.forget(reply)
 
-    def _watching(self, watch: Watch) -> Request:
+    def _watch_request(self, watch: Watch) -> Request:
         return Request(self._anonymous, 0, watch)
 
 

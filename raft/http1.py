@@ -1,16 +1,16 @@
-"""HTTP/1.1 on a transport: calls in, answers out, and nothing of what they mean.
+"""A minimal HTTP/1.1 server on asyncio transports. It parses requests (`Call`) and writes responses (`Answer`).
 
 Theory of operation
-    A connection is an `asyncio.Protocol`, for a stream with a task of its own costs more than everything else
-    that a server does for a small call. Calls of one connection are handled one after another, in order; what a
-    client sends ahead waits in the buffer. A handler may answer at once or later, once, from the loop's thread.
+    A connection is an `asyncio.Protocol`, because a stream with its own task costs more than all other work for a small
+    request. The requests of one connection are handled in order, one at a time; pipelined ones wait in the buffer. A
+    handler responds once, immediately or later, from the loop's thread.
 
 Rules of this module
-    1. Everything a client can make grow has a bound: the head, the body, what is sent ahead, the time a half-sent
-       call may take, the number of connections, and the bytes that all connections hold together. A connection
-       whose client does not read its responses gets no further ones.
-    2. What is no HTTP/1.1 is answered with why, and the connection ends, for nobody knows where its next call
-       would begin.
+    1. Everything that a client can make grow is bounded: the head, the body, pipelined data, the time for an incomplete
+       request, the number of connections, and the bytes that all connections hold together. A connection whose client
+       does not read its responses gets no further ones.
+    2. A malformed request gets an error response. The connection is then closed, because the start of the next request
+       cannot be found.
 """
 
 from __future__ import annotations
@@ -26,10 +26,10 @@ HEADERS_MAX = 100
 CONNECTIONS_MAX = 10_000
 REQUESTS_BYTES_MAX = 80 << 20  # received and not answered yet, on all connections; small requests are exempt
 RESPONSES_BYTES_MAX = 80 << 20  # written and not sent yet, on all connections
-_SMALL_BYTES = 4 << 10
+_SMALL_BYTES = 4 << 10  # the largest request that is exempt from `REQUESTS_BYTES_MAX`
 _CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
-_HALF_CALL_S_MAX = 30.0
-_EMPTY_LINES_MAX = 2
+_HALF_CALL_S_MAX = 30.0  # the time in which a client must complete a request that it has begun
+_EMPTY_LINES_MAX = 2  # tolerated before a request
 _REASONS = {
     200: "OK",
     202: "Accepted",
@@ -50,11 +50,11 @@ _REASONS = {
 }
 _CR = 13
 _JSON = ("Content-Type", "application/json")
-_FIRST = {status: f"HTTP/1.1 {status} {reason}\r\n" for status, reason in _REASONS.items()}
+_STATUS_LINES = {status: f"HTTP/1.1 {status} {reason}\r\n" for status, reason in _REASONS.items()}
 
 
 class Call(NamedTuple):
-    """What a client asks; names of headers are in lower case."""
+    """An HTTP request. Header names are in lower case."""
 
     method: str
     path: str
@@ -64,7 +64,7 @@ class Call(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """What it gets. With `chunks` the body is what they yield, for as long as they do."""
+    """An HTTP response. With `chunks`, the body is streamed from that iterator."""
 
     status: int
     body: bytes
@@ -73,7 +73,7 @@ class Answer(NamedTuple):
 
 
 class Refusal(Exception):
-    """A call that is answered with an error, and why."""
+    """The rejection of a request, with an HTTP status and an error message."""
 
     def __init__(self, status: int, why: str) -> None:
         super().__init__(why)
@@ -81,21 +81,20 @@ class Refusal(Exception):
 
 
 Respond: TypeAlias = Callable[[Answer], None]
-Handler: TypeAlias = Callable[
-    [Call, Respond], Callable[[], None] | None
-]  # what to do if the client goes before
+#: May return a callback, which runs if the client disconnects before the response.
+Handler: TypeAlias = Callable[[Call, Respond], Callable[[], None] | None]
 
 
 class Http1:
-    """Makes connections that one handler answers: `loop.create_server(http1.connection, ...)`."""
+    """The handler and the shared limits of all connections. Use it as `loop.create_server(http1.connection, ...)`."""
 
     def __init__(
         self, handle: Handler, refuse: Callable[[Refusal], Answer], connections_max: int = CONNECTIONS_MAX
     ) -> None:
         self.handle = handle
         self.connections_max = connections_max
-        self.refuse = refuse  # how an error is worded
-        self.connections: dict[Connection, None] = {}  # in the order in which they came
+        self.refuse = refuse  # builds the response for an error
+        self.connections: dict[Connection, None] = {}  # oldest first
         self.requests_bytes = 0
         self._unsent: dict[asyncio.Transport, int] = {}  # bytes as last measured, the longest waiting first
         self._unsent_bytes = 0
@@ -114,11 +113,11 @@ class Http1:
             oldest.abort()
 
     def connection(self) -> Connection:
-        """A protocol for one more connection."""
+        """Create the protocol object for a new connection."""
         return Connection(self)
 
     def makes_room(self) -> bool:
-        """Whether there is a place for one more: if there are many, who asks nothing makes room, the oldest first."""
+        """Return whether another connection fits. At the limit, close the oldest idle connection to make room."""
         if len(self.connections) < self.connections_max:
             return True
         idle = next((connection for connection in self.connections if connection.is_idle), None)
@@ -128,7 +127,7 @@ class Http1:
         return idle is not None
 
     def close(self) -> None:
-        """Ends all connections."""
+        """Close all connections."""
         for connection in list(self.connections):
             connection.close()
 
@@ -140,75 +139,75 @@ class Connection(asyncio.Protocol):
         self._http1 = http1
         self._transport: asyncio.Transport
         self._buffer = bytearray()
-        self._needed = 0  # the length of the next call, once its head has been read
-        self._call_bytes = 0  # of the call that is being answered
+        self._needed = 0  # the length of the next request, once its head has been read
+        self._call_bytes = 0  # the length of the request that is being handled
         self._counted_bytes = 0  # this connection's part of `Http1.requests_bytes`
-        self._keep = True  # whether another call may follow
-        self._busy = False  # a call is being answered
-        self._head_only = False  # it asks for no body
-        self._chunked = True  # it can be answered in chunks
-        self._taking = False
-        self._ended = False  # the client sends no more
-        self._empty_lines = 0  # before the next call
-        self._told_to_go_on = False
-        self._timer: asyncio.TimerHandle | None = None
-        self._pump: asyncio.Task[None] | None = None
-        self._abandon: Callable[[], None] | None = (
-            None  # what is to be done if the client goes before its answer
-        )
+        self._keep_alive = True  # another request may follow
+        self._busy = False  # a request is being handled
+        self._head_only = False  # its method is HEAD
+        self._chunked = True  # its client supports chunked encoding
+        self._dispatching = False  # `_dispatch_calls` is running, and must not be re-entered
+        self._at_eof = False  # the client has closed its side
+        self._empty_lines = 0  # skipped before the next request
+        self._continue_sent = False  # "100 Continue" was sent for the next request
+        self._timer: asyncio.TimerHandle | None = None  # for an incomplete request
+        self._stream_task: asyncio.Task[None] | None = None  # sends a streamed response
+        self._on_disconnect: Callable[[], None] | None = None  # the result of the `Handler`
         self._may_write = asyncio.Event()
         self._may_write.set()
 
     @property
     def is_idle(self) -> bool:
-        """Whether no call is being answered, or half here."""
+        """Whether no request is being handled or received."""
         return not (self._busy or self._buffer)
 
-    # -- what the transport says -------------------------------------------------------------------
+    # -- transport callbacks -----------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """A client has come."""
-        self._transport = cast("asyncio.Transport", transport)  # uvloop's is one in all but name
+        """Register the connection, or reject it if there are too many."""
+        self._transport = cast("asyncio.Transport", transport)  # uvloop's has the interface, but not the type
         if not self._http1.makes_room():
-            self._keep = False
+            self._keep_alive = False
             self._write(self._http1.refuse(Refusal(503, "this server has too many connections")))
             return
         self._http1.connections[self] = None
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """It is gone."""
+        """Cancel the pending watch or stream, and release this connection's share of the limits."""
         del exc
         self._http1.connections.pop(self, None)
         self._stop_timer()
-        if self._pump is not None:
-            self._pump.cancel()
-        if self._abandon is not None and self._busy:
-            self._abandon()
-        if self._abandon is not None or self._pump is not None:  # nothing will be answered any more
+        if self._stream_task is not None:
+            self._stream_task.cancel()
+        if self._on_disconnect is not None and self._busy:
+            self._on_disconnect()
+        if (
+            self._on_disconnect is not None or self._stream_task is not None
+        ):  # nothing will be answered any more
             self._call_bytes = 0
         self._buffer.clear()
         self._count_bytes()
         self._http1.note_unsent(self._transport, 0)
 
     def pause_writing(self) -> None:
-        """The client reads more slowly than it is answered."""
+        """Stop handling requests while the client is behind with reading."""
         self._may_write.clear()
 
     def resume_writing(self) -> None:
-        """It has caught up."""
+        """Continue with the buffered requests."""
         self._may_write.set()
         self._http1.note_unsent(self._transport, 0)
         if not self._busy:
-            self._answered()
+            self._after_response()
 
     def data_received(self, data: bytes) -> None:
-        """More bytes of calls."""
+        """Buffer the bytes, and handle the requests that they complete."""
         self._buffer += data
         self._count_bytes()
         if self._http1.requests_bytes > REQUESTS_BYTES_MAX and len(self._buffer) > _SMALL_BYTES:
             self._shed()
         elif not self._busy and self._may_write.is_set():
-            self._take_calls()
+            self._dispatch_calls()
         elif len(self._buffer) > HEAD_BYTES_MAX:
             self._transport.pause_reading()
 
@@ -218,55 +217,54 @@ class Connection(asyncio.Protocol):
         self._counted_bytes = held
 
     def _shed(self) -> None:
-        """Drop the calls in the buffer, and end the connection after the response that is pending, if there is one."""
+        """Drop the buffered requests, and close the connection after the pending response, if there is one."""
         self._buffer.clear()
         self._count_bytes()
         self._stop_timer()
-        self._keep = False
+        self._keep_alive = False
         if not self._busy and not self._transport.is_closing():
             why = f"this server holds more than {REQUESTS_BYTES_MAX} bytes of requests; try again later"
             self._write(self._http1.refuse(Refusal(503, why)))
 
     def eof_received(self) -> bool:
-        """The client sends no more; true if the connection is kept for the answers to what it has sent.
+        """Return True to keep a half-closed connection open for its pending responses.
 
-        Who watches has mostly gone altogether, and would not be missed before the next change. TLS has no half of a
-        connection in Python.
+        A watcher that sends EOF has usually disconnected, which would go unnoticed until the next change. Python's TLS
+        does not support half-closed connections.
         """
-        self._ended = True
-        watches = self._abandon is not None or self._pump is not None
+        self._at_eof = True
+        watches = self._on_disconnect is not None or self._stream_task is not None
         tls = self._transport.get_extra_info("sslcontext") is not None
         pending = self._busy or (bool(self._buffer) and not self._may_write.is_set())
         return pending and not watches and not tls
 
-    # -- calls -------------------------------------------------------------------------------------
+    # -- requests ----------------------------------------------------------------------------------
 
     def close(self) -> None:
-        """Ends the connection."""
-        self._keep = False
+        self._keep_alive = False
         self._transport.close()
 
-    def _take_calls(self) -> None:
-        """Takes calls off the buffer until one has to wait for its answer, or is not there as a whole."""
-        self._taking = True
+    def _dispatch_calls(self) -> None:
+        """Handle buffered requests until one is incomplete or must wait for its response."""
+        self._dispatching = True
         try:
-            while self._buffer and not self._busy and self._keep and self._may_write.is_set():
+            while self._buffer and not self._busy and self._keep_alive and self._may_write.is_set():
                 call = self._next_call()
                 if call is None:
                     self._wait_for_more()
                     break
                 self._stop_timer()
                 self._busy = True
-                self._abandon = self._http1.handle(call, self._respond)
+                self._on_disconnect = self._http1.handle(call, self._respond)
         except Refusal as refusal:
-            self._keep = False
+            self._keep_alive = False
             self._write(self._http1.refuse(refusal))
         finally:
-            self._taking = False
+            self._dispatching = False
             self._count_bytes()
 
     def _wait_for_more(self) -> None:
-        if self._ended:
+        if self._at_eof:
             self.close()
         elif self._buffer:
             self._start_timer()
@@ -274,12 +272,13 @@ class Connection(asyncio.Protocol):
             self._stop_timer()
 
     def _skip_empty_lines(self) -> None:
-        """Drops what some clients send after a body (RFC 9112, section 2.2)."""
+        """Drop the empty lines that some clients send after a body (RFC 9112, section 2.2)."""
         while self._buffer.startswith(b"\r\n") and self._empty_lines < _EMPTY_LINES_MAX:
             del self._buffer[:2]
             self._empty_lines += 1
 
     def _next_call(self) -> Call | None:
+        """Parse the next request and remove it from the buffer; return None if it is incomplete."""
         if len(self._buffer) < self._needed:
             return None
         if self._buffer[0] == _CR:
@@ -294,23 +293,23 @@ class Connection(asyncio.Protocol):
         parts = first.split(" ")
         if len(parts) != 3 or not parts[2].startswith("HTTP/1.") or _CONTROL.search(first):
             raise Refusal(400, f"{first[:100]!r} is not an HTTP/1.1 request")
-        headers = _headers_of(lines)
+        headers = _parse_headers(lines)
         length = _body_length(headers)
         start, stop = end + 4, end + 4 + length
         if len(buffer) < stop:
             self._needed = stop
-            if "expect" in headers and not self._told_to_go_on:
-                self._told_to_go_on = True
+            if "expect" in headers and not self._continue_sent:
+                self._continue_sent = True
                 self._transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
             return None
         body = bytes(buffer[start:stop])
         del buffer[:stop]
         self._needed, self._call_bytes = 0, stop
-        self._told_to_go_on = False
+        self._continue_sent = False
         self._empty_lines = 0
-        self._keep = _keeps(parts[2], headers.get("connection", ""))
+        self._keep_alive = _is_keep_alive(parts[2], headers.get("connection", ""))
         self._chunked = parts[2] != "HTTP/1.0"
-        # What is asked with HEAD is what GET would answer, and not sent (RFC 9110, section 9.3.2).
+        # HEAD is handled as GET, and the response's body is omitted (RFC 9110, section 9.3.2).
         self._head_only = parts[0] == "HEAD"
         path, _, query = parts[1].partition("?")
         if path[:1] != "/":
@@ -328,12 +327,12 @@ class Connection(asyncio.Protocol):
 
     def _on_timer(self) -> None:
         self._timer = None
-        self._keep = False
+        self._keep_alive = False
         self._write(
             self._http1.refuse(Refusal(408, f"the request is incomplete after {_HALF_CALL_S_MAX:.0f} s"))
         )
 
-    # -- answers -----------------------------------------------------------------------------------
+    # -- responses ---------------------------------------------------------------------------------
 
     def _respond(self, answer: Answer) -> None:
         if answer.chunks is None or self._head_only or self._transport.is_closing():
@@ -346,56 +345,58 @@ class Connection(asyncio.Protocol):
             self._end_stream()
             return
         if answer.chunks is not None:
-            self._pump = asyncio.get_running_loop().create_task(self._stream(answer, answer.chunks))
+            self._stream_task = asyncio.get_running_loop().create_task(self._stream(answer, answer.chunks))
             return
         self._write(answer)
-        self._answered()
+        self._after_response()
 
-    def _answered(self) -> None:
+    def _after_response(self) -> None:
+        """Continue with the buffered requests, and close the connection if the client has no more."""
         self._busy = False
-        if self._taking:
+        if self._dispatching:
             return
         if self._buffer:
-            if not self._ended:
+            if not self._at_eof:
                 self._transport.resume_reading()
-            self._take_calls()
-        if self._ended and not self._busy and not (self._buffer and not self._may_write.is_set()):
+            self._dispatch_calls()
+        if self._at_eof and not self._busy and not (self._buffer and not self._may_write.is_set()):
             self.close()
 
     def _write(self, answer: Answer) -> None:
-        head = f"{_FIRST[answer.status]}Content-Length: {len(answer.body)}\r\n{self._headers(answer)}\r\n"
+        head = (
+            f"{_STATUS_LINES[answer.status]}Content-Length: {len(answer.body)}\r\n{self._headers(answer)}\r\n"
+        )
         self._send(head.encode("latin-1") + (b"" if self._head_only else answer.body))
-        if not self._keep:
+        if not self._keep_alive:
             self._transport.close()
 
     def _send(self, data: bytes) -> None:
         self._transport.write(data)
-        if (
-            not self._may_write.is_set()
-        ):  # the transport has paused us: it buffers more than its high-water mark
+        if not self._may_write.is_set():  # the transport's buffer is above its high-water mark
             self._http1.note_unsent(self._transport, self._transport.get_write_buffer_size())
 
     def _headers(self, answer: Answer) -> str:
         if not answer.headers:
-            return "Content-Type: application/json\r\n" + ("" if self._keep else "Connection: close\r\n")
+            return "Content-Type: application/json\r\n" + (
+                "" if self._keep_alive else "Connection: close\r\n"
+            )
         headers = answer.headers
         if not any(name == "Content-Type" for name, _ in headers):
             headers = (_JSON, *headers)
-        if not self._keep:
+        if not self._keep_alive:
             headers = (*headers, ("Connection", "close"))
         return "".join(f"{name}: {value}\r\n" for name, value in headers)
 
     async def _stream(self, answer: Answer, chunks: AsyncIterator[bytes]) -> None:
-        """Sends chunks as they come, no faster than the client takes them."""
-        self._keep = (
-            self._keep and self._chunked
-        )  # whoever knows no chunks reads to the end of the connection
+        """Send chunks as they are produced, no faster than the client reads them."""
+        # Without chunked encoding, the end of the connection marks the end of the body.
+        self._keep_alive = self._keep_alive and self._chunked
         self._write_head_of_stream(answer)
         async for chunk in chunks:
             if chunk:
                 self._send(b"%x\r\n%b\r\n" % (len(chunk), chunk) if self._chunked else chunk)
                 await self._may_write.wait()
-        self._pump = None
+        self._stream_task = None
         self._call_bytes = 0
         self._count_bytes()
         if self._chunked:
@@ -403,18 +404,18 @@ class Connection(asyncio.Protocol):
         self._end_stream()
 
     def _end_stream(self) -> None:
-        if not self._keep:
+        if not self._keep_alive:
             self._transport.close()
-        self._answered()
+        self._after_response()
 
     def _write_head_of_stream(self, answer: Answer) -> None:
         coding = "Transfer-Encoding: chunked\r\n" if self._chunked else ""
-        head = f"{_FIRST[answer.status]}{coding}{self._headers(answer)}\r\n"
+        head = f"{_STATUS_LINES[answer.status]}{coding}{self._headers(answer)}\r\n"
         self._transport.write(head.encode("latin-1"))
 
 
 def _origin_form(target: str) -> str:
-    """The path and query of a target that names the server too, as a proxy is asked (RFC 9112, section 3.2.2).
+    """Strip the scheme and host from an absolute request target, as sent to proxies (RFC 9112, section 3.2.2).
 
     >>> _origin_form("http://n1:8001/v1/keys/a?b"), _origin_form("HTTPS://n1?b"), _origin_form("*")
     ('/v1/keys/a?b', '/?b', '*')
@@ -422,15 +423,15 @@ def _origin_form(target: str) -> str:
     scheme, _, rest = target.partition("://")
     if scheme.lower() not in ("http", "https"):
         return target
-    at = min((place for mark in "/?" if (place := rest.find(mark)) >= 0), default=len(rest))
-    return rest[at:] if rest[at : at + 1] == "/" else "/" + rest[at:]
+    path_start = min((position for mark in "/?" if (position := rest.find(mark)) >= 0), default=len(rest))
+    return rest[path_start:] if rest[path_start : path_start + 1] == "/" else "/" + rest[path_start:]
 
 
-def _headers_of(lines: list[str]) -> dict[str, str]:
-    """Headers by name.
+def _parse_headers(lines: list[str]) -> dict[str, str]:
+    """Parse header lines into a dictionary.
 
-    What two readers could take for two different things is refused: a request is not to be longer for us than
-    for a proxy before us (RFC 9112, sections 5.1, 5.2 and 6.3).
+    Ambiguous headers are rejected, so that this server and a proxy in front of it cannot disagree on the length of a
+    request (RFC 9112, sections 5.1, 5.2 and 6.3).
     """
     if len(lines) > HEADERS_MAX:
         raise Refusal(413, f"the request has {len(lines)} headers; at most {HEADERS_MAX} are allowed")
@@ -456,9 +457,9 @@ def _body_length(headers: dict[str, str]) -> int:
     return int(digits)
 
 
-def _keeps(version: str, connection: str) -> bool:
-    """Whether a connection lives on after a call."""
+def _is_keep_alive(version: str, connection: str) -> bool:
+    """Whether a connection stays open after a request with this HTTP version and `Connection` header."""
     if not connection:
         return version != "HTTP/1.0"
-    wishes = [wish.strip() for wish in connection.lower().split(",")]
-    return "keep-alive" in wishes if version == "HTTP/1.0" else "close" not in wishes
+    options = [option.strip() for option in connection.lower().split(",")]
+    return "keep-alive" in options if version == "HTTP/1.0" else "close" not in options

@@ -1,4 +1,4 @@
-"""What operators see and do: status, members, leadership, the committed log."""
+"""The HTTP endpoints for operators: status, membership, leadership, digests and the committed log."""
 
 from __future__ import annotations
 
@@ -33,13 +33,13 @@ class _MembersBody(msgspec.Struct, forbid_unknown_fields=True):
     voters: list[str] | None = None
     learners: list[str] = []
     add: str | None = None
-    address: str | None = None  # of who is added: "host:port,host:port", for peers and for clients
+    address: str | None = None  # of the added member: "host:port,host:port", for peers and for clients
     promote: str | None = None
     remove: str | None = None
 
 
 def _small_body(call: Call) -> bytes:
-    """A membership goes into the log and into every snapshot, outside the quota."""
+    """Return the body, or reject a large one: a membership enters the log and every snapshot, outside the quota."""
     if len(call.body) > ADMIN_BODY_BYTES_MAX:
         raise Refusal(
             413, f"a body of {len(call.body)} bytes; {call.path} takes at most {ADMIN_BODY_BYTES_MAX}"
@@ -48,7 +48,7 @@ def _small_body(call: Call) -> bytes:
 
 
 class Admin:
-    """Answers operators on behalf of one server."""
+    """The operator endpoints of one server."""
 
     def __init__(self, server: Server) -> None:
         self._server = server
@@ -63,15 +63,15 @@ class Admin:
             ("GET", "/digest"): self.on_digest,
         }
 
-    # -- looking -----------------------------------------------------------------------------------
+    # -- inspection --------------------------------------------------------------------------------
 
     def on_health(self, _call: Call) -> Answer:
-        """Healthy means: there is a leader, so requests can be served, here or there."""
+        """Return 200 if a leader is known, so that some server can serve requests."""
         leader = self._server.node.core.leader
         return as_json(200 if leader else 503, {"healthy": leader is not None})
 
     def on_leader(self, _call: Call) -> Answer:
-        """What a load balancer probes: 200 on the leader, and nowhere else."""
+        """Return 200 only on the leader; for the probes of a load balancer."""
         core = self._server.node.core
         leads = isinstance(core.role, Leader) and core.role.transfer_to is None
         return as_json(
@@ -79,7 +79,7 @@ class Admin:
         )
 
     def on_status(self, _call: Call) -> Answer:
-        """The node as it sees itself, and on the leader, each other member as the leader sees it."""
+        """Return the node's state and, on the leader, the replication progress of each peer."""
         node = self._server.node
         core = node.core
         status: dict[str, Any] = {
@@ -95,11 +95,11 @@ class Admin:
             "clock_us": node.machine.clock_us,
         }
         if isinstance(core.role, Leader):
-            status["peers"] = {name: self._peer(name, core.role.progress[name]) for name in core.peers}
+            status["peers"] = {name: self._peer_status(name, core.role.progress[name]) for name in core.peers}
             status["transfer_to"] = core.role.transfer_to
         return as_json(200, status)
 
-    def _peer(self, name: str, progress: Progress) -> dict[str, Any]:
+    def _peer_status(self, name: str, progress: Progress) -> dict[str, Any]:
         connection = self._server.peers.get(name)
         return {
             "state": progress.state,
@@ -114,12 +114,12 @@ class Admin:
         }
 
     def on_log(self, call: Call) -> Answer:
-        """Committed entries after an index, as far as they are not compacted, as a tester wants to see them."""
+        """Return the committed entries after an index that are not compacted yet, in a form for testers."""
         core = self._server.node.core
         after = max(number(call, "after", 0), core.log.offset)
         last = min(core.commit_index, after + min(number(call, "limit", _LOG_ENTRIES_MAX), _LOG_ENTRIES_MAX))
-        found = core.log.slice(after + 1, last) if last > after else ()
-        sizes = accumulate(len(entry.data) for entry in found)
+        committed = core.log.slice(after + 1, last) if last > after else ()
+        sizes = accumulate(len(entry.data) for entry in committed)
         count = max(1, sum(size <= _LOG_BYTES_MAX for size in sizes))
         entries = [
             {
@@ -128,25 +128,25 @@ class Admin:
                 "kind": entry.kind.name.lower(),
                 "request": msgspec.Raw(entry.data) if entry.kind is EntryKind.COMMAND else None,
             }
-            for entry in found[:count]
+            for entry in committed[:count]
         ]
         return as_json(200, {"after": after, "commit_index": core.commit_index, "entries": entries})
 
     def on_digest(self, _call: Call) -> Answer:
-        """What this server holds, as digests by the entry that it had applied last: see `raft.digests`."""
+        """Return recent digests of this server's state by applied index; see `raft.digests`."""
         node = self._server.node
-        digests = self._server.digests.told(node.applied_index, node.machine)
+        digests = self._server.digests.poll(node.applied_index, node.machine)
         return as_json(200, {"applied_index": node.applied_index, "digests": digests})
 
     # -- members -----------------------------------------------------------------------------------
 
     def on_members(self, _call: Call) -> Answer:
-        """Who belongs to the cluster."""
+        """List the members of the cluster, with their roles and addresses."""
         core = self._server.node.core
-        found = []
+        members = []
         for name in core.config.members:
             member = self._server.member(name)
-            found.append(
+            members.append(
                 {
                     "name": name,
                     "role": "voter"
@@ -159,23 +159,25 @@ class Admin:
                     "leads": name == core.leader,
                 }
             )
-        return as_json(200, {"members": found, "joint": bool(core.config.outgoing)})
+        return as_json(200, {"members": members, "joint": bool(core.config.outgoing)})
 
     def on_change_members(self, call: Call) -> Answer:
-        """Begins a change of membership."""
+        """Start a membership change."""
         wanted = msgspec.json.decode(_small_body(call), type=_MembersBody)
         node = self._server.node
         if not isinstance(node.core.role, Leader):
             return redirect(self._server, node.core.leader, call)
-        goal = self._goal(wanted)
+        goal = self._target_membership(wanted)
         if isinstance(goal, str):
             return error(400, goal)
         outcome = node.change_config(*goal)
         return error(409, outcome) if isinstance(outcome, str) else as_json(202, {"index": outcome})
 
-    def _goal(self, wanted: _MembersBody) -> tuple[list[str], list[str], list[tuple[str, str]]] | str:
-        """The membership that is asked for, or what is wrong with the question."""
-        changes = [one for one in (wanted.add, wanted.promote, wanted.remove) if one is not None]
+    def _target_membership(
+        self, wanted: _MembersBody
+    ) -> tuple[list[str], list[str], list[tuple[str, str]]] | str:
+        """Return the requested voters, learners and new addresses, or an error message."""
+        changes = [change for change in (wanted.add, wanted.promote, wanted.remove) if change is not None]
         if len(changes) + (wanted.voters is not None) != 1:
             return "give one of voters (with learners), add, promote or remove"
         config = self._server.node.core.config
@@ -188,26 +190,28 @@ class Admin:
             voters = [name for name in voters if name != wanted.remove]
             learners = [name for name in learners if name != wanted.remove]
         else:
-            refusal = self._admit(wanted, voters, learners)
+            refusal = self._add_or_promote(wanted, voters, learners)
             if refusal is not None:
                 return refusal
         addresses = []
         if wanted.add is not None and wanted.address is not None:
-            found = parse_member(f"{wanted.add}={wanted.address}")
-            if not (found.peers.port and found.clients.port):
+            member = parse_member(f"{wanted.add}={wanted.address}")
+            if not (member.peers.port and member.clients.port):
                 return f"address {wanted.address!r} has the port 0, which cannot be connected to"
             addresses.append((wanted.add, wanted.address))
-        told = {name for name, _ in addresses}
-        strangers = sorted(name for name in {*voters, *learners} - told if self._server.member(name) is None)
-        if strangers:
+        addressed = {name for name, _ in addresses}
+        unknown = sorted(
+            name for name in {*voters, *learners} - addressed if self._server.member(name) is None
+        )
+        if unknown:
             return (
-                f"the address of {', '.join(strangers)} is unknown: give it as address "
+                f"the address of {', '.join(unknown)} is unknown: give it as address "
                 '"host:port,host:port" (peers, then clients), or as a --member flag'
             )
         return voters, learners, addresses
 
-    def _admit(self, wanted: _MembersBody, voters: list[str], learners: list[str]) -> str | None:
-        """A new member learns first, and votes once it has caught up and is promoted."""
+    def _add_or_promote(self, wanted: _MembersBody, voters: list[str], learners: list[str]) -> str | None:
+        """Add a learner or promote one to a voter, in place; return an error message or None."""
         if wanted.add is not None:
             if wanted.add in (*voters, *learners):
                 return f"{wanted.add!r} is a member already"
@@ -220,7 +224,7 @@ class Admin:
         return None
 
     def on_transfer(self, call: Call) -> Answer:
-        """Hands leadership over."""
+        """Start a leadership transfer."""
         target = msgspec.json.decode(_small_body(call) or b"{}", type=_TransferBody).to
         node = self._server.node
         if not isinstance(node.core.role, Leader):

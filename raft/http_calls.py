@@ -1,4 +1,4 @@
-"""What a client's call means: from method, path, query and body to a command, and from an answer to JSON."""
+"""Translation between HTTP and `raft.api`: from a request (`Call`) to a command, and from a response to JSON."""
 
 from __future__ import annotations
 
@@ -40,28 +40,29 @@ from splitbrain.raft.api import (
 from splitbrain.raft.http1 import Answer, Call, Refusal
 
 WATCH_WAIT_MS_MAX = 60_000
-_SPAN = ("prefix", "start", "end")  # which keys
+_RANGE_PARAMETERS = ("prefix", "start", "end")  # the query parameters that select a range of keys
 
 encode = msgspec.json.Encoder().encode
 _decode = msgspec.json.Decoder().decode
 
 
-DEPTH_MAX = 100  # of lists and objects in each other
-_STEPS = bytes(1 if byte in b"[{" else 255 for byte in range(256))  # in and, as a signed byte, out
+DEPTH_MAX = 100  # of nested lists and objects
+# Translates an opening bracket to 1 and a closing one to -1, as signed bytes. Their running sum is the depth.
+_DEPTH_STEPS = bytes(1 if byte in b"[{" else 255 for byte in range(256))
 _NO_BRACKETS = bytes(byte for byte in range(256) if byte not in b"[]{}")
 
 
 def refuse_deep(body: bytes) -> None:
-    """Refuses JSON that is nested so deeply that one replica may run out of stack where another did not.
+    """Reject JSON that is nested so deeply that one replica might run out of stack where another does not.
 
     Raises:
-        Refusal: it is.
+        Refusal: the nesting exceeds `DEPTH_MAX`.
     """
     if body.count(b"[") + body.count(b"{") <= DEPTH_MAX:
         return
     unescaped = body.replace(b"\\\\", b"").replace(b'\\"', b"")
     outside_strings = b"".join(unescaped.split(b'"')[::2])
-    steps = memoryview(outside_strings.translate(_STEPS, _NO_BRACKETS)).cast("b")
+    steps = memoryview(outside_strings.translate(_DEPTH_STEPS, _NO_BRACKETS)).cast("b")
     if max(accumulate(steps), default=0) > DEPTH_MAX:
         raise Refusal(400, f"the JSON is nested more than {DEPTH_MAX} deep")
 
@@ -110,7 +111,7 @@ class _RangeOp(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class _Op(msgspec.Struct, forbid_unknown_fields=True):
-    """One of these."""
+    """An operation of a transaction; exactly one field is set."""
 
     put: _PutOp | None = None
     get: _KeyOp | None = None
@@ -141,42 +142,42 @@ _ops_body = msgspec.json.Decoder(_OpsBody).decode
 
 
 def command_of(call: Call) -> Command | None:
-    """The command that a call stands for; None if its path is none of those here.
+    """Translate an HTTP request into a command; return None if its path belongs to no command.
 
     Raises:
-        Refusal: it is one of those, and cannot be understood.
-        msgspec.DecodeError: its body cannot.
+        Refusal: the method or the query is invalid.
+        msgspec.DecodeError: the body is invalid.
     """
     kind, _, rest = call.path.removeprefix("/v1/").partition("/")
-    make = _KINDS.get(kind) if call.path.startswith("/v1/") else None
-    return make(call, _unquoted(rest)) if make is not None else None
+    translate = _TRANSLATORS.get(kind) if call.path.startswith("/v1/") else None
+    return translate(call, _unquoted(rest)) if translate is not None else None
 
 
 def _unquoted(text: str) -> str:
-    """A part of the path; two names must not become one because neither is UTF-8."""
+    """Decode a part of the path strictly, so that two names with invalid UTF-8 cannot become the same name."""
     return unquote(_utf8(text), errors="strict")
 
 
 def _utf8(text: str) -> str:
-    """What a client sent as UTF-8 and without escapes; a head is read as Latin-1."""
+    """Recover unescaped UTF-8 from a request head, which was decoded as Latin-1."""
     return text if text.isascii() else text.encode("latin-1").decode()
 
 
 def _on_keys(call: Call, key: str) -> Command:
     if not key:
         if call.method == "GET":
-            _knows(call, *_SPAN, "limit")
-            return Range(*_span(call), number(call, "limit", 1_000), detail=True)
+            _allow_parameters(call, *_RANGE_PARAMETERS, "limit")
+            return Range(*_key_range(call), number(call, "limit", 1_000), detail=True)
         if call.method == "DELETE" and call.query:
-            _knows(call, *_SPAN)
-            start, end = _span(call)
+            _allow_parameters(call, *_RANGE_PARAMETERS)
+            start, end = _key_range(call)
             return Delete(start, end or "")
         raise Refusal(405, f"there is no {call.method} of keys without naming one, or a prefix")
     if call.method == "GET":
         return Get(key, detail=True)
     if call.method == "PUT":
-        _knows(call, "lease")
-        return Put(key, _decode(call.body), _option(call, "lease") or "")
+        _allow_parameters(call, "lease")
+        return Put(key, _decode(call.body), _parameter(call, "lease") or "")
     if call.method == "POST":
         body = _cas_body(call.body)
         return Cas(key, body.expected, body.new)
@@ -186,23 +187,26 @@ def _on_keys(call: Call, key: str) -> Command:
 
 
 def _on_txn(call: Call, _rest: str) -> Command:
-    _only(call, "POST")
+    _allow_methods(call, "POST")
     if "ops" in _members(call.body):
         ops = _ops_body(call.body)
         return Txn(ops.ops, ops.guards)
-    return _if(_txn_body(call.body))
+    return _to_if(_txn_body(call.body))
 
 
-def _if(body: _TxnBody) -> If:
+def _to_if(body: _TxnBody) -> If:
     return If(
-        tuple(Compare(one.key, one.target, one.relation, one.operand) for one in body.compare),
-        tuple(map(_branch, body.then)),
-        tuple(map(_branch, body.otherwise)),
+        tuple(
+            Compare(condition.key, condition.target, condition.relation, condition.operand)
+            for condition in body.compare
+        ),
+        tuple(map(_to_branch, body.then)),
+        tuple(map(_to_branch, body.otherwise)),
     )
 
 
-def _branch(op: _Op) -> Branch:
-    given = [one for one in (op.put, op.get, op.delete, op.range, op.txn) if one is not None]
+def _to_branch(op: _Op) -> Branch:
+    given = [field for field in (op.put, op.get, op.delete, op.range, op.txn) if field is not None]
     if len(given) != 1:
         raise Refusal(400, "each operation of a transaction is one of put, get, delete, range and txn")
     match given[0]:
@@ -217,7 +221,7 @@ def _branch(op: _Op) -> Branch:
                 start, end = prefix, prefix_end(prefix)
             return Range(start, end, limit, detail=True)
         case _TxnBody() as inner:
-            return _if(inner)
+            return _to_if(inner)
     raise AssertionError(given)
 
 
@@ -225,10 +229,10 @@ def _on_leases(call: Call, lease: str) -> Command:
     if not lease:
         if call.method == "GET":
             return Leases()
-        _only(call, "POST", "GET")
+        _allow_methods(call, "POST", "GET")
         body = _ttl_body(call.body)
         return Grant(body.ttl_ms, body.lease)
-    _only(call, "GET", "POST", "DELETE")
+    _allow_methods(call, "GET", "POST", "DELETE")
     if call.method == "GET":
         return LeaseInfo(lease)
     return KeepAlive(lease) if call.method == "POST" else Revoke(lease)
@@ -236,9 +240,9 @@ def _on_leases(call: Call, lease: str) -> Command:
 
 def _on_sessions(call: Call, session: str) -> Command:
     if not session:
-        _only(call, "POST")
+        _allow_methods(call, "POST")
         return OpenSession(_ttl_body(call.body).ttl_ms)
-    _only(call, "POST", "DELETE")
+    _allow_methods(call, "POST", "DELETE")
     if call.headers.get("client") != session:
         raise Refusal(
             400, f"this request needs the headers Client: {session} and Seq, the request's sequence number"
@@ -247,10 +251,10 @@ def _on_sessions(call: Call, session: str) -> Command:
 
 
 def watch_of(call: Call) -> Watch:
-    """What `GET /v1/watch` asks for."""
-    _knows(call, "key", *_SPAN, "after", "wait_ms", "limit")
-    key = _option(call, "key")
-    start, end = _span(call)
+    """Translate the query of `GET /v1/watch` into a command."""
+    _allow_parameters(call, "key", *_RANGE_PARAMETERS, "after", "wait_ms", "limit")
+    key = _parameter(call, "key")
+    start, end = _key_range(call)
     after = number(call, "after", -1)
     return Watch(
         start if key is None else key,
@@ -261,7 +265,7 @@ def watch_of(call: Call) -> Watch:
     )
 
 
-_KINDS: dict[str, Callable[[Call, str], Command]] = {
+_TRANSLATORS: dict[str, Callable[[Call, str], Command]] = {
     "keys": _on_keys,
     "txn": _on_txn,
     "leases": _on_leases,
@@ -269,36 +273,36 @@ _KINDS: dict[str, Callable[[Call, str], Command]] = {
 }
 
 
-def _only(call: Call, *methods: str) -> None:
+def _allow_methods(call: Call, *methods: str) -> None:
     if call.method not in methods:
         raise Refusal(405, f"there is no {call.method} {call.path}; there is {', '.join(methods)}")
 
 
-def _span(call: Call) -> tuple[str, str | None]:
-    prefix = _option(call, "prefix")
+def _key_range(call: Call) -> tuple[str, str | None]:
+    prefix = _parameter(call, "prefix")
     if prefix is not None:
         return prefix, prefix_end(prefix)
-    return _option(call, "start") or "", _option(call, "end")
+    return _parameter(call, "start") or "", _parameter(call, "end")
 
 
-def _knows(call: Call, *names: str) -> None:
-    """Refuses what nobody looks at: a misspelt prefix would stand for all keys."""
-    for name in _options(call):
+def _allow_parameters(call: Call, *names: str) -> None:
+    """Reject unknown query parameters: a misspelt `prefix` would select all keys."""
+    for name in _parameters(call):
         if name not in names:
             raise Refusal(400, f"the query has {name[:30]!r}; there is {', '.join(names)}")
 
 
-def _options(call: Call) -> dict[str, str]:
+def _parameters(call: Call) -> dict[str, str]:
     return dict(parse_qsl(_utf8(call.query), keep_blank_values=True, errors="strict")) if call.query else {}
 
 
-def _option(call: Call, name: str) -> str | None:
-    return _options(call).get(name)
+def _parameter(call: Call, name: str) -> str | None:
+    return _parameters(call).get(name)
 
 
 def number(call: Call, name: str, default: int) -> int:
-    """A whole number of the query."""
-    text = _option(call, name)
+    """Return a query parameter as a non-negative integer."""
+    text = _parameter(call, name)
     if text is None:
         return default
     if not (text.isascii() and text.isdigit()) or len(text) > 18:
@@ -306,7 +310,7 @@ def number(call: Call, name: str, default: int) -> int:
     return int(text)
 
 
-# -- from answers to JSON ------------------------------------------------------------------------------------
+# -- from responses to JSON ----------------------------------------------------------------------------------
 
 
 def answer_of(kind: type[Command], key: str, response: Response) -> Answer:
@@ -352,10 +356,10 @@ def _done(kind: type[Command], key: str, done: Done) -> Answer:
 
 
 def as_json(status: int, value: Any) -> Answer:
-    """An answer with a JSON body."""
+    """Build a response with a JSON body."""
     return Answer(status, encode(value))
 
 
 def error(status: int, why: str) -> Answer:
-    """An answer that says in a sentence what is wrong."""
+    """Build a response with an error message."""
     return as_json(status, {"error": why})

@@ -24,9 +24,9 @@ from splitbrain.raft.limits import name_bytes
 _encode_sorted = msgspec.json.Encoder(order="deterministic").encode
 parse = msgspec.json.Decoder().decode
 NULL = b"null"
-PAGE_BYTES_MAX = 2 << 20
+PAGE_BYTES_MAX = 2 << 20  # of the records or events in one response
 EVENT_NAMES_BYTES_MAX = 16 << 20
-MANY = 100
+_BULK_DELETIONS = 100  # see `Keys.expect`
 _LARGE_BYTES = 64 << 10
 
 Load = Callable[[bytes], Json]  # turns a stored value into part of a reply
@@ -38,7 +38,7 @@ def canonical(value: Any) -> bytes:
 
 
 def exact(encoded: bytes) -> bytes:
-    """Copy large output of msgspec that is to be kept: it holds on to half as much address space again."""
+    """Copy large output of msgspec into a buffer of its exact size, because msgspec over-allocates by half."""
     return encoded if len(encoded) < _LARGE_BYTES else bytes(memoryview(encoded))
 
 
@@ -98,9 +98,8 @@ class Keys:
         self.revision = 0
         self.compacted = 0
         self.size_bytes = 0  # of all keys, their values and the names of their leases
-        self._before: dict[
-            str, Record | None
-        ] = {}  # the keys changed since `commit`, with their records before
+        # The keys changed since `commit`, with their previous records.
+        self._before: dict[str, Record | None] = {}
         self._events: deque[StoredRecord] = deque()  # in snapshot form, which keeps snapshots cheap
         self._events_max = events_max
         self.events_bytes = self._event_names_bytes = 0
@@ -174,7 +173,7 @@ class Keys:
 
     def expect(self, deletions: int) -> None:
         """Prepare for this many deletions. For many, one later sort is cheaper than keeping the keys sorted."""
-        if deletions > MANY:
+        if deletions > _BULK_DELETIONS:
             self._order = None
 
     def commit(self) -> None:
@@ -214,21 +213,22 @@ class Keys:
         return self.records.get(key)
 
     def text(self, key: str) -> bytes:
-        """The value of a key, null where it is absent."""
+        """Return the JSON text of a key's value; null if the key is absent."""
         record = self.records.get(key)
         return NULL if record is None else record.value
 
     def between(self, start: str, end: str | None) -> Iterator[tuple[str, Record]]:
-        """The keys from `start` up to but not including `end`, in order."""
-        order, places = self._span(start, end)
-        for at in places:
-            yield order[at], self.records[order[at]]
+        """Yield the keys from `start` up to but excluding `end`, in order, with their records."""
+        order, positions = self._span(start, end)
+        for position in positions:
+            yield order[position], self.records[order[position]]
 
     def count_between(self, start: str, end: str | None) -> int:
         """Count the keys of a range without visiting them."""
         return len(self._span(start, end)[1])
 
     def _span(self, start: str, end: str | None) -> tuple[list[str], range]:
+        """Return the sorted keys, and the positions of a range among them."""
         if self._order is None:
             self._order = sorted(self.records)
         order = self._order
@@ -245,20 +245,20 @@ class Keys:
 
         All changes of one revision come together, so `limit` and `PAGE_BYTES_MAX` may be exceeded by one entry's.
         """
-        found: list[StoredRecord] = []
+        matching: list[StoredRecord] = []
         for event in reversed(self._events):
             if event.mod_revision <= after:
                 break
             if event.key == key if end is None else key <= event.key and (not end or event.key < end):
-                found.append(event)
-        found.reverse()
-        upto = max(self.revision, after)
-        sizes = itertools.accumulate(len(event.key) + len(event.value) for event in found[:limit])
+                matching.append(event)
+        matching.reverse()
+        complete_to = max(self.revision, after)
+        sizes = itertools.accumulate(len(event.key) + len(event.value) for event in matching[:limit])
         limit = next((count for count, size in enumerate(sizes, 1) if size > PAGE_BYTES_MAX), limit)
-        if len(found) > limit:
-            upto = found[limit - 1].mod_revision
-            found = [event for event in found if event.mod_revision <= upto]
-        return [_as_event(event, load) for event in found], upto
+        if len(matching) > limit:
+            complete_to = matching[limit - 1].mod_revision
+            matching = [event for event in matching if event.mod_revision <= complete_to]
+        return [_as_event(event, load) for event in matching], complete_to
 
     def forget_events(self) -> None:
         """Drop the changes that are kept."""
@@ -276,7 +276,7 @@ class Keys:
         """Replace the state with that of a snapshot."""
         self.revision, self.compacted, self._order = stored.revision, stored.compacted, None
         self.records = {record.key: _restored(record) for record in stored.records}
-        # Copied, for a raw value that was decoded holds on to the whole snapshot.
+        # Copied, because a decoded raw value holds on to the whole snapshot.
         self._events = deque(_copied(event) for event in stored.events)
         self.events_bytes = sum(map(_size, self._events))
         self._event_names_bytes = sum(map(_names_bytes, self._events))
@@ -297,7 +297,7 @@ def page_of(found: Iterable[tuple[str, Record]]) -> list[tuple[str, Record]]:
 
 
 def as_json(key: str, record: Record, load: Load = parse) -> Json:
-    """A record as a client sees it."""
+    """Convert a record to the JSON object that clients receive."""
     return {
         "key": key,
         "value": load(record.value),

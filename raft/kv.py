@@ -1,13 +1,13 @@
 """The replicated state machine: string keys, JSON values, revisions, leases, client sessions (thesis 6.3).
 
 Rules of this module
-    1. `apply` is a function of the state and the bytes of the entry: no clock, no chance, no order of sets,
-       so that every node that applies the same log has the same state, which `digest` tells.
-    2. Time comes with the entries that need it, stamped by their leader (`raft.clock`). What that time ends
-       is ended before the entry itself is looked at.
-    3. Everything is bounded: sessions and leases by refusing more, sessions that nobody opened and events by
-       forgetting the oldest, in the order of the log, and the cost of one entry by `raft.limits`.
-    4. An entry changes the keys as a whole or not at all, and is one revision.
+    1. `apply` depends only on the state and the bytes of the entry, never on a clock, randomness or the order of a
+       set. So all nodes that apply the same log have the same state, and the same `digest`.
+    2. Entries that need the time carry their leader's timestamp (`raft.clock`). Leases and sessions that are due by
+       then expire before the entry's command runs.
+    3. Everything is bounded. Leases and opened sessions are rejected at their limit. Implicit sessions and watch events
+       are evicted, oldest in the log first. `raft.limits` bounds the cost of one entry.
+    4. An entry changes the keys atomically, as one revision.
 """
 
 from __future__ import annotations
@@ -72,16 +72,16 @@ from splitbrain.raft.sessions import Sessions, StoredSessions, is_opened
 
 RANGE_MAX = 10_000  # records of a range, or events of a watch, in one reply
 _US_PER_MS = 1_000
-_STREAMED_BYTES_MIN = 4 << 20  # of a snapshot that is encoded in batches
+_STREAMED_BYTES_MIN = 4 << 20  # from this size on, a snapshot is encoded in batches
 _BATCH_BYTES = 1 << 20
 
 
 class Clock(msgspec.Struct, frozen=True, array_like=True, tag="clock"):
-    """Does nothing but carry the time; leaders write it when something has come to its end."""
+    """A command that only carries the time. The leader proposes it when a lease or session is due to expire."""
 
 
 class _Logged(msgspec.Struct, frozen=True, array_like=True):
-    """A request as it stands in the log. The time is left out where nothing needs it."""
+    """A request in the log. `clock_us` is 0 unless the request needs the time."""
 
     client: str
     seq: int
@@ -90,12 +90,14 @@ class _Logged(msgspec.Struct, frozen=True, array_like=True):
 
 
 class _Limited(_Logged, frozen=True, array_like=True):
-    """An entry as it is read. With a quota it is rejected at a limit: see `raft.limits`."""
+    """A logged request with a quota, as which all entries are decoded. Limits reject it only if the quota is set."""
 
     quota_bytes: int = 0
 
 
 class _State(msgspec.Struct):
+    """The contents of a snapshot. `named` is the counter for generated names."""
+
     keys: StoredKeys
     sessions: StoredSessions
     leases: list[StoredLease]
@@ -109,7 +111,7 @@ _decode_state = msgspec.json.Decoder(_State).decode
 
 
 def encode_command(request: Request, clock_us: int = 0, quota_bytes: int = 0) -> bytes:
-    """The bytes of an entry that carries `request`, with the cluster's time and the quota if these are given.
+    """Encode a request as the data of a log entry, with the cluster's time and the quota if these are given.
 
     >>> encode_command(Request("c1", 7, Cas("x", 1, 2)))
     b'["c1",7,["cas","x",1,2]]'
@@ -122,7 +124,7 @@ def encode_command(request: Request, clock_us: int = 0, quota_bytes: int = 0) ->
 
 
 def request_of(data: bytes) -> tuple[str, int]:
-    """Who sent the request that an entry carries, and its number; an entry that only carries the time is nobody's.
+    """Return the client and sequence number of an entry's request; ("", 0) for an entry that only carries the time.
 
     >>> request_of(encode_command(Request("c1", 7, Cas("x", 1, 2))))
     ('c1', 7)
@@ -132,7 +134,7 @@ def request_of(data: bytes) -> tuple[str, int]:
 
 
 def encode_clock(clock_us: int) -> bytes:
-    """The bytes of an entry that only carries the time.
+    """Encode an entry that only carries the time.
 
     >>> encode_clock(9)
     b'["",0,["clock"],9]'
@@ -141,7 +143,7 @@ def encode_clock(clock_us: int) -> bytes:
 
 
 def needs_clock(request: Request) -> bool:
-    """Whether the entry of a request must be stamped."""
+    """Whether the entry of a request needs a timestamp."""
     return isinstance(request.command, (Grant, KeepAlive, OpenSession)) or is_opened(request.client)
 
 
@@ -174,14 +176,14 @@ class KeyValue:
         self.sessions = Sessions(sessions_max)
         self.leases = LeaseTable()
         self.clock_us = 0
-        self._named = 0  # how many names of leases and sessions were made up
+        self._named = 0  # counter for generated names of leases and sessions
         self.raw_replies = False
         self._cost = Cost()  # of the current request
 
     # -- the log -----------------------------------------------------------------------------------
 
     def apply(self, data: bytes) -> Response:
-        """Applies one entry, or finds that it was applied before; returns what its client is answered."""
+        """Apply one entry and return the client's response. A duplicate request gets the cached response instead."""
         logged: Any = _decode_logged(data)
         if logged.clock_us:
             self.advance(logged.clock_us)
@@ -235,7 +237,7 @@ class KeyValue:
         return self.keys.size_bytes + limits.KEY_OVERHEAD_BYTES * len(self.keys.records)
 
     def advance(self, clock_us: int) -> None:
-        """Takes the time of an entry, and ends what ends by then."""
+        """Advance the clock to an entry's timestamp, and expire the sessions and leases that are due."""
         self.clock_us = max(self.clock_us, clock_us)
         self._expire_sessions(self.clock_us)
         self._expire_leases(self.clock_us)
@@ -251,7 +253,7 @@ class KeyValue:
 
     @property
     def next_end_us(self) -> int | None:
-        """When, by the cluster's clock, the next lease or session ends if nothing is done for it."""
+        """The cluster's time at which the next lease or session expires, unless it is renewed."""
         if not self.leases.leases and not self.sessions.opened:
             return None
         lease_us, session_us = self.leases.deadlines.next_us, self.sessions.deadlines.next_us
@@ -260,7 +262,7 @@ class KeyValue:
         return min(lease_us, session_us)
 
     def _answered(self, request: Request) -> Response | None:
-        """The answer a request was given before, or None if it is new (thesis 6.3)."""
+        """Return the cached response to a request, or None if the request is new (thesis 6.3)."""
         return self.sessions.answered(request, raw=self.raw_replies)
 
     def _execute(self, request: Request) -> Response:
@@ -306,7 +308,7 @@ class KeyValue:
         return self.keys.put(key, value, lease)
 
     def _delete(self, key: str, end: str | None = None) -> int:
-        """Removes keys; returns how many there were."""
+        """Delete a key, or the range up to `end`, and return the number of keys deleted."""
         if end is None:
             old = self.keys.delete(key)
             removed = [] if old is None else [(key, old)]
@@ -329,12 +331,12 @@ class KeyValue:
             if self.keys.text(key) != canonical(expected):
                 return self._mismatch(key)
         cost = self._cost
-        done: list[list[Json]] = []
+        results: list[list[Json]] = []
         # Appends after a key's first wait here until it is read, so that a long list is not copied for each of them.
         deferred: dict[str, list[bytes]] = {}
         for kind, key, value in txn.ops:
             if kind == "r":
-                done.append([kind, key, None if cost.exceeded else self._read_appended(key, deferred)])
+                results.append([kind, key, None if cost.exceeded else self._read_appended(key, deferred)])
                 continue
             text = canonical(value)
             if kind == "w":
@@ -348,10 +350,10 @@ class KeyValue:
                 else:
                     self._append(key, [text])
                     deferred[key] = []
-            done.append([kind, key, value])
+            results.append([kind, key, value])
         for key, values in deferred.items():
             self._append(key, values)
-        return Done(done, revision=self.keys.revision + any(kind != "r" for kind, _, _ in txn.ops))
+        return Done(results, revision=self.keys.revision + any(kind != "r" for kind, _, _ in txn.ops))
 
     def _read_appended(self, key: str, deferred: dict[str, list[bytes]]) -> Json:
         if deferred.get(key):
@@ -364,10 +366,10 @@ class KeyValue:
             record = self.keys.get(key)
             self._put(key, _appended(self.keys.text(key), values), record.lease if record else "")
 
-    # -- transactions of etcd's shape --------------------------------------------------------------
+    # -- etcd-style transactions -------------------------------------------------------------------
 
     def _on_if(self, command: If, _client: str) -> Response:
-        """Decides every condition by the state as it was before, then does what follows."""
+        """Evaluate all conditions, nested ones too, against the initial state; then run the chosen branches."""
         decided = self._decide(command)
         missing = next((lease for lease in _leases_of(decided) if lease not in self.leases.leases), None)
         if missing is not None:
@@ -379,9 +381,10 @@ class KeyValue:
     def _decide(self, command: If) -> _Decided:
         succeeded = all(self._holds(compare) for compare in command.compare)
         commands = command.then if succeeded else command.otherwise
-        return succeeded, [self._decide(one) if isinstance(one, If) else one for one in commands]
+        return succeeded, [self._decide(step) if isinstance(step, If) else step for step in commands]
 
     def _run(self, decided: _Decided) -> tuple[Json, bool]:
+        """Run the commands of a chosen branch; return the result, and whether any key changed."""
         succeeded, commands = decided
         results: list[Json] = []
         changed = False
@@ -403,19 +406,19 @@ class KeyValue:
 
     def _holds(self, compare: Compare) -> bool:
         record = self.keys.get(compare.key)
-        held: Any
+        actual: Any
         match compare.target:
             case "value":
-                held, operand = self.keys.text(compare.key), canonical(compare.operand)
+                actual, operand = self.keys.text(compare.key), canonical(compare.operand)
             case "lease":
-                held, operand = record.lease if record else "", compare.operand
+                actual, operand = record.lease if record else "", compare.operand
             case "version":
-                held, operand = record.version if record else 0, compare.operand
+                actual, operand = record.version if record else 0, compare.operand
             case "create":
-                held, operand = record.create_revision if record else 0, compare.operand
+                actual, operand = record.create_revision if record else 0, compare.operand
             case _:
-                held, operand = record.mod_revision if record else 0, compare.operand
-        return _related(held, compare.relation, operand)
+                actual, operand = record.mod_revision if record else 0, compare.operand
+        return _related(actual, compare.relation, operand)
 
     # -- leases ------------------------------------------------------------------------------------
 
@@ -457,7 +460,7 @@ class KeyValue:
         return Done(revision=self.keys.revision)
 
     def _end_lease(self, lease: str) -> int:
-        """Ends a lease and its keys, as one revision; returns how many keys there were."""
+        """Remove a lease and its keys as one revision, and return the number of keys."""
         keys = self.leases.end(lease)
         self.keys.expect(len(keys))
         for key in keys:
@@ -466,28 +469,29 @@ class KeyValue:
         return len(keys)
 
     def _name(self, prefix: str) -> str:
+        """Generate a name for a lease or session."""
         while True:
             self._named += 1
             name = f"{prefix}{self._named}"
-            if name not in self.leases.leases:  # which a client may have named so
+            if name not in self.leases.leases:  # a client may have chosen this name
                 return name
 
     def _lease_as_json(self, lease: str, clock_us: int) -> Json:
-        held = self.leases.leases[lease]
-        if not self._cost.charge(sum(map(len, held.keys)), len(held.keys)):
+        state = self.leases.leases[lease]
+        if not self._cost.charge(sum(map(len, state.keys)), len(state.keys)):
             return None
         left_us = max(0, self.leases.deadlines.at_us(lease) - clock_us)
         return {
             "lease": lease,
-            "ttl_ms": held.ttl_us // _US_PER_MS,
+            "ttl_ms": state.ttl_us // _US_PER_MS,
             "left_ms": left_us // _US_PER_MS,
-            "keys": sorted(held.keys),
+            "keys": sorted(state.keys),
         }
 
     # -- reads -------------------------------------------------------------------------------------
 
     def query(self, command: Query, clock_us: int = 0) -> Response:
-        """Reads the state as it is now; that this is recent enough is the caller's business."""
+        """Read the current state. The caller must ensure that this state is recent enough."""
         cost = self._cost = Cost(raw=self.raw_replies)
         answer = self._query(command, clock_us)
         return OverLimit(cost.exceeded) if cost.exceeded else answer
@@ -518,8 +522,10 @@ class KeyValue:
                 return None, 0
             value = as_json(command.key, record, cost.load) if command.detail else cost.load(record.value)
             return value, record.mod_revision
-        found = islice(self.keys.between(command.start, command.end), max(0, min(command.limit, RANGE_MAX)))
-        page = page_of(found) if command.detail else list(found)
+        in_range = islice(
+            self.keys.between(command.start, command.end), max(0, min(command.limit, RANGE_MAX))
+        )
+        page = page_of(in_range) if command.detail else list(in_range)
         if charged and not all(cost.charge(_read_bytes(key, record)) for key, record in page):
             return None, 0
         if not command.detail:
@@ -531,21 +537,23 @@ class KeyValue:
         }, 0
 
     def events(self, watch: Watch, after: int) -> Done | Compacted:
-        """The changes that a watch asks for which are there, with the revision that it has seen all of."""
+        """Return a watch's events after a revision, and the revision up to which they are complete."""
         if after < self.keys.compacted:
             return Compacted(self.keys.compacted)
         load = Cost(raw=self.raw_replies).load
-        found, upto = self.keys.events(watch.key, watch.end, after, max(1, min(watch.limit, RANGE_MAX)), load)
-        return Done({"revision": upto, "events": found}, revision=self.keys.revision)
+        events, complete_to = self.keys.events(
+            watch.key, watch.end, after, max(1, min(watch.limit, RANGE_MAX)), load
+        )
+        return Done({"revision": complete_to, "events": events}, revision=self.keys.revision)
 
     def value_of(self, key: str) -> Json:
-        """The value of a key, None where it is absent; for tests and inspection."""
+        """Return the value of a key, or None if it is absent; for tests and inspection."""
         return parse(self.keys.text(key))
 
-    # -- the whole ---------------------------------------------------------------------------------
+    # -- snapshots and digests ---------------------------------------------------------------------
 
     def snapshot(self) -> bytes:
-        """The whole state, sessions included: without them a retry after a restore would be applied again."""
+        """Encode the whole state. Without the sessions, a retry after a restore would be applied twice."""
         state = self._stored()
         if self.keys.size_bytes + self.keys.events_bytes < _STREAMED_BYTES_MIN:
             return _encode(state)
@@ -570,10 +578,10 @@ class KeyValue:
         )
 
     def restore(self, data: bytes) -> None:
-        """Replaces the state by one that `snapshot` gave.
+        """Replace the state with the result of an earlier `snapshot`.
 
         Raises:
-            BadSnapshot: the data are something else.
+            BadSnapshot: the data cannot be decoded.
         """
         try:
             state = _decode_state(data)
@@ -587,7 +595,7 @@ class KeyValue:
             self.leases.move(key, "", record.lease)
 
     def parts(self) -> dict[str, Any]:
-        """The whole state by its parts, sessions included: equal where the same log was applied."""
+        """Return the whole state as named parts, which are equal on nodes that have applied the same log."""
         keys = self.keys.stored()
         return {
             "keys": sorted(keys.records, key=lambda record: record.key),
@@ -599,7 +607,7 @@ class KeyValue:
         }
 
     def digest(self) -> str:
-        """A fingerprint of the whole state."""
+        """Return a hash of the whole state."""
         return hashlib.blake2b(canonical(self.parts()), digest_size=16).hexdigest()
 
 
@@ -614,7 +622,8 @@ _HANDLERS: Mapping[type, str] = {
     CloseSession: "_on_close_session",
 }
 
-_Decided = tuple[bool, list[Any]]  # which branch, and what is in it, with conditions decided in the same way
+#: Whether the conditions of an `If` held, and the commands of the chosen branch. A nested `If` is a `_Decided` too.
+_Decided = tuple[bool, list[Any]]
 
 
 def _encoded_in_batches(records: list[StoredRecord]) -> Iterator[bytes | memoryview]:
@@ -632,14 +641,14 @@ def _read_bytes(key: str, record: Record) -> int:
     return limits.name_bytes(key) + record_bytes(record)
 
 
-def _appended(held: bytes, values: list[bytes]) -> bytes:
+def _appended(current: bytes, values: list[bytes]) -> bytes:
     """Append to a JSON list without parsing it; any other value counts as an empty list.
 
     >>> _appended(b"[1]", [b"2", b"3"]), _appended(b"[]", [b"2"]), _appended(b"7", [b"2"])
     (b'[1,2,3]', b'[2]', b'[2]')
     """
-    if held.startswith(b"[") and held != b"[]":
-        return b"".join((memoryview(held)[:-1], b",", b",".join(values), b"]"))
+    if current.startswith(b"[") and current != b"[]":
+        return b"".join((memoryview(current)[:-1], b",", b",".join(values), b"]"))
     return b"[%b]" % b",".join(values)
 
 
@@ -651,8 +660,8 @@ def _leases_of(decided: _Decided) -> Iterable[str]:
             yield command.lease
 
 
-def _related(held: Any, relation: str, operand: Any) -> bool:
-    return bool(_RELATIONS[relation](held, operand))
+def _related(actual: Any, relation: str, operand: Any) -> bool:
+    return bool(_RELATIONS[relation](actual, operand))
 
 
 _RELATIONS: Mapping[str, Any] = {

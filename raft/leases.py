@@ -1,8 +1,8 @@
-"""Leases, and what else ends by the cluster's clock.
+"""The table of leases, and the queue of deadlines that leases and sessions use.
 
 Rules of this module
-    1. Nothing ends by itself: `Deadlines.due` is asked when the clock of the log has moved, and only then.
-    2. What is due at the same time ends in the order of the deadlines, and then of the names.
+    1. Nothing expires by itself: the state machine calls `Deadlines.due` when the log's clock advances, and only then.
+    2. Names that are due together expire in the order of their deadlines, and then of the names.
 """
 
 from __future__ import annotations
@@ -22,45 +22,45 @@ class Deadlines:
     (5, ['b'], 20)
     """
 
-    __slots__ = ("_heap", "_of")
+    __slots__ = ("_by_name", "_heap")
 
     def __init__(self) -> None:
-        self._of: dict[str, int] = {}
-        self._heap: list[tuple[int, str]] = []  # with what was overtaken by a later `set` in it
+        self._by_name: dict[str, int] = {}
+        self._heap: list[tuple[int, str]] = []  # may hold stale deadlines, which are skipped lazily
 
     def set(self, name: str, at_us: int) -> None:
-        """Gives a name a new deadline."""
-        self._of[name] = at_us
+        """Set or replace the deadline of a name."""
+        self._by_name[name] = at_us
         heapq.heappush(self._heap, (at_us, name))
-        if len(self._heap) > 2 * len(self._of) + 64:
-            self._heap = sorted((due_us, key) for key, due_us in self._of.items())
+        if len(self._heap) > 2 * len(self._by_name) + 64:
+            self._heap = sorted((due_us, key) for key, due_us in self._by_name.items())
 
     def drop(self, name: str) -> None:
-        """Forgets a name."""
-        self._of.pop(name, None)
+        """Remove a name, if present."""
+        self._by_name.pop(name, None)
 
     def at_us(self, name: str) -> int:
-        """The deadline of a name."""
-        return self._of[name]
+        """Return the deadline of a name."""
+        return self._by_name[name]
 
     @property
     def next_us(self) -> int | None:
         """The earliest deadline."""
         heap = self._heap
-        while heap and self._of.get(heap[0][1]) != heap[0][0]:
+        while heap and self._by_name.get(heap[0][1]) != heap[0][0]:
             heapq.heappop(heap)
         return heap[0][0] if heap else None
 
     def due(self, clock_us: int) -> Iterator[str]:
-        """Takes what ends at or before a time."""
+        """Remove and yield the names whose deadline is at or before `clock_us`."""
         while (next_us := self.next_us) is not None and next_us <= clock_us:
             name = heapq.heappop(self._heap)[1]
-            del self._of[name]
+            del self._by_name[name]
             yield name
 
 
 class StoredLease(msgspec.Struct, frozen=True, array_like=True):
-    """A lease in a snapshot; which keys it has, the keys say."""
+    """A lease in a snapshot. Its keys are recovered from their records, which name the lease."""
 
     name: str
     ttl_us: int
@@ -68,7 +68,7 @@ class StoredLease(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Lease:
-    """One lease."""
+    """The time to live of a lease, and the keys attached to it."""
 
     __slots__ = ("keys", "ttl_us")
 
@@ -78,7 +78,7 @@ class Lease:
 
 
 class LeaseTable:
-    """All leases, and the keys that go with each."""
+    """All leases by name, with their deadlines."""
 
     __slots__ = ("deadlines", "key_count", "leases")
 
@@ -88,25 +88,24 @@ class LeaseTable:
         self.deadlines = Deadlines()
 
     def grant(self, name: str, ttl_us: int, clock_us: int) -> None:
-        """Makes a lease."""
         self.leases[name] = Lease(ttl_us)
         self.deadlines.set(name, clock_us + ttl_us)
 
     def keep_alive(self, name: str, clock_us: int) -> int:
-        """Lets a lease live for its time to live from now, which is returned."""
+        """Renew a lease from `clock_us`, and return its time to live."""
         ttl_us = self.leases[name].ttl_us
         self.deadlines.set(name, clock_us + ttl_us)
         return ttl_us
 
     def end(self, name: str) -> list[str]:
-        """Ends a lease; returns the keys that go with it, in order."""
+        """Remove a lease, and return its keys in sorted order."""
         self.deadlines.drop(name)
         keys = sorted(self.leases.pop(name).keys)
         self.key_count -= len(keys)
         return keys
 
     def move(self, key: str, old: str, new: str) -> None:
-        """A key goes from one lease to another; "" is none."""
+        """Move a key from one lease to another; "" means no lease."""
         if old != new:
             if old in self.leases and key in self.leases[old].keys:
                 del self.leases[old].keys[key]
@@ -116,15 +115,15 @@ class LeaseTable:
                 self.key_count += 1
 
     def stored(self) -> list[StoredLease]:
-        """All leases, for a snapshot."""
+        """Return all leases for a snapshot."""
         return [
             StoredLease(name, lease.ttl_us, self.deadlines.at_us(name)) for name, lease in self.leases.items()
         ]
 
     def restore(self, stored: list[StoredLease]) -> None:
-        """Takes over what `stored` gave; the keys are to be moved in afterwards."""
-        self.leases = {one.name: Lease(one.ttl_us) for one in stored}
+        """Replace the leases with those of a snapshot. The caller then attaches the keys with `move`."""
+        self.leases = {lease.name: Lease(lease.ttl_us) for lease in stored}
         self.key_count = 0
         self.deadlines = Deadlines()
-        for one in stored:
-            self.deadlines.set(one.name, one.ends_us)
+        for lease in stored:
+            self.deadlines.set(lease.name, lease.ends_us)

@@ -24,9 +24,8 @@ KEY_BYTES_MAX = 16 << 10  # of a key that is written
 NAME_BYTES_MAX = 1 << 10  # of a client or a new lease
 SEQ_MAX = 2**64 - 1
 READ_BYTES_MAX = 16 << 20  # keys and values that one request reads or appends to
-KEYS_MAX = (
-    250_000  # keys that one request reads or deletes; also all keys with leases, which may expire together
-)
+# Keys that one request reads or deletes. It also bounds all keys with leases, which may expire together.
+KEYS_MAX = 250_000
 KEY_OVERHEAD_BYTES = 256  # counted against the quota for each key, beside its name and value
 PARSED_BYTES_MAX = 1 << 20  # of one reply: parsed JSON takes up to 45 times the memory of its text
 _ENTRY_BYTES_PER_KEY_MIN = 10  # no command that creates a key is shorter
@@ -69,9 +68,9 @@ def oversized(request: Request) -> str | None:
     if isinstance(command, Grant):
         names.append(("lease name", command.lease, NAME_BYTES_MAX))
     names += [("key", key, KEY_BYTES_MAX) for key in _written_keys(command)]
-    for what, name, limit in names:
+    for label, name, limit in names:
         if (size := name_bytes(name)) > limit:
-            return f"the {what} {name[:20]!r}... has {size} bytes; use one of at most {limit}"
+            return f"the {label} {name[:20]!r}... has {size} bytes; use one of at most {limit}"
     return None
 
 

@@ -14,7 +14,7 @@ from splitbrain.raft import logs
 from splitbrain.raft.node import DEFAULTS
 from splitbrain.raft.settings import Settings
 
-if sys.platform != "win32":  # there, the server only says that it cannot run
+if sys.platform != "win32":  # there, the server only reports that it cannot run
     import resource
 
 # Beside the state, a server holds two snapshots, a log of the same size, the events for watches, and buffers.
@@ -53,8 +53,8 @@ def _memory_limits_bytes() -> Iterator[int]:
             yield soft
     files = [_CGROUPS / "memory.max", _CGROUPS / "memory" / "memory.limit_in_bytes"]
     with contextlib.suppress(OSError):
-        own = Path("/proc/self/cgroup").read_text().rpartition("0::/")[2].strip()
-        files.append(_CGROUPS / own / "memory.max")
+        cgroup = Path("/proc/self/cgroup").read_text().rpartition("0::/")[2].strip()
+        files.append(_CGROUPS / cgroup / "memory.max")
     for file in files:
         with contextlib.suppress(OSError, ValueError):  # absent, or "max"
             yield int(file.read_text())

@@ -1,4 +1,4 @@
-"""Everything countable of a server, in Prometheus' text format."""
+"""A server's metrics in the Prometheus text format."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ LATENCY_BOUNDS_S = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 
 
 
 class Traffic:
-    """What clients were answered.
+    """Counts and latencies of the responses to clients.
 
     Attributes:
-        answered: how many answers there were of each kind.
-        latencies: how many requests took up to each of `LATENCY_BOUNDS_S`, and how many longer.
-        sum_s: how long all took together.
+        answered: the number of responses of each kind.
+        latencies: a histogram with one bucket for each of `LATENCY_BOUNDS_S`, and one for slower requests.
+        sum_s: the sum of all latencies.
     """
 
     def __init__(self) -> None:
@@ -33,14 +33,14 @@ class Traffic:
         self.sum_s = 0.0
 
     def add(self, kind: str, seconds: float) -> None:
-        """Counts an answer."""
+        """Record one response."""
         self.answered[kind] = self.answered.get(kind, 0) + 1
         self.latencies[bisect_left(LATENCY_BOUNDS_S, seconds)] += 1
         self.sum_s += seconds
 
 
 def text(server: Server, traffic: Traffic, connections: int) -> str:
-    """All metrics, where that many clients are connected."""
+    """Format all metrics. `connections` is the number of connected clients."""
     lines = [*_gauges(server, connections), *_counters(server), *_answers(traffic), *_per_peer(server)]
     return "".join(f"{line}\n" for line in [*lines, *_latencies(traffic)])
 
@@ -99,10 +99,10 @@ def _answers(traffic: Traffic) -> list[str]:
 def _per_peer(server: Server) -> list[str]:
     core = server.node.core
     lines = []
-    for what, text in (("sent", "Messages sent."), ("dropped", "Messages dropped unsent.")):
-        lines += _head(f"raft_messages_{what}_total", "counter", text)
+    for counter, text in (("sent", "Messages sent."), ("dropped", "Messages dropped unsent.")):
+        lines += _head(f"raft_messages_{counter}_total", "counter", text)
         for name, peer in server.peers.items():
-            lines.append(f'raft_messages_{what}_total{{peer="{_label(name)}"}} {getattr(peer, what)}')
+            lines.append(f'raft_messages_{counter}_total{{peer="{_label(name)}"}} {getattr(peer, counter)}')
     if isinstance(core.role, Leader):
         lines += _head("raft_peer_match_index", "gauge", "Last entry known to be on the peer's disk.")
         for name in core.peers:
@@ -121,7 +121,7 @@ def _latencies(traffic: Traffic) -> list[str]:
 
 
 def _label(text: str) -> str:
-    """A value as it stands between quotes."""
+    """Escape a label's value."""
     return text.replace("\\", "\\\\").replace('"', '\\"')
 
 

@@ -1,24 +1,24 @@
-"""A Raft server: the protocol core, the state machine and the clients, joined on a host.
+"""A Raft node: it connects the protocol core, the state machine and the clients, and runs on a `Host`.
 
 Theory of operation
-    Every event (a message, a request, a timer, a finished sync) ends in `_turn`, which takes the core's
-    `Ready` until there is none and acts on it in the one legal order: send, write, sync, send what was held
-    for the sync, apply, answer. There is one sync under way at a time; what is written meanwhile is covered
-    by the next one, so a slow disk makes larger groups, not longer queues.
+    Every event (a message, a request, a timer, a finished sync) ends in a *turn*. `_turn` takes the core's `Ready`
+    values until none is left, and carries each out in the only safe order: send, write, sync, send the messages held
+    for the sync, apply, reply. One sync is in flight at a time. The next one covers all that was written meanwhile,
+    so a slow disk leads to larger batches rather than longer queues.
 
-    There is one timer. It is armed for the core's deadline and left alone when the deadline moves further
-    away, as it does with every heartbeat a follower gets: when it fires early it is armed again for the rest.
+    The core has one timer. It is armed for the core's deadline, and left alone when the deadline moves later, as it
+    does with every heartbeat that a follower receives. If it fires early, it is armed again for the remaining time.
 
-    A write is answered when an entry is applied at the index it was given: with the machine's answer if the
-    entry is of the term it was proposed in, and otherwise with NotLeader, for then a committed entry has
-    taken its place for ever. A node that stops being the leader answers Unknown to the writes, and NotLeader
-    to the reads, that are still open: its log may yet be committed by another leader, or overwritten.
+    A write gets its response when an entry is applied at its index. If that entry has the term of the proposal, the
+    response is the state machine's. Otherwise it is NotLeader, because a committed entry has replaced the proposal.
+    A deposed leader responds NotLeader to its pending reads, and Unknown to its pending writes, which the next leader
+    may commit or overwrite.
 
-    Leases and sessions end by entries. When the next one is due, the leader proposes an entry that carries the
-    cluster's time, and every node ends it when that entry is applied. Watches are answered by any node.
+    Leases and sessions expire through log entries. When the next one is due, the leader proposes an entry that carries
+    the cluster's time, and every node expires it on applying that entry. Any node serves watches.
 
 Traces
-    `observer(event, **fields)`, if given, is told of:
+    `observer(event, **fields)`, if given, receives these events:
     started(term, last_index), follower(term, leader), candidate(term), leader(term, last_index),
     pre-candidate(term), truncated(index), committed(first, last), snapshot(index), receiving(index, size_bytes),
     restored(index), configured(voters, outgoing, learners), stopped(reason).
@@ -59,7 +59,7 @@ _COMMAND = EntryKind.COMMAND  # a member of an enum is slow to look up
 
 
 class Status(NamedTuple):
-    """A node as it sees itself."""
+    """A node's own view of its state."""
 
     name: str
     role: str
@@ -84,9 +84,9 @@ class _Read(NamedTuple):
 
 
 class Node:
-    """One server. Build it, `start` it, and feed it messages and requests; a crashed node is simply dropped.
+    """One member of a cluster. Call `start`, then pass it messages and requests. A crashed node is simply dropped.
 
-    `core_class`, `machine_class` and `forced_options` are what a seeded bug sets (see `raft.bugs`).
+    Seeded bugs override `core_class`, `machine_class` and `forced_options` (see `raft.bugs`).
     """
 
     core_class: ClassVar[type[Core]] = Core
@@ -117,31 +117,33 @@ class Node:
         self.clock = ClusterClock(host.now_us())
         self.watches = Watches(host, self.machine, options.watches_max)
         self.applied_index = 0
-        self._log_bytes = 0  # of the entries that were applied since the last snapshot
+        self._log_bytes = 0  # size of the entries applied since the last snapshot
         self.stopped = False
         self.core: Core
 
-        self._proposals: dict[int, _Proposal] = {}
-        self._reads: dict[int, _Read] = {}
+        self._proposals: dict[int, _Proposal] = {}  # by log index
+        self._reads: dict[int, _Read] = {}  # by serial number, which is the read's context in the core
         self._read_count = 0
+        # Messages that wait for a sync, each group with the number of batches that must be durable first.
         self._held: deque[tuple[int, Sequence[Message]]] = deque()
-        self._written = 0  # batches given to the storage, and how many of them are durable
-        self._durable = 0
+        self._written = 0  # batches passed to the storage
+        self._durable = 0  # batches that are synced
         self._syncing = False
         self._in_turn = False
         self._timer: Timer | None = None
         self._timer_us = 0
-        self._end_timer: Timer | None = None  # for what ends by the cluster's clock
-        self._end_timer_us = 0
-        self._ends_moved = False  # when the next thing ends, or whose business it is, may have changed
-        self._seen: tuple[str, int, str | None] = ("follower", 0, None)
+        self._expiry_timer: Timer | None = None  # for leases and sessions
+        self._expiry_timer_us = 0  # by the cluster's clock
+        self._expiry_changed = False  # the next expiry, or the node responsible for it, may have changed
+        # The core's state after the previous turn, to detect changes.
+        self._seen: tuple[str, int, str | None] = ("follower", 0, None)  # role, term, leader
         self._seen_role: object = None
         self._seen_config: Config | None = None
 
     # -- events ------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Loads what the disk holds and begins as a follower."""
+        """Load the saved state, and start as a follower."""
         host = self.host
         self.core = self.core_class(
             self.name,
@@ -160,16 +162,16 @@ class Node:
         self._turn()
 
     def stop(self, reason: str = "asked to") -> None:
-        """Ends the node's part: it ignores everything from now on. Nothing is flushed, as in a crash."""
+        """Ignore all further events. As in a crash, nothing is flushed."""
         self.stopped = True
-        for timer in (self._timer, self._end_timer):
+        for timer in (self._timer, self._expiry_timer):
             if timer is not None:
                 timer.cancel()
         if self.observer:
             self.observer("stopped", reason=reason)
 
     def on_message(self, message: Message) -> None:
-        """Takes a message from another node."""
+        """Handle a message from another node."""
         if not self.stopped:
             if type(message) is InstallSnapshot and self.observer:
                 self._trace_chunk(message)
@@ -177,7 +179,7 @@ class Node:
             self._turn()
 
     def on_request(self, request: Request, reply: Reply) -> None:
-        """Takes a client's request; `reply` is called once, now or later, unless the node stops before."""
+        """Handle a client's request. `reply` is called once, now or later, unless the node stops first."""
         if self.stopped:
             return
         if isinstance(request.command, READS):
@@ -190,18 +192,21 @@ class Node:
             reply(NotLeader(self.core.leader))
 
     def transfer(self, target: str | None = None) -> bool:
-        """Hands leadership to a voter, by default one that answers and has the most of the log; False if it cannot."""
+        """Start a leadership transfer, by default to the responsive voter with the longest log; False if impossible."""
         role = self.core.role
         if not isinstance(role, Leader):
             return False
         if target is None:
             others = {name: role.progress[name] for name in self.core.voters if name != self.name}
             since_us = self.host.now_us() - self.options.election_timeout_us_max
-            order = {name: (one.heard_us >= since_us, one.match_index) for name, one in others.items()}
-            target = max(order, key=order.__getitem__, default=self.name)
-        done = self.core.transfer(target, self.host.now_us())
+            rank = {
+                name: (progress.heard_us >= since_us, progress.match_index)
+                for name, progress in others.items()
+            }
+            target = max(rank, key=rank.__getitem__, default=self.name)
+        started = self.core.transfer(target, self.host.now_us())
         self._turn()
-        return done
+        return started
 
     def change_config(
         self,
@@ -209,13 +214,12 @@ class Node:
         learners: Sequence[str] = (),
         addresses: Sequence[tuple[str, str]] = (),
     ) -> int | str:
-        """Begins a change of membership; the index of its first entry, or why not."""
+        """Start a membership change; return the index of its first entry, or an error message."""
         outcome = self.core.change_config(voters, learners, addresses, now_us=self.host.now_us())
         self._turn()
         return outcome
 
     def status(self) -> Status:
-        """The node's view of itself."""
         core = self.core
         return Status(
             self.name,
@@ -248,14 +252,14 @@ class Node:
         if core.is_full:
             reply(Refused("too many writes are waiting"))
             return
-        index = core.propose(self._entry_of(request), self.host.now_us())
+        index = core.propose(self._encode_entry(request), self.host.now_us())
         if index is None:
             reply(Refused("leadership is being handed over"))
             return
         self._proposals[index] = _Proposal(core.term, reply)
         self._turn()
 
-    def _entry_of(self, request: Request) -> bytes:
+    def _encode_entry(self, request: Request) -> bytes:
         """Encode a request, with the quota if it may reach a limit when it is applied."""
         clock_us = self._cluster_us() if needs_clock(request) else 0
         data = encode_command(request, clock_us)
@@ -266,7 +270,7 @@ class Node:
         return data
 
     def _unapplied_bytes(self) -> int:
-        """An upper bound on the bytes of the leader's entries that are not applied yet."""
+        """Return an upper bound on the size of the leader's unapplied entries."""
         core = self.core
         assert isinstance(core.role, Leader)
         # The core counts the uncommitted entries of this term only.
@@ -278,26 +282,26 @@ class Node:
     # -- the turn ----------------------------------------------------------------------------------
 
     def _turn(self) -> None:
-        """Acts on everything the core has produced, until it has nothing more to say."""
+        """Carry out the core's output until it produces no more."""
         if self._in_turn:
-            return  # a sync that finished at once: the turn that started it goes on
+            return  # a sync finished at once, and the turn that started it continues
         self._in_turn = True
         core = self.core
-        has_moved = self._timer is None or self._ends_moved
+        may_have_changed = self._timer is None or self._expiry_changed
         try:
             while True:
                 ready = core.ready()
                 if ready is not None:
-                    self._act(ready)
-                    has_moved = True
+                    self._handle_ready(ready)
+                    may_have_changed = True
                 elif self._durable == self._written or not self._sync():
                     break
         finally:
             self._in_turn = False
-        if has_moved or core.role is not self._seen_role or core.term != self._seen[1]:
+        if may_have_changed or core.role is not self._seen_role or core.term != self._seen[1]:
             self._finish_turn()
 
-    def _act(self, ready: Ready) -> None:
+    def _handle_ready(self, ready: Ready) -> None:
         if ready.messages:
             self._deliver(ready.messages)
         if ready.records:
@@ -312,7 +316,7 @@ class Node:
             self._answer_read(context)
 
     def _finish_turn(self) -> None:
-        """Notes what has become of the node, and when to look again."""
+        """Handle changes of configuration and role, and arm the timers."""
         core = self.core
         if core.config is not self._seen_config:
             self._note_config(core.config)
@@ -320,9 +324,9 @@ class Node:
             self._note_role()
         if self._timer is None or core.deadline_us < self._timer_us:
             self._arm_timer()
-        if self._ends_moved:
-            self._ends_moved = False
-            self._arm_end_timer()
+        if self._expiry_changed:
+            self._expiry_changed = False
+            self._arm_expiry_timer()
 
     def _deliver(self, messages: Sequence[Message]) -> None:
         send, name = self.host.send, self.name
@@ -343,14 +347,14 @@ class Node:
         self._written += 1
 
     def _hold(self, messages: Sequence[Message]) -> None:
-        """Keeps messages until all that was written before them is durable."""
+        """Delay messages until all earlier writes are durable."""
         if self._durable == self._written:
             self._deliver(messages)
         else:
             self._held.append((self._written, messages))
 
     def _sync(self) -> bool:
-        """Starts a sync of what was written; says whether it is finished already and there may be more to do."""
+        """Start a sync unless one is in flight; return whether it finished at once, which may have produced work."""
         if self._syncing:
             return False
         self._syncing = True
@@ -358,7 +362,7 @@ class Node:
         return not self._syncing
 
     def _on_synced(self, written: int) -> None:
-        """All batches up to `written` are durable: what was held for them may go."""
+        """Mark the first `written` batches as durable, and send the messages that were held for them."""
         if self.stopped:
             return
         self._syncing = False
@@ -381,14 +385,14 @@ class Node:
                 proposal.reply(answer)
             else:
                 proposal.reply(NotLeader(self.core.leader))
-        self._applied()
+        self._on_state_changed()
         if self._snapshot_is_due():
             self._log_bytes = 0
             self.core.compact(self.applied_index, self.machine.snapshot())
 
-    def _applied(self) -> None:
-        """What follows from a state that has moved on."""
-        self._ends_moved = True
+    def _on_state_changed(self) -> None:
+        """Update the cluster's clock, the expiry timer and the watches after the state machine has changed."""
+        self._expiry_changed = True
         if self.machine.clock_us:
             self.clock.applied(self.machine.clock_us, self.host.now_us())
         if self.watches:
@@ -402,80 +406,81 @@ class Node:
         return self._log_bytes >= self.options.snapshot_log_bytes and self._log_bytes >= size
 
     def _restore(self, snapshot: Snapshot) -> None:
-        """Takes over a snapshot's state; it is never older than what was applied."""
+        """Load a snapshot into the state machine. The snapshot is never older than the applied state."""
         self.machine.restore(snapshot.data)
         self.applied_index, self._log_bytes = snapshot.index, 0
-        self._applied()
+        self._on_state_changed()
         if self.observer:
             self.observer("restored", index=snapshot.index)
 
     def _answer_read(self, context: int) -> None:
-        """Answers a read; the core hands it out only after the entries it must see."""
+        """Serve a read. The core releases it only after the entries that it must see."""
         read = self._reads.pop(context, None)
         if read is not None:
             clock_us = self.clock.read(self.host.now_us()) if self.machine.clock_us else 0
             read.reply(self.machine.query(read.command, clock_us))
 
-    # -- what ends by time -------------------------------------------------------------------------
+    # -- expiry of leases and sessions -------------------------------------------------------------
 
     def _cluster_us(self) -> int:
-        """The cluster's time, on the leader."""
+        """Return the cluster's time; for the leader only."""
         now_us = self.host.now_us()
         self.clock.lead(self.core.term, self.machine.clock_us, now_us)
         return self.clock.read(now_us)
 
-    def _may_end_things(self) -> bool:
-        """Whether it is this node's business to see what is due."""
+    def _drives_expiry(self) -> bool:
+        """Whether this node is responsible for expiring leases and sessions."""
         return isinstance(self.core.role, Leader)
 
-    def _arm_end_timer(self) -> None:
-        if not self._may_end_things() or (due_us := self.machine.next_end_us) is None:
+    def _arm_expiry_timer(self) -> None:
+        if not self._drives_expiry() or (due_us := self.machine.next_end_us) is None:
             return
-        if self._end_timer is not None:
-            if self._end_timer_us <= due_us:
+        if self._expiry_timer is not None:
+            if self._expiry_timer_us <= due_us:
                 return
-            self._end_timer.cancel()
-        self._end_timer_us = due_us
+            self._expiry_timer.cancel()
+        self._expiry_timer_us = due_us
         delay_us = max(0, due_us - self._cluster_us())
-        self._end_timer = self.host.call_later(delay_us, self._on_end_timer)
+        self._expiry_timer = self.host.call_later(delay_us, self._on_expiry_timer)
 
-    def _on_end_timer(self) -> None:
-        """Something may be due: the timer does not know of what was kept alive in the meantime."""
-        self._end_timer = None
-        self._ends_moved = True
+    def _on_expiry_timer(self) -> None:
+        """Propose an expiry if one is still due: a keep-alive may have moved the deadline since the timer was armed."""
+        self._expiry_timer = None
+        self._expiry_changed = True
         due_us = self.machine.next_end_us
-        if self.stopped or due_us is None or not self._may_end_things():
+        if self.stopped or due_us is None or not self._drives_expiry():
             return
         clock_us = self._cluster_us()
         if clock_us >= due_us:
-            self._end_what_is_due(clock_us)
-            # Long enough for the entry to be applied; if it is not, it is proposed once more.
-            self._end_timer_us = 0
-            self._end_timer = self.host.call_later(self.options.heartbeat_us, self._on_end_timer)
+            self._expire_due(clock_us)
+            # Long enough for the entry to be applied; otherwise it is proposed again.
+            self._expiry_timer_us = 0
+            self._expiry_timer = self.host.call_later(self.options.heartbeat_us, self._on_expiry_timer)
         self._turn()
 
-    def _end_what_is_due(self, clock_us: int) -> None:
+    def _expire_due(self, clock_us: int) -> None:
         if not self.core.is_full:
             self.core.propose(encode_clock(clock_us), self.host.now_us())
 
     # -- role and timer ----------------------------------------------------------------------------
 
     def _note_role(self) -> None:
+        """Handle a change of role, term or leader."""
         core = self.core
-        before, seen = self._seen, (core.role.name, core.term, core.leader)
+        previous, current = self._seen, (core.role.name, core.term, core.leader)
         self._seen_role = core.role
-        self._ends_moved = True
-        if seen == before:
+        self._expiry_changed = True
+        if current == previous:
             return
-        deposed = before[0] == "leader" and before[:2] != seen[:2]
-        self._seen = seen
+        deposed = previous[0] == "leader" and previous[:2] != current[:2]
+        self._seen = current
         if deposed or self._reads:
-            self._give_up_requests()
+            self._fail_pending_requests()
         if self.observer:
             self._trace_role()
 
-    def _give_up_requests(self) -> None:
-        """Answers what was open when leadership ended: see the theory of operation."""
+    def _fail_pending_requests(self) -> None:
+        """Fail all pending requests after a change of leader; the module docstring explains the responses."""
         leader = self.core.leader
         proposals, self._proposals = self._proposals, {}
         reads, self._reads = self._reads, {}
@@ -485,7 +490,7 @@ class Node:
             read.reply(NotLeader(leader))
 
     def _answer_abandoned(self) -> Any:
-        """What a writer is told when its entry is in the log and this node no longer decides about it."""
+        """Return the response to a write whose entry was still uncommitted when this node lost leadership."""
         return Unknown("the leader stepped down before it knew whether the entry is committed")
 
     def _note_config(self, config: Config) -> None:
@@ -496,7 +501,7 @@ class Node:
         self._seen_config = config
 
     def _trace_chunk(self, chunk: InstallSnapshot) -> None:
-        """Tells of the first part of a snapshot that is news."""
+        """Report the first chunk of a snapshot that is ahead of the commit index."""
         assert self.observer is not None
         if chunk.offset == 0 and chunk.index > self.core.commit_index:
             self.observer("receiving", index=chunk.index, size_bytes=chunk.size)
@@ -526,7 +531,7 @@ class Node:
         self._turn()
 
     def _expire_reads(self, now_us: int) -> None:
-        """Gives up on reads that a follower has asked its leader about, and got no answer."""
+        """Reject follower reads that the leader has not confirmed in time."""
         limit_us = now_us - self.options.election_timeout_us_max
         late = [number for number, read in self._reads.items() if read.asked_us < limit_us]
         for number in late:

@@ -1,4 +1,4 @@
-"""How many files a server may have open, and so how many clients it may take: the log must always find room for one."""
+"""The limit on open files, which bounds client connections so that the log can always open a file."""
 
 from __future__ import annotations
 
@@ -8,19 +8,19 @@ import sys
 if sys.platform != "win32":  # there, only the simulator imports this module
     import resource
 
-#: For the log, for peers, for calls that are passed on, and for connections that are only taken to be refused.
+#: Descriptors for the log, peers, forwarded requests, and connections that are accepted only to be rejected.
 RESERVED = 512
 
 
 def for_connections(wanted: int) -> int:
-    """Lets this process open as many files as that takes, where it may; returns how many connections it can take."""
+    """Raise the limit on open files for `wanted` connections, as far as allowed; return how many connections fit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    enough = wanted + RESERVED
-    goal = enough if hard == resource.RLIM_INFINITY else min(enough, hard)
+    needed = wanted + RESERVED
+    goal = needed if hard == resource.RLIM_INFINITY else min(needed, hard)
     if soft != resource.RLIM_INFINITY and soft < goal:
-        with contextlib.suppress(OSError, ValueError):  # some systems have a lower limit than they say
+        with contextlib.suppress(OSError, ValueError):  # some systems have a lower limit than they report
             resource.setrlimit(resource.RLIMIT_NOFILE, (goal, hard))
             soft = goal
-    if soft == resource.RLIM_INFINITY or soft >= enough:
+    if soft == resource.RLIM_INFINITY or soft >= needed:
         return wanted
     return max(soft - RESERVED, soft // 2)

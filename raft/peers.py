@@ -37,14 +37,14 @@ from splitbrain.raft.settings import Address
 _FRAME_BYTES_MAX = 64 << 20
 _HELLO_BYTES_MAX = 64 << 10
 _UNFINISHED_BYTES_MAX = 128 << 20  # of the frames that all peers are still sending
-_FRAME_BYTES_USUAL_MAX = 8 << 20  # more than that to send becomes several frames
+_FRAME_BYTES_USUAL_MAX = 8 << 20  # a larger batch of messages is split into several frames
 _QUEUE_MESSAGES_MAX = 4_096  # also the limit of one frame
-_DIAL_AGAIN_S_MIN = 0.02
-_DIAL_AGAIN_S_MAX = 1.0
-_WELCOME_S_MIN = 0.1  # a connection that closes sooner counts as rejected
+_REDIAL_S_MIN = 0.02
+_REDIAL_S_MAX = 1.0
+_ACCEPTED_S_MIN = 0.1  # a connection that closes sooner counts as rejected
 _DIAL_S_MAX = 2.0
 _GUESTS_MAX = 64
-_UNACKNOWLEDGED_MS_MAX = 2_000
+_UNACKNOWLEDGED_MS_MAX = 2_000  # TCP_USER_TIMEOUT
 _VERSION = 2
 _encode = msgspec.msgpack.Encoder().encode
 _decode = msgspec.msgpack.Decoder(list[Message]).decode
@@ -85,7 +85,7 @@ class Peer(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._paused = False
         self._lost = asyncio.Event()
-        self._seen = asyncio.Event()
+        self._peer_is_up = asyncio.Event()
         self._loop = asyncio.get_running_loop()
         self.task = self._loop.create_task(self._dial(), name=f"to {name}")
 
@@ -96,26 +96,27 @@ class Peer(asyncio.Protocol):
 
     def dial_now(self) -> None:
         """Skip the backoff, because the peer is known to be up."""
-        self._seen.set()
+        self._peer_is_up.set()
 
     def send(self, message: Message) -> None:
-        """Queues a message; it leaves with the next `flush`."""
+        """Queue a message for the next `flush`; drop it if there is no connection or the queue is full."""
         if self._transport is None or len(self._queue) >= _QUEUE_MESSAGES_MAX:
             self.dropped += 1  # it would be stale by the time it could be sent
             return
         self._queue.append(_encode(message))
 
     def flush(self) -> None:
-        """Sends what is queued, in one frame."""
+        """Send the queued messages, normally in one frame."""
         transport, queue = self._transport, self._queue
         if transport is None or self._paused or not queue:
             return
         self.sent += len(queue)
-        transport.write(_frames(queue))
+        transport.write(_pack_frames(queue))
         queue.clear()
 
     async def _dial(self) -> None:
-        wait_s = _DIAL_AGAIN_S_MIN
+        """Keep the connection open: dial, wait for its loss, and redial with jittered exponential backoff."""
+        wait_s = _REDIAL_S_MIN
         while True:
             self._lost.clear()
             try:
@@ -133,14 +134,14 @@ class Peer(asyncio.Protocol):
                     await self._lost.wait()
                 finally:
                     self._close()
-                if self._loop.time() - began_s > _WELCOME_S_MIN:
-                    wait_s, self._last_tls_error = _DIAL_AGAIN_S_MIN, ""
+                if self._loop.time() - began_s > _ACCEPTED_S_MIN:
+                    wait_s, self._last_tls_error = _REDIAL_S_MIN, ""
                     continue
-            self._seen.clear()
+            self._peer_is_up.clear()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(wait_s * (0.5 + random.random() / 2)):
-                    await self._seen.wait()
-            wait_s = min(2 * wait_s, _DIAL_AGAIN_S_MAX)
+                    await self._peer_is_up.wait()
+            wait_s = min(2 * wait_s, _REDIAL_S_MAX)
 
     def _log_tls_error(self, error: Exception) -> None:
         """Log each new TLS error once. Other connection errors are routine."""
@@ -187,19 +188,18 @@ class Peer(asyncio.Protocol):
         self.flush()
 
 
-def _frames(messages: list[bytes]) -> bytes:
+def _pack_frames(messages: list[bytes]) -> bytes:
     """Pack encoded messages into a few frames, each of which holds a list."""
     if sum(map(len, messages)) <= _FRAME_BYTES_USUAL_MAX:
-        return frame(
-            b"".join((b"\xdd", len(messages).to_bytes(4), *messages))
-        )  # the head of a list in msgpack
+        # 0xdd and a count start a list in msgpack.
+        return frame(b"".join((b"\xdd", len(messages).to_bytes(4), *messages)))
     half = len(messages) // 2
     if not half:
         return frame(b"\xdd\0\0\0\1" + messages[0])
-    return _frames(messages[:half]) + _frames(messages[half:])
+    return _pack_frames(messages[:half]) + _pack_frames(messages[half:])
 
 
-def _messages(body: bytes) -> list[Message]:
+def _decode_messages(body: bytes) -> list[Message]:
     """Decode a frame. Its messages are counted first: small ones take ten times their size in memory."""
     if len(body) > _QUEUE_MESSAGES_MAX:
         count_bytes = {0xDC: 2, 0xDD: 4}.get(body[0], 0)  # the heads of long lists in msgpack
@@ -271,7 +271,7 @@ class Inbound(asyncio.Protocol):
         self._me = me
         self._cluster = cluster
         self._on_greeted = greeted
-        self._take = take
+        self._deliver = take
         self._identified = identified  # whether the peer's certificate must name it
         self._name: str | None = None  # the peer's name, after its `Hello`
         self._unframer = Unframer(_FRAME_BYTES_MAX, first_bytes_max=_HELLO_BYTES_MAX)
@@ -293,7 +293,7 @@ class Inbound(asyncio.Protocol):
         return self._unframer.unfinished_bytes
 
     def end(self) -> None:
-        """Ends the connection."""
+        """Unregister and close the connection."""
         self._guests.went(self, self._name)
         self._transport.close()
 
@@ -302,22 +302,22 @@ class Inbound(asyncio.Protocol):
         try:
             for body in self._unframer.feed(data):
                 if self._name is not None:
-                    self._take(self._validated(_messages(body)))
+                    self._deliver(self._validated(_decode_messages(body)))
                 else:
-                    self._greet(_decode_hello(body))
+                    self._check_hello(_decode_hello(body))
         except (BadFrame, msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             logs.event("peer's connection ended", level=logging.WARNING, reason=str(error))
             self._transport.close()
         if self.unfinished_bytes > _HELLO_BYTES_MAX:
             self._guests.limit_unfinished()
 
-    def _greet(self, hello: Hello) -> None:
+    def _check_hello(self, hello: Hello) -> None:
         if hello.cluster != self._cluster or hello.version != _VERSION:
             raise BadFrame(f"it is {hello.name} of cluster {hello.cluster!r}, version {hello.version}")
         if self._identified:
-            wrong = wrong_identity(self._transport.get_extra_info("peercert"), hello.name)
-            if wrong is not None:
-                raise BadFrame(wrong)
+            identity_error = wrong_identity(self._transport.get_extra_info("peercert"), hello.name)
+            if identity_error is not None:
+                raise BadFrame(identity_error)
         self._guests.greeted(self, hello.name)
         self._name = hello.name
         self._on_greeted(hello.name)

@@ -1,10 +1,10 @@
-"""Passing a client's call on to the leader, for clients that cannot follow a redirect.
+"""Forwarding of a client's HTTP request to the leader, for clients that cannot follow a redirect.
 
 Rules of this module
-    1. A call is sent once. If no connection could be made, nothing was sent, and the answer says so (503);
-       whatever goes wrong afterwards leaves it unknown whether the call took effect (504).
-    2. A call that was passed on once is not passed on again: two servers that take each other for the leader
-       would hand it to and fro.
+    1. A request is sent once. If no connection could be made, nothing was sent, and the response is 503. After any
+       later failure the request may have taken effect, and the response is 504.
+    2. A forwarded request is not forwarded again. Otherwise it would loop between two servers that each believe the
+       other to be the leader.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from splitbrain.raft.http1 import RESPONSES_BYTES_MAX, Answer, Call
 from splitbrain.raft.http_calls import error
 from splitbrain.raft.settings import Address
 
-_IDLE_MAX = 64
+_IDLE_MAX = 64  # pooled connections to one server
 _HOP_BY_HOP = ("connection", "content-length", "expect", "host", "keep-alive", "transfer-encoding")
-FORWARDED = "raft-forwarded-by"
+FORWARDED = "raft-forwarded-by"  # the header that marks a forwarded request
 
 
 class _Connection(NamedTuple):
@@ -28,7 +28,7 @@ class _Connection(NamedTuple):
 
 
 class Proxy:
-    """Connections to other servers' client side; a few are kept for each."""
+    """An HTTP client for the other servers, with a pool of idle connections to each."""
 
     def __init__(self, name: str, tls: ssl.SSLContext | None, timeout_s: float) -> None:
         self._name = name
@@ -38,14 +38,14 @@ class Proxy:
         self._receiving_bytes = 0  # of all responses that are being read
 
     def close(self) -> None:
-        """Ends all connections."""
-        for kept in self._idle.values():
-            for connection in kept:
+        """Close the idle connections."""
+        for pool in self._idle.values():
+            for connection in pool:
                 connection.writer.transport.abort()
         self._idle.clear()
 
     async def forward(self, address: Address, call: Call) -> Answer:
-        """What the server there answers."""
+        """Send a request to the server at this address, and return its response, or 503 or 504 on failure."""
         try:
             async with asyncio.timeout(self._timeout_s):
                 connection = await self._connect(address)
@@ -54,23 +54,23 @@ class Proxy:
         answer = None
         try:
             async with asyncio.timeout(self._timeout_s):
-                answer, keep = await self._exchange(connection, self._head(address, call) + call.body)
+                answer, reusable = await self._exchange(connection, self._head(address, call) + call.body)
         except (OSError, EOFError, ValueError, TimeoutError, asyncio.LimitOverrunError) as cause:
             return error(504, f"the leader did not answer: {str(cause) or 'not in time'}")
         finally:
             if answer is None:
                 connection.writer.transport.abort()
-        kept = self._idle.setdefault(address, [])
-        if keep and len(kept) < _IDLE_MAX:
-            kept.append(connection)
+        pool = self._idle.setdefault(address, [])
+        if reusable and len(pool) < _IDLE_MAX:
+            pool.append(connection)
         else:
             connection.writer.close()
         return answer
 
     async def _connect(self, address: Address) -> _Connection:
-        kept = self._idle.get(address, [])
-        while kept:
-            connection = kept.pop()
+        pool = self._idle.get(address, [])
+        while pool:
+            connection = pool.pop()
             if not (connection.reader.at_eof() or connection.writer.is_closing()):
                 return connection
             connection.writer.close()
@@ -85,7 +85,7 @@ class Proxy:
         return f"{call.method} {target} HTTP/1.1\r\n{lines}\r\n".encode("latin-1")
 
     async def _exchange(self, connection: _Connection, call: bytes) -> tuple[Answer, bool]:
-        """Sends a call; returns the answer, and whether the connection may be used again."""
+        """Send a request; return the response, and whether the connection may be reused."""
         connection.writer.write(call)
         head = (await connection.reader.readuntil(b"\r\n\r\n")).decode("latin-1")
         first, *lines = head.split("\r\n")

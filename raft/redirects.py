@@ -1,4 +1,4 @@
-"""Where clients find another server: its URL, and the answer that sends them to the leader."""
+"""The client URLs of servers, and the HTTP redirect to the leader."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 def url_of(server: Server, name: str | None) -> str | None:
-    """Where clients reach the server of that name, as far as this one knows."""
+    """Return the URL at which clients reach the named server, or None if its address is unknown."""
     member = server.member(name)
     if member is None:
         return None
@@ -22,7 +22,7 @@ def url_of(server: Server, name: str | None) -> str | None:
 
 
 def redirect(server: Server, leader: str | None, call: Call) -> Answer:
-    """Names the leader, for a client that follows."""
+    """Return a 307 redirect to the leader, or 503 if the leader or its address is unknown."""
     url = url_of(server, leader)
     if url is None:
         return error(503, "this server is not the leader, and no leader is known")

@@ -28,20 +28,22 @@ class Contexts:
     accept_peers: ssl.SSLContext | None
     dial_peers: ssl.SSLContext | None
     accept_clients: ssl.SSLContext | None
-    dial_clients: ssl.SSLContext | None  # for calls that are passed on to the leader
+    dial_clients: ssl.SSLContext | None  # for requests that are forwarded to the leader
 
 
 def contexts(peers: TlsFiles, clients: TlsFiles) -> Contexts:
-    """Reads certificates and keys.
+    """Build the TLS contexts from the certificates and keys.
 
     Raises:
-        SettingsError: one cannot be used.
+        SettingsError: a file cannot be used.
     """
     return Contexts(
-        accept_peers=_accepting(peers) if peers.cert else None,
-        dial_peers=_dialling(peers, peers.ca) if peers.cert else None,
-        accept_clients=_accepting(clients) if clients.cert else None,
-        dial_clients=_dialling(clients, clients.ca or peers.ca or clients.cert) if clients.cert else None,
+        accept_peers=_server_context(peers) if peers.cert else None,
+        dial_peers=_client_context(peers, peers.ca) if peers.cert else None,
+        accept_clients=_server_context(clients) if clients.cert else None,
+        dial_clients=_client_context(clients, clients.ca or peers.ca or clients.cert)
+        if clients.cert
+        else None,
     )
 
 
@@ -87,7 +89,7 @@ def wrong_identity(certificate: dict[str, Any] | None, name: str) -> str | None:
     return f"the certificate of {name} is for {shown}: name the member in it, or set peer_identity to any"
 
 
-def _accepting(files: TlsFiles) -> ssl.SSLContext:
+def _server_context(files: TlsFiles) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     _load_chain(context, files)
@@ -97,7 +99,7 @@ def _accepting(files: TlsFiles) -> ssl.SSLContext:
     return context
 
 
-def _dialling(files: TlsFiles, authority: Path | None) -> ssl.SSLContext:
+def _client_context(files: TlsFiles, authority: Path | None) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     _load_chain(context, files)

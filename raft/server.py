@@ -1,8 +1,8 @@
 """The asyncio host: the same `Node` that runs in the simulator, on sockets, files and the real clock.
 
 Theory of operation
-    Everything that touches the node happens in the event loop's thread, one callback at a time. The exception
-    is the disk: a sync runs in a thread of its own, one at a time, and comes back as a callback.
+    All calls into the node happen in the event loop's thread, one callback at a time. Only disk syncs run in another
+    thread, one at a time, and they report back through a callback.
 
     A storage error ends the process: see `raft.wal`.
 """
@@ -34,15 +34,15 @@ from splitbrain.raft.wal import CorruptLog, Wal
 
 
 class Broken(Exception):
-    """The node has met what it did not expect."""
+    """The node raised an unexpected exception, so the server stopped."""
 
 
 def _in_batches(node_class: type[Node]) -> type[Node]:
-    """A node whose turn comes once all that has arrived is taken in, and which ends with what it did not expect.
+    """Return a node class that handles all arrived events in one turn, and stops the server on an unexpected exception.
 
-    Requests that come together share a message to each follower, a write and a sync, however they came. An exception
-    in the middle of an event leaves a node of which nobody knows what it would do next: a loop that reports it and goes
-    on would have it skip entries, or forget what it promised.
+    Requests that arrive together share one message to each follower, one write and one sync. An exception in the middle
+    of an event leaves the node in an unknown state. If the loop only logged it and continued, the node could skip
+    entries or forget its promises.
     """
 
     class Batched(node_class):  # type: ignore[valid-type, misc]
@@ -57,15 +57,15 @@ def _in_batches(node_class: type[Node]) -> type[Node]:
         def _on_timer(self) -> None:
             self.host.guard(super()._on_timer)
 
-        def _on_end_timer(self) -> None:
-            self.host.guard(super()._on_end_timer)
+        def _on_expiry_timer(self) -> None:
+            self.host.guard(super()._on_expiry_timer)
 
         def _turn(self) -> None:
             if not self._turn_is_due:
                 self._turn_is_due = True
-                self.host.loop.call_soon(self._late_turn)
+                self.host.loop.call_soon(self._run_deferred_turn)
 
-        def _late_turn(self) -> None:
+        def _run_deferred_turn(self) -> None:
             self._turn_is_due = False
             if not self.stopped:
                 self.host.guard(super()._turn)
@@ -75,22 +75,22 @@ def _in_batches(node_class: type[Node]) -> type[Node]:
 
 
 def _with_digests(node_class: type[Node]) -> type[Node]:
-    """A node that stops where a digest of its state is due."""
+    """Return a node class that takes a digest of its state at the scheduled index (see `raft.digests`)."""
 
     class Digested(node_class):  # type: ignore[valid-type, misc]
         def _apply(self, entries: Sequence[Entry]) -> None:
-            for some in self.host.digests.stops(entries):
-                super()._apply(some)
-                self.host.digests.applied(some[-1].index, self.machine)
+            for batch in self.host.digests.split(entries):
+                super()._apply(batch)
+                self.host.digests.applied(batch[-1].index, self.machine)
 
     return Digested
 
 
 class Server:
-    """One process of the cluster. `run` returns when `stop` is called, and raises if the disk failed.
+    """One process of the cluster, and its node's `Host`. `run` returns after `stop`, and raises if the disk failed.
 
-    A simulated world brings its own disk, a monitored log, and its own worker in the place of a thread. `observer` is
-    told what the node's observer is (see `raft.node`).
+    The simulator supplies its own `disk`, a monitored `wal`, and a `worker` in place of the thread. `observer` receives
+    the node's events (see `raft.node`).
     """
 
     def __init__(
@@ -128,38 +128,35 @@ class Server:
 
     @functools.cached_property
     def loop(self) -> asyncio.AbstractEventLoop:
-        """Where it runs; to ask asyncio takes a system call each time."""
+        """The running event loop, cached because asking asyncio costs a system call each time."""
         return asyncio.get_running_loop()
 
     def now_us(self) -> int:
-        """Monotonic time in microseconds."""
         return time.monotonic_ns() // 1000
 
     def random(self) -> float:
-        """A number in [0, 1)."""
         return self._random.random()
 
     def call_later(self, delay_us: int, callback: Callable[..., None], *args: Any) -> asyncio.TimerHandle:
-        """Calls back once."""
         return self.loop.call_later(delay_us / 1e6, callback, *args)
 
     def send(self, dst: str, message: Message) -> None:
-        """Queues a message for a peer; every turn of the node ends with `flush`."""
+        """Queue a message for a peer. Every turn of the node ends with `flush`."""
         peer = self.peers.get(dst)
         if peer is not None:
             peer.send(message)
 
     def flush(self) -> None:
-        """Sends what is queued."""
+        """Send the queued messages."""
         for peer in self.peers.values():
             peer.flush()
 
-    # -- life --------------------------------------------------------------------------------------
+    # -- lifecycle ---------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Serves until told to stop."""
+        """Serve until `stop` is called."""
         settings = self.settings
-        with self._using_the_disk():
+        with self._disk_errors():
             disk = self._disk or _open_disk(settings)
         self.storage = FileStorage(
             self._make_wal(disk),
@@ -177,11 +174,11 @@ class Server:
         async with contextlib.AsyncExitStack() as stack:
             stack.callback(disk.close)
             stack.callback(self.storage.close)
-            stack.callback(self._part)
-            self._meet(())
-            with self._using_the_disk():
+            stack.callback(self._disconnect_peers)
+            self._update_peers(())
+            with self._disk_errors():
                 self.node.start()
-            self._meet(self.node.core.config.addresses)
+            self._update_peers(self.node.core.config.addresses)
             stack.callback(self.node.stop, "the server stops")
             await self._listen(stack)
             await self._stopping.wait()
@@ -190,13 +187,13 @@ class Server:
             raise self._failure
 
     def member(self, name: str | None) -> Member | None:
-        """Where a member is: as the settings say, and otherwise as the membership does."""
+        """Return a member's addresses, from the settings or else from the cluster's configuration."""
         return self._members.get(name or "")
 
-    def _meet(self, addresses: Sequence[tuple[str, str]]) -> None:
-        """Dials who is new among the members of the settings and of the membership, and nobody who is in neither."""
-        told = {name: parse_member(f"{name}={address}") for name, address in addresses}
-        self._members = {**told, **{member.name: member for member in self.settings.members}}
+    def _update_peers(self, addresses: Sequence[tuple[str, str]]) -> None:
+        """Connect to new members of the settings and the configuration, and disconnect from peers in neither."""
+        configured = {name: parse_member(f"{name}={address}") for name, address in addresses}
+        self._members = {**configured, **{member.name: member for member in self.settings.members}}
         for name in [name for name in self.peers if name not in self._members]:
             self.peers.pop(name).task.cancel()
         hello = Hello(self.settings.cluster, self.settings.name)
@@ -206,31 +203,33 @@ class Server:
                     hello, name, member.peers, self.tls.dial_peers, identified=self._identified
                 )
 
-    def _part(self) -> None:
+    def _disconnect_peers(self) -> None:
         for peer in self.peers.values():
             peer.task.cancel()
 
     async def _listen(self, stack: contextlib.AsyncExitStack) -> None:
         settings, loop = self.settings, asyncio.get_running_loop()
-        at = settings.listen_peers or settings.me.peers
-        with _listening("peers", at):
-            inbound = await loop.create_server(self._inbound, at.host, at.port, ssl=self.tls.accept_peers)
+        address = settings.listen_peers or settings.me.peers
+        with _listen_errors("peers", address):
+            inbound = await loop.create_server(
+                self._inbound, address.host, address.port, ssl=self.tls.accept_peers
+            )
         stack.callback(inbound.close)
         front = HttpFront(self)
-        at = settings.listen_clients or settings.me.clients
-        with _listening("clients", at):
+        address = settings.listen_clients or settings.me.clients
+        with _listen_errors("clients", address):
             clients = await loop.create_server(
-                front.http1.connection, at.host, at.port, ssl=self.tls.accept_clients
+                front.http1.connection, address.host, address.port, ssl=self.tls.accept_clients
             )
         stack.callback(front.close)
         stack.callback(clients.close)
-        host, port = _where(clients)
+        host, port = _bound_address(clients)
         logs.event("listens to clients", host=host, port=port, tls=self.tls.accept_clients is not None)
-        for sentence in settings.exposed:
-            logs.event(sentence, level=logging.WARNING)
+        for warning in settings.exposed:
+            logs.event(warning, level=logging.WARNING)
 
     def reload(self) -> None:
-        """Reads certificates anew; what is wrong with them is said, and the old ones stay."""
+        """Reload the certificates. On an error, log it and keep the old ones."""
         try:
             security.reload(self.tls, self.settings.peer_tls, self.settings.client_tls)
         except SettingsError as error:
@@ -239,55 +238,56 @@ class Server:
             logs.event("certificates reloaded")
 
     def stop(self) -> None:
-        """Ends `run`, after leadership has been handed over if this server has it."""
+        """Make `run` return, after a leadership transfer if this server leads."""
         self._stopping.set()
 
     async def _hand_over(self) -> None:
-        """Saves the cluster an election timeout (thesis 3.10)."""
+        """Transfer leadership before stopping, which saves the cluster an election timeout (thesis 3.10)."""
         if self._failure is None and self.node.transfer():
             deadline = time.monotonic() + self.settings.options.election_timeout_us_max / 1e6
-            # The node knows nothing of loops and their events, so it is looked at now and then.
+            # The node is independent of asyncio and has no event to wait for, so poll it.
             while self.node.status().role == "leader" and time.monotonic() < deadline:  # noqa: ASYNC110
                 await asyncio.sleep(0.005)
 
-    def _explained(self, error: BaseException) -> BaseException:
-        """What the disk raised, with the directory and a remedy; a disk that somebody brought has words of its own."""
+    def _explain_disk_error(self, error: BaseException) -> BaseException:
+        """Add the directory and a remedy to a disk error. Errors of a caller-supplied disk stay unchanged."""
         if self._disk is None and isinstance(error, OSError):
             return unusable(self.settings.data_dir, error)
         return error
 
     @contextlib.contextmanager
-    def _using_the_disk(self) -> Iterator[None]:
+    def _disk_errors(self) -> Iterator[None]:
+        """Translate storage errors into messages that name the data directory."""
         try:
             yield
         except BadSnapshot as error:
             raise CorruptLog(f"data_dir {self.settings.data_dir}: {error}. Restore the directory") from None
         except OSError as error:
-            if (explained := self._explained(error)) is error:
+            if (explained := self._explain_disk_error(error)) is error:
                 raise
             raise explained from error
 
     def _fail(self, error: BaseException) -> None:
-        error = self._explained(error)
+        error = self._explain_disk_error(error)
         logs.event("the disk failed, so this server stops", level=logging.CRITICAL, reason=str(error))
         self._failure = error
         self.node.stop("the disk failed")
         self.stop()
 
     def guard(self, event: Callable[..., None], *args: Any) -> None:
-        """Has the node take an event; if it is wrong about itself it ends here, rather than do harm."""
+        """Call an event handler of the node, and stop the server if it raises."""
         try:
             event(*args)
-        except OSError as error:  # of a disk that is not synced, and so written at once
+        except OSError as error:  # with `unsafe_no_sync`, the disk is written inside the event
             self._fail(error)
-        except Exception as error:  # noqa: BLE001 - whatever it is, the node is not to be trusted any more
-            self._broke(error)
+        except Exception as error:  # noqa: BLE001 - after any exception, the node's state cannot be trusted
+            self._on_node_error(error)
 
-    def _broke(self, error: Exception) -> None:
-        what = f"{type(error).__name__}: {error}"
-        fields = {"fields": {"reason": what}}
+    def _on_node_error(self, error: Exception) -> None:
+        reason = f"{type(error).__name__}: {error}"
+        fields = {"fields": {"reason": reason}}
         logs.log.critical("the node broke, so this server stops", exc_info=error, extra=fields)
-        self._failure = self._failure or Broken(f"the node broke, so this server stops: {what}")
+        self._failure = self._failure or Broken(f"the node broke, so this server stops: {reason}")
         self.node.stop("it broke")
         self.stop()
 
@@ -297,7 +297,7 @@ class Server:
         if event == "committed":
             return
         if event == "configured":
-            self._meet(self.node.core.config.addresses)
+            self._update_peers(self.node.core.config.addresses)
         self.elections += event == "candidate"
         leader = self.settings.name if event == "leader" else fields.get("leader")
         if leader is not None and leader != self._leader_seen:
@@ -305,8 +305,8 @@ class Server:
             self.leader_changes += 1
         logs.event(event, **fields)
 
-    def _take(self, messages: list[Message]) -> None:
-        """Hands messages of another server to the node."""
+    def _on_messages(self, messages: list[Message]) -> None:
+        """Pass a peer's messages to the node."""
         self.received += len(messages)
         for message in messages:
             self.node.on_message(message)
@@ -314,22 +314,22 @@ class Server:
     def _inbound(self) -> Inbound:
         return Inbound(
             self.settings.cluster,
-            self._take,
-            self._greeted,
+            self._on_messages,
+            self._on_peer_hello,
             self.guests,
             me=self.settings.name,
             identified=self._identified,
         )
 
-    def _greeted(self, name: str) -> None:
-        """A server that dials us is up: dial it too, if we are waiting to."""
+    def _on_peer_hello(self, name: str) -> None:
+        """Redial a peer at once, because its incoming connection shows that it is up."""
         peer = self.peers.get(name)
         if peer is not None:
             peer.dial_now()
 
 
 def _open_disk(settings: Settings) -> FileDisk:
-    """The directory, if it is this server's, or nobody's yet: with the log of another it would vote a second time."""
+    """Open the data directory, unless another server owns it: with another's log, this one could vote twice."""
     disk = FileDisk(settings.data_dir, unsafe_no_sync=settings.unsafe_no_sync)
     owner, name = disk.owner(), settings.name
     if owner is None:
@@ -344,14 +344,16 @@ def _open_disk(settings: Settings) -> FileDisk:
 
 
 @contextlib.contextmanager
-def _listening(whom: str, at: Address) -> Iterator[None]:
-    """Says which address it was that nothing can listen on."""
+def _listen_errors(audience: str, address: Address) -> Iterator[None]:
+    """Add the address to the error of a failed attempt to listen."""
     try:
         yield
     except OSError as error:
-        raise OSError(f"cannot listen to {whom} on {at.host}:{at.port}: {error.strerror or error}") from error
+        raise OSError(
+            f"cannot listen to {audience} on {address.host}:{address.port}: {error.strerror or error}"
+        ) from error
 
 
-def _where(server: asyncio.Server) -> tuple[str, int]:
+def _bound_address(server: asyncio.Server) -> tuple[str, int]:
     host, port = server.sockets[0].getsockname()[:2]
     return str(host), int(port)

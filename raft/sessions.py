@@ -60,9 +60,8 @@ class Sessions:
     def __init__(self, sessions_max: int) -> None:
         # client -> (seq, answer); the order of insertion is the order of the sessions' last writes.
         self._implicit: dict[str, tuple[int, msgspec.Raw]] = {}
-        self._large: dict[
-            str, tuple[int, str, int]
-        ] = {}  # client -> (revision, client, bytes) of a large reply
+        # client -> (revision, client, bytes) of a large reply; the tuples sort in the order of eviction.
+        self._large: dict[str, tuple[int, str, int]] = {}
         self._large_bytes = 0
         self._opened: dict[str, OpenedSession] = {}
         self._max = sessions_max
@@ -75,11 +74,11 @@ class Sessions:
 
     @property
     def full(self) -> bool:
-        """Whether no session may be opened any more."""
+        """Whether the limit on opened sessions is reached."""
         return len(self._opened) >= self._max
 
     def answered(self, request: Request, *, raw: bool = False) -> Response | None:
-        """The answer a request was given before, or None if it is new; for `raw` see `limits.Cost.load`."""
+        """Return the cached response to a request, or None if it is new. For `raw`, see `limits.Cost.load`."""
         client = request.client
         last = self._implicit.get(client)
         if last is None:
@@ -118,6 +117,7 @@ class Sessions:
             self._evict(keep=client)
 
     def _count(self, client: str, reply: msgspec.Raw) -> None:
+        """Count a large reply towards `REPLIES_BYTES_MAX`. Its revision is its last field, which is read unparsed."""
         if len(reply) > SMALL_REPLY_BYTES:
             last_field = bytes(memoryview(reply)[-32:]).rpartition(b",")[2].removesuffix(b"]")
             revision = int(last_field) if last_field.isdigit() else 0
@@ -125,6 +125,7 @@ class Sessions:
             self._large_bytes += len(reply)
 
     def _uncount(self, client: str) -> None:
+        """Stop counting a client's cached reply towards `REPLIES_BYTES_MAX`."""
         if client in self._large:
             self._large_bytes -= self._large.pop(client)[2]
 
@@ -143,7 +144,6 @@ class Sessions:
                 return
 
     def open(self, name: str, ttl_us: int, clock_us: int) -> None:
-        """Opens a session."""
         self._opened[name] = OpenedSession(ttl_us, clock_us + ttl_us)
         self.deadlines.set(name, clock_us + ttl_us)
 
@@ -157,19 +157,19 @@ class Sessions:
         return session.ttl_us
 
     def close(self, client: str) -> None:
-        """Forgets an opened session."""
+        """Remove an opened session, if it exists."""
         self._opened.pop(client, None)
         self._uncount(client)
         self.deadlines.drop(client)
 
     def expire(self, clock_us: int) -> None:
-        """Forgets the sessions whose time is over."""
+        """Remove the opened sessions that are due by `clock_us`."""
         for name in self.deadlines.due(clock_us):
             del self._opened[name]
             self._uncount(name)
 
     def stored(self) -> StoredSessions:
-        """All sessions, for a snapshot."""
+        """Return all sessions for a snapshot."""
         return StoredSessions(self._implicit, self._opened)
 
     def restore(self, stored: StoredSessions) -> None:
@@ -211,7 +211,7 @@ def _reply_of(text: msgspec.Raw, *, raw: bool) -> Response | None:
 
 
 def _sorted(reply: msgspec.Raw) -> msgspec.Raw:
-    """Order the members of a reply's objects, as digests have them; a large reply is not worth parsing for that."""
+    """Sort the members of a reply's objects for a digest. A large reply is not worth parsing, and stays as it is."""
     return reply if len(reply) > PARSED_BYTES_MAX else msgspec.Raw(canonical(parse(reply)))
 
 

@@ -1,9 +1,9 @@
-"""What a server process is told: flags over environment over a TOML file.
+"""The settings of a server process. Flags override the environment, which overrides a TOML file.
 
-Every setting has one name in all three places: `--data-dir`, `RAFT_DATA_DIR`, `data_dir = `. A cluster is
-named member by member, as `name=host:port,host:port`: the address for its peers, and the one for clients. A
-port alone is one of loopback. A server listens where its members' entry says, unless `listen_peers` or
-`listen_clients` say otherwise (behind a port mapping, or to listen on all addresses).
+A setting has one name in all three: `--data-dir`, `RAFT_DATA_DIR`, `data_dir = `. Each member of the cluster is given
+as `name=host:port,host:port`, with its address for peers and then its address for clients. A bare port means loopback.
+A server listens on its own member's addresses, unless `listen_peers` or `listen_clients` override them (behind a port
+mapping, or to listen on all interfaces).
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ from splitbrain.raft.node import DEFAULTS
 
 
 class SettingsError(ValueError):
-    """A setting that cannot be; the message names it, its value and what it should be."""
+    """An invalid setting. The message gives its name, its value and the valid values."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Address:
-    """Where to listen, or to connect to."""
+    """A TCP address."""
 
     host: str
     port: int
@@ -48,7 +48,7 @@ class Member:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TlsFiles:
-    """PEM files: a certificate, its key, and the authority whose certificates are asked of the other side."""
+    """PEM files: a certificate, its key, and the authority that must have signed the other side's certificate."""
 
     cert: Path | None = None
     key: Path | None = None
@@ -57,7 +57,7 @@ class TlsFiles:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Settings:
-    """All that `python -m splitbrain.raft` needs to know."""
+    """The configuration of `python -m splitbrain.raft`."""
 
     name: str
     members: tuple[Member, ...]
@@ -71,11 +71,10 @@ class Settings:
     listen_clients: Address | None = None
     peer_tls: TlsFiles = TlsFiles()
     client_tls: TlsFiles = TlsFiles()
-    peer_identity: str = (
-        "name"  # what certificates of servers must name: "name", the member, or "any" of the authority's
-    )
-    token: str = field(default="", repr=False)  # what clients must show; "" for nothing
-    proxy: bool = False  # pass calls on to the leader, instead of naming it
+    # "name": a peer's certificate must name its member. "any": every certificate from the authority is accepted.
+    peer_identity: str = "name"
+    token: str = field(default="", repr=False)  # the bearer token that clients must send; "" for none
+    proxy: bool = False  # forward requests to the leader, instead of redirecting
     log_format: str = "text"
     log_level: str = "info"
     options: Options = DEFAULTS
@@ -86,27 +85,28 @@ class Settings:
         return next(member for member in self.members if member.name == self.name)
 
     def member(self, name: str | None) -> Member | None:
-        """The member of that name, if there is one."""
+        """Return the member of that name, or None."""
         return next((member for member in self.members if member.name == name), None)
 
     @property
     def exposed(self) -> list[str]:
-        """What others than this machine can do without showing who they are, in words."""
-        found = []
+        """Warnings about ports that other hosts can reach without authentication."""
+        warnings = []
         if not self.peer_tls.cert and not _is_loopback(self.listen_peers or self.me.peers):
-            found.append(
+            warnings.append(
                 "any host that reaches the peers' port can pose as a member: set peer_cert, peer_key, peer_ca"
             )
         if not (self.token or self.client_tls.ca) and not _is_loopback(
             self.listen_clients or self.me.clients
         ):
-            found.append(
+            warnings.append(
                 "any host that reaches the clients' port can read and write: set a token or client_ca"
             )
-        return found
+        return warnings
 
 
-_OPTIONS = {
+#: Settings in milliseconds, and the options of the core, in microseconds, that they set.
+_TIME_OPTIONS = {
     "election_timeout_ms_min": "election_timeout_us_min",
     "election_timeout_ms_max": "election_timeout_us_max",
     "heartbeat_ms": "heartbeat_us",
@@ -117,7 +117,7 @@ _OTHER_OPTIONS = tuple(
 
 
 def parse_member(text: str) -> Member:
-    """One member.
+    """Parse `name=host:port,host:port`.
 
     >>> parse_member("n1=127.0.0.1:7001,127.0.0.1:8001").clients.port
     8001
@@ -128,7 +128,7 @@ def parse_member(text: str) -> Member:
         raise SettingsError(
             f"member {text!r} is not of the form name=host:port,host:port (peers, then clients)"
         )
-    if not name.isprintable():  # it stands in logs and metrics
+    if not name.isprintable():  # it appears in logs and metrics
         raise SettingsError(f"member name {name!r} has characters that cannot be printed; leave them out")
     return Member(name=name, peers=_address(parts[0]), clients=_address(parts[1]))
 
@@ -139,7 +139,7 @@ def _is_loopback(address: Address) -> bool:
     try:
         return ipaddress.ip_address(address.host).is_loopback
     except ValueError:
-        return False  # a name; who knows what it stands for
+        return False  # a host name, which may resolve to any address
 
 
 def _address(text: str) -> Address:
@@ -151,16 +151,16 @@ def _address(text: str) -> Address:
 
 
 def load(argv: Sequence[str], environment: Mapping[str, str] = os.environ) -> Settings:
-    """Settings from the command line, the environment and the file one of them names."""
+    """Read the settings from the command line, the environment, and the file that either of them names."""
     flags = {key: value for key, value in vars(_parser().parse_args(argv)).items() if value is not None}
     known = {action.dest for action in _parser()._actions} - {"help"}  # noqa: SLF001 - the one list of names
-    surroundings: dict[str, Any] = {
+    from_environment: dict[str, Any] = {
         key: environment[f"RAFT_{key.upper()}"]
         for key in sorted(known)
         if f"RAFT_{key.upper()}" in environment
     }
-    path = flags.get("config") or surroundings.get("config")
-    values = {**(_read_toml(Path(path), known) if path else {}), **surroundings, **flags}
+    path = flags.get("config") or from_environment.get("config")
+    values = {**(_read_toml(Path(path), known) if path else {}), **from_environment, **flags}
     return _build(values)
 
 
@@ -282,12 +282,12 @@ def _text(name: str, value: Any) -> str:
 
 
 def _texts(name: str, value: Any) -> tuple[str, ...]:
-    """Several texts: a list of them, or one with spaces between."""
+    """Parse a list of strings, or one string of words separated by whitespace."""
     if isinstance(value, str):
         return tuple(value.split())
     if not isinstance(value, (list, tuple)):
         raise SettingsError(f"{name} is {value!r}; it must be text, or a list of texts")
-    return tuple(_text(name, one) for one in value)
+    return tuple(_text(name, item) for item in value)
 
 
 def _choice(name: str, value: Any, choices: tuple[str, ...]) -> str:
@@ -297,9 +297,9 @@ def _choice(name: str, value: Any, choices: tuple[str, ...]) -> str:
 
 
 def options_of(values: Mapping[str, Any], base: Options = DEFAULTS) -> Options:
-    """Options of the core by the names that settings have; what is not named is as in `base`."""
+    """Return `base` with the core's options that `values` sets, under their names as settings."""
     given: dict[str, Any] = {}
-    for name, option in _OPTIONS.items():
+    for name, option in _TIME_OPTIONS.items():
         if name in values:
             given[option] = 1000 * _integer(name, values[name])
     for name in _OTHER_OPTIONS:
@@ -327,7 +327,7 @@ def _boolean(name: str, value: Any) -> bool:
 def _integer(name: str, value: Any) -> int:
     if type(value) is int:
         return int(value)
-    # Longer texts are no number that anybody means, and Python refuses to read some of them.
+    # No sensible value has more digits, and Python rejects very long numbers.
     if isinstance(value, str) and len(value) <= 18:
         with contextlib.suppress(ValueError):
             return int(value)
@@ -341,7 +341,7 @@ def _number(name: str, value: Any) -> float:
     raise SettingsError(f"{name} is {value!r}; it must be a number")
 
 
-_TEXTS = {
+_SETTING_HELP = {
     "listen_peers": "host:port to listen on for peers (default: the address of the member)",
     "listen_clients": "host:port to listen on for clients (default: the address of the member)",
     "peer_cert": "certificate (PEM) shown to other servers",
@@ -358,7 +358,7 @@ _TEXTS = {
 }
 
 
-_OPTION_TEXTS = {
+_OPTION_HELP = {
     "election_timeout_ms_min": "shortest time without a leader after which a follower starts an election",
     "election_timeout_ms_max": (
         "longest time without a leader before an election; each timeout is random between the minimum "
@@ -395,8 +395,10 @@ _OPTION_TEXTS = {
 
 
 def _default(name: str) -> Any:
-    """What an option of `raft.core.Options` is when nobody says anything."""
-    return getattr(DEFAULTS, _OPTIONS[name]) // 1000 if name in _OPTIONS else getattr(DEFAULTS, name)
+    """Return the default of a core option, in the unit of its setting."""
+    return (
+        getattr(DEFAULTS, _TIME_OPTIONS[name]) // 1000 if name in _TIME_OPTIONS else getattr(DEFAULTS, name)
+    )
 
 
 class _Parser(argparse.ArgumentParser):
@@ -432,7 +434,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     parser.add_argument("--bug", action="append", help="run with a seeded bug, see `splitbrain bugs`")
     parser.add_argument("--request-timeout-ms", help="time limit of a request")
-    for name, text in _TEXTS.items():
+    for name, text in _SETTING_HELP.items():
         parser.add_argument(f"--{name.replace('_', '-')}", help=text)
     parser.add_argument(
         "--proxy",
@@ -440,7 +442,7 @@ def _parser() -> argparse.ArgumentParser:
         const=True,
         help="forward requests to the leader, instead of redirecting clients",
     )
-    for name in (*_OPTIONS, *_OTHER_OPTIONS):
+    for name in (*_TIME_OPTIONS, *_OTHER_OPTIONS):
         shown = str(_default(name)).lower()
-        parser.add_argument(f"--{name.replace('_', '-')}", help=f"{_OPTION_TEXTS[name]} (default {shown})")
+        parser.add_argument(f"--{name.replace('_', '-')}", help=f"{_OPTION_HELP[name]} (default {shown})")
     return parser

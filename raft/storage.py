@@ -31,7 +31,7 @@ __all__ = [
 
 
 class MemoryStorage:
-    """A perfect disk in memory: durable at once, and the model for every other storage.
+    """A disk in memory whose syncs finish at once; the reference for every other storage.
 
     >>> disk = MemoryStorage()
     >>> disk.write([SaveHardState(1, "a")])
@@ -49,7 +49,7 @@ class MemoryStorage:
         return replay(self.durable)
 
     def write(self, records: Sequence[Record]) -> None:
-        """Queues records."""
+        """Queue records for the next sync."""
         self.pending.extend(records)
 
     def sync(self, done: Callable[[], None]) -> None:
@@ -59,5 +59,5 @@ class MemoryStorage:
         done()
 
     def crash(self) -> None:
-        """Loses what was not synced."""
+        """Discard the records that were not synced."""
         self.pending.clear()

@@ -58,7 +58,7 @@ _SNAPSHOT_MAGIC = b"raft-snapshot 1\n"
 _SEGMENT_NAME = re.compile("wal-[0-9a-f]{16}")
 _SNAPSHOT_NAME = re.compile("snapshot-[0-9a-f]{16}-[0-9a-f]{16}")
 _UNDECODABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
-_LARGE_BYTES = 1 << 20
+_LARGE_BYTES = 1 << 20  # snapshots of at least this size are written without a copy
 _REMEDY = "Restore the directory, or remove this node from the cluster and add it again with an empty one"
 
 
@@ -76,7 +76,7 @@ class Disk(Protocol):
         """Sync a file, which an earlier process may have left in the page cache, and return its contents."""
 
     def append(self, name: str, data: bytes) -> None:
-        """Adds to the end of a file, which need not exist."""
+        """Append to a file, creating it if needed."""
 
     def reserve(self, name: str, size: int) -> bool:
         """Preallocate a file to this size; return False if the disk cannot.
@@ -85,7 +85,7 @@ class Disk(Protocol):
         """
 
     def sync(self, name: str) -> None:
-        """Makes the contents of a file durable."""
+        """Make the contents of a file durable."""
 
     def sync_names(self) -> None:
         """Sync the directory, so that its file names are durable."""
@@ -97,7 +97,7 @@ class Disk(Protocol):
         """Truncate a file to this size."""
 
     def remove(self, name: str) -> None:
-        """Removes a file."""
+        """Remove a file."""
 
 
 class _SnapshotMark(msgspec.Struct, frozen=True, array_like=True, tag=5):
@@ -123,9 +123,9 @@ class Wal:
         self._hard_state = HardState()
         self._entries: list[Entry] = []  # kept for the next checkpoint
         self._snapshot: Snapshot | None = None
-        self._segment = 0
-        self._size = 0
-        self._room = 0  # the preallocated length of the segment, or 0
+        self._segment = 0  # the number of the segment that is being written
+        self._segment_used = 0  # the length of its data
+        self._segment_reserved = 0  # its preallocated length, or 0
 
     # -- reading -----------------------------------------------------------------------------------
 
@@ -150,7 +150,7 @@ class Wal:
         return saved
 
     def _segments(self) -> list[int]:
-        """The segments from the newest checkpoint on; unfinished files are removed."""
+        """Return the segment numbers from the newest checkpoint on, and remove unfinished files."""
         names = self.disk.names()
         for name in names:
             if name.endswith(".tmp"):
@@ -183,56 +183,58 @@ class Wal:
         return unframe(data, len(_CHECKPOINT_MAGIC)) is not None
 
     def _read_segment(self, number: int, *, last: bool) -> list[Record]:
+        """Return the records of a segment, and make it the segment that is being written."""
         name = _segment_name(number)
         data = self.disk.read(name)
-        self._segment, self._size, self._room = number, len(data), 0
+        self._segment, self._segment_used, self._segment_reserved = number, len(data), 0
         records: list[Record] = []
-        at = len(_SEGMENT_MAGIC) if data.startswith((_SEGMENT_MAGIC, _CHECKPOINT_MAGIC)) else 0
-        while at and at < len(data):
-            found = unframe(data, at)
-            if found is None:
+        offset = len(_SEGMENT_MAGIC) if data.startswith((_SEGMENT_MAGIC, _CHECKPOINT_MAGIC)) else 0
+        while offset and offset < len(data):
+            framed = unframe(data, offset)  # the body, and the offset of the next frame
+            if framed is None:
                 break
             try:
-                stored = _decode(found[0])
+                stored = _decode(framed[0])
             except _UNDECODABLE as error:
                 raise CorruptLog(
-                    f"{name} has an unreadable record at byte {at} ({error}). {_REMEDY}"
+                    f"{name} has an unreadable record at byte {offset} ({error}). {_REMEDY}"
                 ) from None
             records += map(self._unstore, stored)
-            at = found[1]
-        if at < len(data) or not at:
-            self._cut_tail(name, data, at, last=last)
+            offset = framed[1]
+        if offset < len(data) or not offset:
+            self._cut_tail(name, data, offset, last=last)
         return records
 
     def _unstore(self, stored: _Stored) -> Record:
+        """Convert a stored record to a record of the core, which for a snapshot means reading its file."""
         return self._read_snapshot(stored) if isinstance(stored, _SnapshotMark) else stored
 
-    def _cut_tail(self, name: str, data: bytes, at: int, *, last: bool) -> None:
+    def _cut_tail(self, name: str, data: bytes, offset: int, *, last: bool) -> None:
         """Truncate a torn last frame and unused preallocation; raise `CorruptLog` for any other damage."""
-        if not last or (data.startswith(_CHECKPOINT_MAGIC) and at == len(_CHECKPOINT_MAGIC)):
+        if not last or (data.startswith(_CHECKPOINT_MAGIC) and offset == len(_CHECKPOINT_MAGIC)):
             torn = False  # a checkpoint was durable before anything it replaces was removed
         else:
-            torn = _intact_frame_after(data, at) is None
+            torn = _intact_frame_after(data, offset) is None
         if not torn:
-            raise CorruptLog(f"{name} is damaged at byte {at}, in what was durable. {_REMEDY}")
-        if (size := len(data.rstrip(b"\0")) - at) > 0:  # zeros alone are preallocated room
-            _log_discarded("a torn or damaged last record", name, at, size)
-        self.disk.truncate(name, at)
-        if at == 0:
+            raise CorruptLog(f"{name} is damaged at byte {offset}, in what was durable. {_REMEDY}")
+        if (size := len(data.rstrip(b"\0")) - offset) > 0:  # zeros alone are preallocated room
+            _log_discarded("a torn or damaged last record", name, offset, size)
+        self.disk.truncate(name, offset)
+        if offset == 0:
             self.disk.append(name, _SEGMENT_MAGIC)
-            at = len(_SEGMENT_MAGIC)
+            offset = len(_SEGMENT_MAGIC)
         self.disk.sync(name)
-        self._size = at
+        self._segment_used = offset
 
     def _read_snapshot(self, mark: _SnapshotMark) -> SaveSnapshot:
         name = _snapshot_name(mark.index, mark.term)
         data = self.disk.read(name) if name in self.disk.names() else b""
-        found = unframe(data, len(_SNAPSHOT_MAGIC)) if data.startswith(_SNAPSHOT_MAGIC) else None
-        if found is None or found[1] != len(data):
+        framed = unframe(data, len(_SNAPSHOT_MAGIC)) if data.startswith(_SNAPSHOT_MAGIC) else None
+        if framed is None or framed[1] != len(data):
             raise CorruptLog(f"{name} is missing or damaged, and the log before it is gone. {_REMEDY}")
         del data
         try:
-            return SaveSnapshot(msgspec.msgpack.decode(found[0], type=Snapshot))
+            return SaveSnapshot(msgspec.msgpack.decode(framed[0], type=Snapshot))
         except _UNDECODABLE as error:
             raise CorruptLog(f"{name} holds no snapshot ({error}). {_REMEDY}") from None
 
@@ -246,20 +248,21 @@ class Wal:
         self._remember(records)
         data = frame(_encode(records))
         name = _segment_name(self._segment)
-        if self._size + len(data) > self._room:
-            room = self._size + len(data) + self.room_bytes
-            self._room = room if self.disk.reserve(name, room) else 0
+        if self._segment_used + len(data) > self._segment_reserved:
+            room = self._segment_used + len(data) + self.room_bytes
+            self._segment_reserved = room if self.disk.reserve(name, room) else 0
         self.disk.append(name, data)
         self.disk.sync(name)
-        self._size += len(data)
-        if self._size >= self.segment_bytes:
+        self._segment_used += len(data)
+        if self._segment_used >= self.segment_bytes:
             self._begin_segment(self._segment + 1, b"")
 
     def _remember(self, records: Sequence[Record]) -> None:
+        """Apply records to the in-memory copy of the state, from which the next checkpoint is written."""
         snapshot = self._snapshot
         before: list[Record] = [SaveHardState(self._hard_state.term, self._hard_state.voted_for)]
         if not any(isinstance(record, (TruncateFrom, SaveSnapshot)) for record in records):
-            for record in records:  # the common case, without copying what is there
+            for record in records:  # the common case, which avoids copying the entries
                 if isinstance(record, SaveEntries):
                     self._entries.extend(record.entries)
                 elif isinstance(record, SaveHardState):
@@ -292,16 +295,17 @@ class Wal:
         self._remove_older(name)
 
     def _begin_segment(self, number: int, body: bytes) -> None:
-        """Begins a segment, with a checkpoint if there is one in `body`."""
-        if self._room > self._size:  # recovery takes zeros in any but the last segment for damage
-            self.disk.truncate(_segment_name(self._segment), self._size)
+        """Create a durable segment. A non-empty `body` becomes its checkpoint."""
+        # Recovery treats trailing zeros as damage in every segment but the last.
+        if self._segment_reserved > self._segment_used:
+            self.disk.truncate(_segment_name(self._segment), self._segment_used)
             self.disk.sync(_segment_name(self._segment))
         name = _segment_name(number)
         data = _CHECKPOINT_MAGIC + frame(body) if body else _SEGMENT_MAGIC
         self.disk.append(name, data)
         self.disk.sync(name)
         self.disk.sync_names()
-        self._segment, self._size, self._room = number, len(data), 0
+        self._segment, self._segment_used, self._segment_reserved = number, len(data), 0
 
     def _remove_older(self, snapshot_name: str) -> None:
         """Remove the files that the newest checkpoint replaces, oldest first, so that a crash leaves no gap."""
@@ -324,17 +328,19 @@ def _snapshot_file(snapshot: Snapshot) -> tuple[bytes, ...]:
     return _SNAPSHOT_MAGIC + header_of(head, snapshot.data) + head, snapshot.data
 
 
-def _log_discarded(what: str, name: str, at: int, size: int) -> None:
-    logs.event(f"recovery discarded {what}", level=logging.WARNING, file=name, position=at, bytes=size)
+def _log_discarded(description: str, name: str, offset: int, size: int) -> None:
+    logs.event(
+        f"recovery discarded {description}", level=logging.WARNING, file=name, position=offset, bytes=size
+    )
 
 
-def _intact_frame_after(data: bytes, at: int) -> int | None:
+def _intact_frame_after(data: bytes, broken_offset: int) -> int | None:
     """Return the offset of the first intact frame after a broken one, or None. Trailing zeros are skipped."""
     end = min(len(data) - HEADER_BYTES, len(data.rstrip(b"\0")))
     # The fourth byte of a frame is the highest of its length, which the file must hold. JSON text has no such byte.
     high_byte = re.compile(b"[\\x00-\\x%02x]" % min(len(data) >> 24, 255))
-    places = (match.start() - 3 for match in high_byte.finditer(data, at + 4, max(0, end + 3)))
-    return next((place for place in places if unframe(data, place) is not None), None)
+    offsets = (match.start() - 3 for match in high_byte.finditer(data, broken_offset + 4, max(0, end + 3)))
+    return next((offset for offset in offsets if unframe(data, offset) is not None), None)
 
 
 def _segment_name(number: int) -> str:

@@ -11,24 +11,24 @@ from splitbrain.raft.node import Node
 class LeaseExpiredLocally(Node):
     """Each node ends leases by its own timer, without an entry in the log."""
 
-    def _may_end_things(self) -> bool:
+    def _drives_expiry(self) -> bool:
         return True
 
-    def _end_what_is_due(self, clock_us: int) -> None:
+    def _expire_due(self, clock_us: int) -> None:
         self.machine.advance(clock_us)
-        self._applied()
+        self._on_state_changed()
 
 
 class SessionExpiryNotReplicated(Node):
     """Each node forgets sessions by its own timer, without an entry in the log."""
 
-    def _may_end_things(self) -> bool:
+    def _drives_expiry(self) -> bool:
         return True
 
-    def _end_what_is_due(self, clock_us: int) -> None:
+    def _expire_due(self, clock_us: int) -> None:
         self.machine.sessions.expire(clock_us)
         if isinstance(self.core.role, Leader) and self.machine.next_end_us is not None:
-            super()._end_what_is_due(clock_us)
+            super()._expire_due(clock_us)
 
 
 class KeepAliveNotReplicated(Node):

@@ -209,9 +209,9 @@ class CommitPriorTerm(AsInThePaper):
 class WaitsOn(Node):
     """A leader that was deposed lets its writers wait, and answers if their entries get committed."""
 
-    def _give_up_requests(self) -> None:
+    def _fail_pending_requests(self) -> None:
         waiting, self._proposals = self._proposals, {}
-        super()._give_up_requests()
+        super()._fail_pending_requests()
         self._proposals = waiting
 
 

@@ -134,7 +134,7 @@ class MemoryServer(Server):
         self.front = HttpFront(self)
         stack.callback(self.front.close)
 
-    def _meet(self, addresses: Any) -> None:
+    def _update_peers(self, addresses: Any) -> None:
         """Dial no peer, whatever address a request adds."""
         del addresses
         self._members = {self.settings.name: self.settings.me}

@@ -21,7 +21,7 @@ from splitbrain.harness.workloads import WORKLOADS
 from splitbrain.raft.bugs import BUGS
 from splitbrain.raft.http1 import Call, Refusal
 from splitbrain.raft.http_admin import Admin
-from splitbrain.raft.http_calls import _KINDS, command_of
+from splitbrain.raft.http_calls import _TRANSLATORS, command_of
 from splitbrain.raft.settings import _parser as flags
 
 DOCS = Path(__file__).parents[3] / "docs"
@@ -111,7 +111,7 @@ def test_the_calls_of_the_http_api_are_those_of_the_code():
             continue
         assert wrong in (None, 400), (method, path)
     assert whole <= called
-    assert {path.split("/")[2] for _, path in called - whole} == set(_KINDS)
+    assert {path.split("/")[2] for _, path in called - whole} == set(_TRANSLATORS)
 
 
 def subcommands(of: argparse.ArgumentParser) -> dict[str, argparse.ArgumentParser]:

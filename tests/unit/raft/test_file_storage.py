@@ -112,7 +112,7 @@ def test_what_fails_is_told_and_nothing_is_durable(quick):
         failed, done = asyncio.get_running_loop().create_future(), []
         log = Log()
         storage = FileStorage(log, failed.set_result, DiskThread(), at_once=False, quick=quick)
-        storage._usual_s = 0.0
+        storage._sync_estimate_s = 0.0
         log.error = OSError("no space")
         storage.write(ONE)
         storage.sync(lambda: done.append(1))

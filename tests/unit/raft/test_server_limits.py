@@ -282,4 +282,4 @@ def test_the_size_and_depth_of_the_settings_file(tmp_path):
 
 def test_the_log_escapes_control_characters():
     record = logging.makeLogRecord({"msg": "event", "levelname": "INFO", "fields": {"peer": "a\x1b[2J\x9b"}})
-    assert logs._Text("n1").format(record).endswith(r'event peer="a\u001b[2J\u009b"')
+    assert logs._TextFormatter("n1").format(record).endswith(r'event peer="a\u001b[2J\u009b"')

@@ -195,7 +195,7 @@ def test_only_the_last_segment_has_room():
     for batch in HISTORY[:3]:
         wal.commit(batch)
         assert all(not disk.files[name].endswith(bytes(100)) for name in disk.names()[:-1])
-        assert disk.files[disk.names()[-1]].endswith(bytes(100)) == (wal._size > 11)
+        assert disk.files[disk.names()[-1]].endswith(bytes(100)) == (wal._segment_used > 11)
     assert len(disk.names()) == 2
 
 

@@ -51,9 +51,9 @@ MUTANTS = {
         COMMANDS, ("core.elections", "_start_transfer", "=>  target not in self.voters"), "Transfer",
     ),
     "overlapping-change": (COMMANDS, ("core.membership", "_refuses_config", "1  =>  0"), "Membership"),
-    "unread-log": (FILES, ("wal", "_read_segment", "found is None  =>  True"), "Recovery"),
+    "unread-log": (FILES, ("wal", "_read_segment", "framed is None  =>  True"), "Recovery"),
     "unsynced-log": (FILES, ("wal", "commit", "self.disk.sync(name)  =>  pass"), "Recovery"),
-    "torn-tail": (FILES, ("wal", "_cut_tail", "at == 0  =>  True"), "Recovery"),
+    "torn-tail": (FILES, ("wal", "_cut_tail", "offset == 0  =>  True"), "Recovery"),
 }  # fmt: skip
 
 

@@ -14,7 +14,7 @@ from splitbrain.raft import invariants
 
 def test_no_invariant_is_without_a_reason():
     files = [Path(invariants.__file__), *Path(adapters.__file__).parent.glob("*.py")]
-    name = re.compile(r'(?:_violated\(\s*|InvariantViolation\(\s*)"([A-Z][\w-]*(?: [A-Z][\w-]*)*)(?:: |",)')
+    name = re.compile(r'(?:_violation\(\s*|InvariantViolation\(\s*)"([A-Z][\w-]*(?: [A-Z][\w-]*)*)(?:: |",)')
     named = {found for file in files for found in name.findall(file.read_text(encoding="utf-8"))}
     assert len(named) >= 12
     assert not named - set(INVARIANTS), "say in harness/systems/invariants.py why it must hold"
