@@ -1,15 +1,14 @@
-"""What the operations of each workload mean to the reference system.
+"""The translation of each workload's operations into commands of the Raft store.
 
 Theory of operation
-    A contract maps the name of an operation to a procedure that asks one or several commands of the store, and says
-    how the operation ended. One command that the store performs at one point in time is enough for most. What has to
-    look before it acts (a dequeue, a transfer) reads first, and then writes under guards that what it has read still
-    holds; where a guard fails, somebody else was faster, and it looks again.
+    A *contract* maps the name of an operation to a *procedure*, which sends one or more commands and returns the
+    operation's outcome. Most operations are one atomic command. A read-modify-write (a dequeue, a transfer) reads
+    first, and then writes with guards that the values are unchanged. If a guard fails, it starts again.
 
 Rules of this module
-    1. Only a command that writes can make an operation ``info``: as long as a procedure has only read, or has been
-       refused by a guard, the operation certainly did nothing, and running out of time is a ``fail``.
-    2. An operation of many commands has the time of one: a procedure looks at no clock but through `Session.ask`.
+    1. Only a write can make an operation ``info``. While a procedure has only read, or its guards have failed, the
+       operation has had no effect, so a timeout is a ``fail``.
+    2. All commands of an operation share one timeout, which `Session.ask` enforces. Procedures read no clock.
 """
 
 from __future__ import annotations
@@ -20,22 +19,29 @@ from typing import Any
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.base import Outcome
 from splitbrain.harness.systems.raft.coordination import COORDINATION
-from splitbrain.harness.systems.raft.session import Contract, Session, change, did_nothing, one, telling
+from splitbrain.harness.systems.raft.session import (
+    Contract,
+    Session,
+    as_failure,
+    read_modify_write,
+    single_command,
+    with_value,
+)
 from splitbrain.raft import api
 
 REGISTER: Contract = {
-    "read": one(lambda key, _value: api.Get(key)),
-    "write": one(api.Put),
-    "cas": one(lambda key, value: api.Cas(key, value[0], value[1])),
-    "delete": one(lambda key, _value: api.Delete(key)),
+    "read": single_command(lambda key, _value: api.Get(key)),
+    "write": single_command(api.Put),
+    "cas": single_command(lambda key, value: api.Cas(key, value[0], value[1])),
+    "delete": single_command(lambda key, _value: api.Delete(key)),
 }
 
 
 async def transact(session: Session, _key: Any, ops: Any) -> Outcome:
-    """A transaction through the log; a single read as the read that it is, which takes another way."""
+    """Run a transaction through the log. A single read is sent as a `Get`, so that it exercises the read path."""
     if len(ops) == 1 and ops[0][0] == "r":
         outcome = await session.ask(api.Get(ops[0][1]))
-        return telling(outcome, [["r", ops[0][1], outcome.value]]) if outcome.type == "ok" else outcome
+        return with_value(outcome, [["r", ops[0][1], outcome.value]]) if outcome.type == "ok" else outcome
     return await session.ask(api.Txn(tuple((f, key, value) for f, key, value in ops)))
 
 
@@ -46,78 +52,83 @@ TRANSACTIONS: Contract = {"txn": transact}
 
 
 async def read_list(session: Session, key: Any, _value: Any) -> Outcome:
-    """All elements; an absent list is empty."""
+    """Read all elements; an absent list is empty."""
     outcome = await session.ask(api.Get(key))
-    return telling(outcome, outcome.value or []) if outcome.type == "ok" else outcome
+    return with_value(outcome, outcome.value or []) if outcome.type == "ok" else outcome
 
 
-async def put_in(session: Session, key: Any, value: Any) -> Outcome:
-    """An element more, at the end."""
+async def append_element(session: Session, key: Any, value: Any) -> Outcome:
+    """Append an element to a list."""
     outcome = await session.ask(api.Txn((("append", key, value),)))
-    return telling(outcome, None)
+    return with_value(outcome, None)
 
 
 async def take_first(session: Session, key: Any, _value: Any) -> Outcome:
-    """The first element; None where there is none."""
-    return await change(session, key, lambda held: (held[1:], held[0]) if held else (held, None))
+    """Remove and return the first element of a list; None if it is empty."""
+    return await read_modify_write(
+        session, key, lambda items: (items[1:], items[0]) if items else (items, None)
+    )
 
 
 async def take_all(session: Session, key: Any, _value: Any) -> Outcome:
-    """All elements."""
-    return await change(session, key, lambda held: ([], held or []) if held else (held, []))
+    """Remove and return all elements of a list."""
+    return await read_modify_write(session, key, lambda items: ([], items or []) if items else (items, []))
 
 
-SETS: Contract = {"add": put_in, "read": read_list}
-QUEUES: Contract = {"enqueue": put_in, "dequeue": take_first, "drain": take_all}
+SETS: Contract = {"add": append_element, "read": read_list}
+QUEUES: Contract = {"enqueue": append_element, "dequeue": take_first, "drain": take_all}
 
 
 # -- numbers ---------------------------------------------------------------------------------------------------
 
 
 async def read_bank(session: Session, key: Any, _value: Any) -> Outcome:
-    """All balances at one point in time."""
+    """Read all balances atomically. An absent account has the initial balance."""
     names = [f"{key}/{number}" for number in range(session.settings["accounts"])]
     outcome = await session.ask(api.Txn(tuple(("r", name, None) for name in names)))
     if outcome.type != "ok":
-        return did_nothing(outcome)
-    first = session.settings["balance"]
-    held = [first if value is None else value for _, _, value in outcome.value]
-    return telling(outcome, {str(number): balance for number, balance in enumerate(held)})
+        return as_failure(outcome)
+    initial = session.settings["balance"]
+    balances = [initial if value is None else value for _, _, value in outcome.value]
+    return with_value(outcome, {str(number): balance for number, balance in enumerate(balances)})
 
 
 async def transfer(session: Session, key: Any, value: Any) -> Outcome:
-    """From one account to another, if there is as much; both at once, if neither was changed meanwhile."""
+    """Move an amount between two accounts atomically, unless the payer's balance is too low."""
     payer, payee = f"{key}/{value['from']}", f"{key}/{value['to']}"
-    first = session.settings["balance"]
+    initial = session.settings["balance"]
     while True:
-        seen = await session.ask(api.Txn((("r", payer, None), ("r", payee, None))))
-        if seen.type != "ok":
-            return did_nothing(seen)
-        (_, _, has), (_, _, gets) = seen.value
-        left = (first if has is None else has) - value["amount"]
-        if left < 0:
-            return Outcome("fail", error="insufficient", node=seen.node)
-        writes = (("w", payer, left), ("w", payee, (first if gets is None else gets) + value["amount"]))
-        outcome = await session.ask(api.Txn(writes, ((payer, has), (payee, gets))))
+        read = await session.ask(api.Txn((("r", payer, None), ("r", payee, None))))
+        if read.type != "ok":
+            return as_failure(read)
+        (_, _, payer_balance), (_, _, payee_balance) = read.value
+        remaining = (initial if payer_balance is None else payer_balance) - value["amount"]
+        if remaining < 0:
+            return Outcome("fail", error="insufficient", node=read.node)
+        writes = (
+            ("w", payer, remaining),
+            ("w", payee, (initial if payee_balance is None else payee_balance) + value["amount"]),
+        )
+        outcome = await session.ask(api.Txn(writes, ((payer, payer_balance), (payee, payee_balance))))
         if outcome.error != "mismatch":
-            return telling(outcome, None)
+            return with_value(outcome, None)
 
 
 async def add_number(session: Session, key: Any, value: Any) -> Outcome:
-    """So much more."""
-    outcome = await change(session, key, lambda held: ((held or 0) + value, None))
-    return telling(outcome, None)
+    """Add to a counter."""
+    outcome = await read_modify_write(session, key, lambda current: ((current or 0) + value, None))
+    return with_value(outcome, None)
 
 
 async def read_number(session: Session, key: Any, _value: Any) -> Outcome:
-    """The number; an absent one is 0."""
+    """Read a counter; an absent one is 0."""
     outcome = await session.ask(api.Get(key))
-    return telling(outcome, outcome.value or 0) if outcome.type == "ok" else outcome
+    return with_value(outcome, outcome.value or 0) if outcome.type == "ok" else outcome
 
 
 async def next_id(session: Session, key: Any, _value: Any) -> Outcome:
-    """One more than the last identifier of the sequence `key`."""
-    return await change(session, f"last-id/{key}", lambda held: ((held or 0) + 1, (held or 0) + 1))
+    """Increment the sequence `key`, and return its new value."""
+    return await read_modify_write(session, f"last-id/{key}", lambda last: ((last or 0) + 1, (last or 0) + 1))
 
 
 BANK: Contract = {"read": read_bank, "transfer": transfer}
@@ -128,30 +139,30 @@ COUNTER: Contract = {"add": add_number, "read": read_number}
 
 
 async def write_member(session: Session, key: Any, value: Any) -> Outcome:
-    """One member of a group, as a key of its own."""
-    return telling(await session.ask(api.Put(f"{key}/{value}", value)), None)
+    """Add a member to a group, as a separate key under the group's prefix."""
+    return with_value(await session.ask(api.Put(f"{key}/{value}", value)), None)
 
 
 async def read_members(session: Session, key: Any, _value: Any) -> Outcome:
-    """All members of a group at one point in time."""
+    """Read all members of a group atomically."""
     outcome = await session.ask(api.Range(f"{key}/", api.prefix_end(f"{key}/")))
     if outcome.type != "ok":
         return outcome
-    return telling(outcome, [value for _, value in outcome.value])
+    return with_value(outcome, [value for _, value in outcome.value])
 
 
 async def insert_row(session: Session, key: Any, row: Any) -> Outcome:
-    """A row, if neither of the two that exclude each other is there."""
+    """Insert row "a" or "b" of a group, if neither exists."""
     guards = ((f"{key}/a", None), (f"{key}/b", None))
-    return telling(await session.ask(api.Txn((("w", f"{key}/{row}", 1),), guards)), None)
+    return with_value(await session.ask(api.Txn((("w", f"{key}/{row}", 1),), guards)), None)
 
 
 async def group_txn(session: Session, key: Any, ops: Any) -> Outcome:
-    """A transaction on the registers of one group."""
+    """Run a transaction on the registers of one group."""
     outcome = await session.ask(api.Txn(tuple((f, f"{key}/{name}", value) for f, name, value in ops)))
     if outcome.type != "ok":
         return outcome
-    return telling(outcome, [[f, name.removeprefix(f"{key}/"), value] for f, name, value in outcome.value])
+    return with_value(outcome, [[f, name.removeprefix(f"{key}/"), value] for f, name, value in outcome.value])
 
 
 MEMBERS: Contract = {"write": write_member, "read": read_members}
@@ -168,7 +179,7 @@ CONTRACTS: Mapping[str, Contract] = {
     "unique-ids": {"generate": next_id},
     "queue": QUEUES,
     "total-queue": QUEUES,
-    "session": {"append": put_in, "read": read_list},
+    "session": {"append": append_element, "read": read_list},
     "causal": REGISTER,
     "causal-reverse": MEMBERS,
     "long-fork": MEMBERS,
@@ -178,15 +189,15 @@ CONTRACTS: Mapping[str, Contract] = {
 }
 
 
-#: Contracts in which the revision of an answer is the last change of its key. In all others it is that of the store.
-TELLING_KEYS = frozenset({"register", "membership", "causal", "lease"})
+#: Contracts whose outcomes carry the revision of the key's last change. All others carry the store's revision.
+KEY_REVISION_CONTRACTS = frozenset({"register", "membership", "causal", "lease"})
 
 
 def contract_of(workload: str) -> Contract:
-    """The contract for that workload.
+    """Return the contract for a workload.
 
     Raises:
-        ConfigError: the system cannot serve it.
+        ConfigError: the store does not support the workload.
     """
     try:
         return CONTRACTS[workload]

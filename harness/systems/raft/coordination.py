@@ -1,4 +1,7 @@
-"""Contracts of what clients coordinate by: locks, leases, watches, logs."""
+"""The Raft store's contracts for the coordination workloads: locks, leases, watches and logs.
+
+Each function performs one operation of a workload with commands of the store; see `harness.systems.raft.contracts`.
+"""
 
 from __future__ import annotations
 
@@ -7,50 +10,50 @@ from collections.abc import Mapping
 from typing import Any
 
 from splitbrain.harness.systems.base import Outcome
-from splitbrain.harness.systems.raft.session import Contract, Session, did_nothing, telling
+from splitbrain.harness.systems.raft.session import Contract, Session, as_failure, with_value
 from splitbrain.raft import api
 
-LOCKED_PAUSE_S = 0.02
-POLLED_MAX = 32  # messages of one log that a poll gives at most
-WATCHED = "watched/"
+LOCK_RETRY_S = 0.02  # between two attempts to take a lock
+POLLED_MAX = 32  # messages that a poll returns from one log
+WATCHED_PREFIX = "watched/"  # the prefix of the watch workload's keys
 
 
 # -- locks -----------------------------------------------------------------------------------------------------
 
 
 async def acquire(session: Session, key: Any, _value: Any) -> Outcome:
-    """Write one's name where there is none."""
-    return telling(await session.ask(api.Txn((("w", key, session.client_id),), ((key, None),))), None)
+    """Take a free lock by writing the client's name into it."""
+    return with_value(await session.ask(api.Txn((("w", key, session.client_id),), ((key, None),))), None)
 
 
 async def release(session: Session, key: Any, _value: Any) -> Outcome:
-    """Remove one's own name."""
-    return telling(await session.ask(api.Txn((("w", key, None),), ((key, session.client_id),))), None)
+    """Clear a lock if it holds the client's name."""
+    return with_value(await session.ask(api.Txn((("w", key, None),), ((key, session.client_id),))), None)
 
 
 async def locked_add(session: Session, key: Any, value: Any) -> Outcome:
-    """Take the lock, read the set, write it back with the element, give the lock back."""
+    """Add an element to a set under a leased lock: lock, read, write, unlock."""
     lock = f"{key}/lock"
-    name, outcome = await _locked(session, lock)
+    name, outcome = await _acquire_leased_lock(session, lock)
     if not name:
-        return did_nothing(outcome)
-    seen = await session.ask(api.Get(key))
-    if seen.type != "ok":
-        return did_nothing(seen)
-    write = api.Put(key, [*(seen.value or []), value])
+        return as_failure(outcome)
+    read = await session.ask(api.Get(key))
+    if read.type != "ok":
+        return as_failure(read)
+    write = api.Put(key, [*(read.value or []), value])
     if session.settings["fencing"]:
-        # Whoever takes the lock after its lease has ended writes another name into it.
+        # If the lease has expired, the lock is free or holds another client's lease name.
         outcome = await session.ask(api.If((api.Compare(lock, "value", "=", name),), (write,)))
         if outcome.type == "ok" and not outcome.value["succeeded"]:
             return Outcome("fail", error="fenced", node=outcome.node)
     else:
         outcome = await session.ask(write)
     await session.ask(api.Revoke(name))
-    return telling(outcome, None)
+    return with_value(outcome, None)
 
 
-async def _locked(session: Session, lock: str) -> tuple[str, Outcome]:
-    """The name under which the lock is held, "" where it was not to be had in time."""
+async def _acquire_leased_lock(session: Session, lock: str) -> tuple[str, Outcome]:
+    """Take a lock with a new lease. Return the lease's name, or "" on failure, and the last outcome."""
     while True:
         number = session.state["leases"] = session.state.get("leases", 0) + 1
         name = f"{session.client_id}-{number}"
@@ -63,49 +66,49 @@ async def _locked(session: Session, lock: str) -> tuple[str, Outcome]:
             return name, outcome
         if outcome.type != "ok" and outcome.error != "expired":
             return "", outcome
-        await asyncio.sleep(LOCKED_PAUSE_S)
+        await asyncio.sleep(LOCK_RETRY_S)
 
 
 async def read_set(session: Session, key: Any, _value: Any) -> Outcome:
-    """All elements."""
+    """Read all elements; an absent set is empty."""
     outcome = await session.ask(api.Get(key))
-    return telling(outcome, outcome.value or []) if outcome.type == "ok" else outcome
+    return with_value(outcome, outcome.value or []) if outcome.type == "ok" else outcome
 
 
 # -- leases ----------------------------------------------------------------------------------------------------
 
 
 async def hold(session: Session, key: Any, _value: Any) -> Outcome:
-    """A new lease, and the key with it."""
+    """Grant a new lease, and write its name to the key, attached to that lease."""
     number = session.state["leases"] = session.state.get("leases", 0) + 1
     name = f"{session.client_id}-{number}"
     granted = await session.ask(api.Grant(session.settings["ttl_ms"], name))
     if granted.type != "ok":
-        return did_nothing(granted)
+        return as_failure(granted)
     outcome = await session.ask(api.Put(key, name, name))
     if outcome.type == "ok":
         session.state["lease"] = name
-    return telling(outcome, name)
+    return with_value(outcome, name)
 
 
 async def renew(session: Session, _key: Any, _value: Any) -> Outcome:
-    """Keep one's lease alive."""
+    """Keep the client's lease alive."""
     name = session.state.get("lease")
     if name is None:
         return Outcome("fail", error="no-lease")
-    return telling(await session.ask(api.KeepAlive(name)), name)
+    return with_value(await session.ask(api.KeepAlive(name)), name)
 
 
 async def drop(session: Session, _key: Any, _value: Any) -> Outcome:
-    """Give one's lease back."""
+    """Revoke the client's lease."""
     name = session.state.pop("lease", None)
     if name is None:
         return Outcome("fail", error="no-lease")
-    return telling(await session.ask(api.Revoke(name)), name)
+    return with_value(await session.ask(api.Revoke(name)), name)
 
 
 async def look(session: Session, key: Any, _value: Any) -> Outcome:
-    """The lease that the key is there with."""
+    """Read the key, whose value is the name of its lease."""
     return await session.ask(api.Get(key))
 
 
@@ -113,47 +116,51 @@ async def look(session: Session, key: Any, _value: Any) -> Outcome:
 
 
 async def write_watched(session: Session, key: Any, value: Any) -> Outcome:
-    """A change to be seen, and its revision."""
+    """Write a watched key, and return the value with the revision of the change."""
     outcome = await session.ask(api.If((), (api.Put(key, value), api.Get(key, detail=True))))
     if outcome.type != "ok":
-        return telling(outcome, None)
-    return telling(outcome, [value, outcome.value["results"][1]["mod_revision"]])
+        return with_value(outcome, None)
+    return with_value(outcome, [value, outcome.value["results"][1]["mod_revision"]])
 
 
 async def watch(session: Session, _key: Any, value: Any) -> Outcome:
-    """What has changed since this process looked last; since the beginning where the value says so."""
+    """Return the changes since this process's previous watch; if `value` is 0, all that the store still has."""
     after = 0 if value == 0 else session.state.get("after")
     outcome = await _watch(session, after)
     if outcome.error == "compacted":
         after = outcome.value
-        if value != 0:  # it has missed something, and was told so: the next watch begins there
+        if value != 0:  # events were missed: report that, and resume after them next time
             session.state["after"] = after
             return Outcome("fail", error="compacted", node=outcome.node)
         outcome = await _watch(session, after)
     if outcome.type != "ok":
-        return did_nothing(outcome)
-    upto = outcome.value["revision"]
-    session.state["after"] = upto
+        return as_failure(outcome)
+    revision = outcome.value["revision"]
+    session.state["after"] = revision
     events = [[event["mod_revision"], event["key"], event.get("value")] for event in outcome.value["events"]]
-    return telling(outcome, {"from": upto if after is None else after, "to": upto, "events": events})
+    return with_value(
+        outcome, {"from": revision if after is None else after, "to": revision, "events": events}
+    )
 
 
 async def _watch(session: Session, after: int | None) -> Outcome:
     wait_ms = 0 if after is None else session.settings["wait_ms"]
-    return await session.ask(api.Watch(WATCHED, api.prefix_end(WATCHED), after, wait_ms, 10_000))
+    return await session.ask(
+        api.Watch(WATCHED_PREFIX, api.prefix_end(WATCHED_PREFIX), after, wait_ms, 10_000)
+    )
 
 
 # -- logs ------------------------------------------------------------------------------------------------------
 
 
 async def send(session: Session, key: Any, value: Any) -> Outcome:
-    """One message at the end of a log."""
+    """Append a message to a log, and return its offset and the message."""
     outcome = await _send_all(session, [(key, value)])
-    return telling(outcome, [outcome.value[0], value]) if outcome.type == "ok" else outcome
+    return with_value(outcome, [outcome.value[0], value]) if outcome.type == "ok" else outcome
 
 
 async def poll(session: Session, _key: Any, keys: Any) -> Outcome:
-    """The next messages of the logs that the process is assigned to; of `keys` if to none yet."""
+    """Read the next messages of the process's assigned logs. If it has none yet, assign it `keys`."""
     if keys and "assigned" not in session.state:
         session.state["assigned"] = list(keys)
     positions: dict[str, int] = dict(session.state.get("positions", {}))
@@ -164,30 +171,33 @@ async def poll(session: Session, _key: Any, keys: Any) -> Outcome:
 
 
 async def log_txn(session: Session, _key: Any, mops: Any) -> Outcome:
-    """Sends and polls: what is polled is read as it comes, what is sent is sent at the end, all or none."""
+    """Run a transaction of sends and polls. Polls are read in turn; all sends are written atomically at the end."""
     positions: dict[str, int] = dict(session.state.get("positions", {}))
-    done: list[Any] = []
+    performed: list[Any] = []
     sends: list[tuple[Any, Any]] = []
     for mop in mops:
         if mop[0] == "send":
             sends.append((mop[1], mop[2]))
-            done.append(["send", mop[1], mop[2]])
+            performed.append(["send", mop[1], mop[2]])
             continue
         polled = await _poll(session, positions)
         if polled.type != "ok":
-            return did_nothing(polled)
-        done.append(["poll", polled.value])
+            return as_failure(polled)
+        performed.append(["poll", polled.value])
     outcome = await _send_all(session, sends) if sends else Outcome("ok", value=[])
     if outcome.type != "ok":
         return outcome
     session.state["positions"] = positions
     offsets = iter(outcome.value)
-    told = [["send", m[1], [next(offsets), m[2]]] if m[0] == "send" else m for m in done]
-    return telling(outcome, told)
+    results = [["send", m[1], [next(offsets), m[2]]] if m[0] == "send" else m for m in performed]
+    return with_value(outcome, results)
 
 
 async def assign(session: Session, _key: Any, value: Any) -> Outcome:
-    """From now on these logs, from where the process was; as ``{"keys": [...]}`` from the beginning, and all."""
+    """Assign a list of logs to the process, which keeps its positions.
+
+    With ``{"keys": [...]}``, the process instead rewinds to the beginning, and its polls read up to 10,000 messages.
+    """
     if isinstance(value, Mapping):
         session.state["assigned"] = list(value["keys"])
         session.state["positions"] = {}
@@ -198,7 +208,7 @@ async def assign(session: Session, _key: Any, value: Any) -> Outcome:
 
 
 async def _poll(session: Session, positions: dict[str, int]) -> Outcome:
-    """The next messages of all assigned logs, one log after the other; moves the positions."""
+    """Read the next messages of each assigned log in turn, and advance `positions` in place."""
     messages: dict[str, list[list[Any]]] = {}
     outcome = Outcome("ok")
     for key in session.state.get("assigned", ()):
@@ -206,36 +216,36 @@ async def _poll(session: Session, positions: dict[str, int]) -> Outcome:
         end = api.prefix_end(f"log/{key}/m")
         outcome = await session.ask(api.Range(start, end, session.state.get("most", POLLED_MAX)))
         if outcome.type != "ok":
-            return did_nothing(outcome)
-        found = [[int(name[-8:]), value] for name, value in outcome.value]
-        if found:
-            messages[key] = found
-            positions[key] = found[-1][0] + 1
-    return telling(outcome, messages)
+            return as_failure(outcome)
+        batch = [[int(name[-8:]), value] for name, value in outcome.value]
+        if batch:
+            messages[key] = batch
+            positions[key] = batch[-1][0] + 1
+    return with_value(outcome, messages)
 
 
 async def _send_all(session: Session, sends: list[tuple[Any, Any]]) -> Outcome:
-    """Messages at the ends of their logs, all or none; answers their offsets."""
-    names = {key: f"log/{key}/next" for key, _ in sends}
+    """Append messages to their logs atomically. The outcome's value is the list of their offsets."""
+    counter_keys = {key: f"log/{key}/next" for key, _ in sends}
     while True:
-        seen = await session.ask(api.Txn(tuple(("r", name, None) for name in names.values())))
-        if seen.type != "ok":
-            return did_nothing(seen)
-        held = {name: value for _, name, value in seen.value}
-        following = {name: value or 0 for name, value in held.items()}
+        read = await session.ask(api.Txn(tuple(("r", name, None) for name in counter_keys.values())))
+        if read.type != "ok":
+            return as_failure(read)
+        guards = {name: value for _, name, value in read.value}
+        next_offsets = {name: value or 0 for name, value in guards.items()}
         offsets: list[int] = []
         writes: list[tuple[str, str, Any]] = []
         for key, value in sends:
-            offset = following[names[key]]
-            following[names[key]] += 1
+            offset = next_offsets[counter_keys[key]]
+            next_offsets[counter_keys[key]] += 1
             offsets.append(offset)
             writes.append(("w", f"log/{key}/m{offset:08d}", value))
-        writes += [("w", name, offset) for name, offset in following.items()]
-        outcome = await session.ask(api.Txn(tuple(writes), tuple(held.items())))
+        writes += [("w", name, offset) for name, offset in next_offsets.items()]
+        outcome = await session.ask(api.Txn(tuple(writes), tuple(guards.items())))
         if outcome.type == "ok":
-            return telling(outcome, offsets)
+            return with_value(outcome, offsets)
         if outcome.error != "mismatch":
-            return telling(outcome, None)
+            return with_value(outcome, None)
 
 
 COORDINATION: Mapping[str, Contract] = {

@@ -1,16 +1,16 @@
-"""What a node would find on its disk is what it stands for now.
+"""The invariant monitor for persistence: a restart must recover the node's current term, vote, log and membership.
 
 Theory of operation
-    A term, a vote, an entry or a membership that is not on the disk, or is read back as another one, is missed only
-    by a node that restarts, and only where that matters just then. But it can be seen without a restart: a second core
-    begins from the same disk, and the two must agree.
+    State that is missing from the disk, or is read back differently, affects a history only if the node restarts at a
+    moment when that state matters. The monitor needs no restart: it builds a second core from the same disk, and the
+    two cores must agree.
 
-    That takes as long as a restart, so it is done for the first terms and snapshots of a node's life, then now and
-    again, and whenever its log has become twice as long. The membership in a snapshot is compared each time.
+    This costs as much as a restart. So it is done for the first terms and snapshots of an incarnation, then
+    periodically, and whenever the log has doubled in length. The membership of every snapshot is checked.
 
 Rules of this module
-    1. What a node has written counts, synced or not: the question is what it writes, not when that is safe.
-    2. A damaged disk is left alone. The node is not to blame.
+    1. Unsynced writes count too: this monitor checks what a node writes, and `promises` checks when that is durable.
+    2. A damaged disk is skipped, because the damage is not the node's fault.
 """
 
 from __future__ import annotations
@@ -22,36 +22,36 @@ from splitbrain.harness.systems.raft.snapshots import is_due
 from splitbrain.raft.core import Config, Core
 from splitbrain.raft.node import Node
 
-LOG_SHORT = 8  # entries
+FIRST_CHECK_INDEX = 8  # the length of the log at its first check
 
 
-class DiskLook:
-    """At one node, as long as it lives."""
+class DiskMonitor:
+    """The monitor of one incarnation of a simulated node."""
 
     def __init__(self, node: Node) -> None:
         self._node = node
         self._term = 0
         self._snapshot: object = None
-        self._count = 0
-        self._long = LOG_SHORT
+        self._change_count = 0
+        self._next_check_index = FIRST_CHECK_INDEX
 
-    def look(self) -> InvariantViolation | None:
-        """After a turn: what `lost_in_restart` says, if it is time to ask."""
+    def check(self) -> InvariantViolation | None:
+        """Run the checks that are due after a turn of the node, and return a violation or None."""
         core = self._node.core
-        if core.log.last_index >= self._long:
-            self._long = 2 * core.log.last_index
+        if core.log.last_index >= self._next_check_index:
+            self._next_check_index = 2 * core.log.last_index
             return lost_in_restart(self._node)
         if core.term == self._term and core.snapshot is self._snapshot:
             return None
-        if core.snapshot is not self._snapshot and (wrong := _of_another_time(core)):
-            return wrong
+        if core.snapshot is not self._snapshot and (violation := _check_snapshot_membership(core)):
+            return violation
         self._term, self._snapshot = core.term, core.snapshot
-        self._count += 1
-        return lost_in_restart(self._node) if is_due(self._count) else None
+        self._change_count += 1
+        return lost_in_restart(self._node) if is_due(self._change_count) else None
 
 
 def lost_in_restart(node: Node) -> InvariantViolation | None:
-    """Which invariant a restart would break now; None where none."""
+    """Return the violation that a restart of this node would cause now, or None."""
     host: Any = node.host
     if host.disk.is_damaged:
         return None
@@ -62,55 +62,59 @@ def lost_in_restart(node: Node) -> InvariantViolation | None:
         return InvariantViolation(
             "Acknowledgement", f"{core.name} could not be restarted from its disk: {error}"
         )
-    again = node.core_class(
+    recovered = node.core_class(
         core.name, node.members, saved, random=lambda: 0.5, now_us=core.now_us, options=core.options
     )
-    return _difference(core, again)
+    return _difference(core, recovered)
 
 
-def _difference(core: Core, again: Core) -> InvariantViolation | None:
-    first = max(core.log.offset, again.log.offset)
-    for invariant, what, now, then in (
-        ("Monotonic Term", "be in term", core.term, again.term),
-        ("Monotonic Vote", f"have voted in term {core.term} for", core.voted_for, again.voted_for),
-        ("Acknowledgement", "have a log that ends at entry", core.log.last_index, again.log.last_index),
+def _difference(core: Core, recovered: Core) -> InvariantViolation | None:
+    """Compare a running core with one recovered from its disk, and return the first violation or None."""
+    first = max(core.log.offset, recovered.log.offset)
+    for invariant, phrase, current, after_restart in (
+        ("Monotonic Term", "be in term", core.term, recovered.term),
+        ("Monotonic Vote", f"have voted in term {core.term} for", core.voted_for, recovered.voted_for),
+        ("Acknowledgement", "have a log that ends at entry", core.log.last_index, recovered.log.last_index),
         (
             "Acknowledgement",
             f"have log entries, starting at index {first}, with the terms",
             _terms(core, first),
-            _terms(again, first),
+            _terms(recovered, first),
         ),
-        ("Membership", "have", _named(core.config), _named(again.config)),
+        ("Membership", "have", _describe_config(core.config), _describe_config(recovered.config)),
     ):
-        if now != then:
-            found, held = ("no node" if value is None else value for value in (then, now))
-            return InvariantViolation(
-                invariant, f"if it restarted now, {core.name} would {what} {found}, not {held}"
+        if current != after_restart:
+            recovered_text, current_text = (
+                "no node" if value is None else value for value in (after_restart, current)
             )
-    if again.commit_index > core.commit_index:
+            return InvariantViolation(
+                invariant,
+                f"if it restarted now, {core.name} would {phrase} {recovered_text}, not {current_text}",
+            )
+    if recovered.commit_index > core.commit_index:
         return InvariantViolation(
             "Monotonic Commit",
-            f"if it restarted now, {core.name} would treat entry {again.commit_index} as "
+            f"if it restarted now, {core.name} would treat entry {recovered.commit_index} as "
             f"committed, although it has committed only up to entry {core.commit_index}",
         )
     return None
 
 
-def _of_another_time(core: Core) -> InvariantViolation | None:
-    """Whether the snapshot has the membership of its own place in the log.
+def _check_snapshot_membership(core: Core) -> InvariantViolation | None:
+    """Check that the snapshot records the membership that was in effect at its last index.
 
-    One that came after it may yet be removed from the log, and only a node that lives on the snapshot would miss that.
+    A later membership may still be truncated from the log, and only a node restored from the snapshot would keep it.
     """
     snapshot = core.snapshot
     if snapshot is None:
         return None
-    known = Core._config_at(core, snapshot.index)  # noqa: SLF001 - as it should be, whatever this node makes of it
-    if not known.members or known == snapshot.config:
+    expected = Core._config_at(core, snapshot.index)  # noqa: SLF001 - bypass a seeded bug's override
+    if not expected.members or expected == snapshot.config:
         return None
     return InvariantViolation(
         "Membership",
         f"the snapshot of {core.name} ends at entry {snapshot.index} and records "
-        f"{_named(snapshot.config)}, but at that entry the cluster had {_named(known)}",
+        f"{_describe_config(snapshot.config)}, but at that entry the cluster had {_describe_config(expected)}",
     )
 
 
@@ -119,10 +123,10 @@ def _terms(core: Core, first: int) -> list[int | None]:
     return [log.term(first), *[entry.term for entry in log.slice(first + 1, log.last_index)]]
 
 
-def _named(config: Config) -> str:
-    """The members of a configuration.
+def _describe_config(config: Config) -> str:
+    """Describe a configuration for a message.
 
-    >>> _named(Config(("a", "b"), ("a", "c"), ("d",)))
+    >>> _describe_config(Config(("a", "b"), ("a", "c"), ("d",)))
     'a joint configuration from the voters a, c to the voters a, b, with the learners d'
     """
     joint = (

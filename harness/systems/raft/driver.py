@@ -1,14 +1,13 @@
-"""The reference system: the Raft key-value store of this project.
+"""The driver and the client of the reference system, this project's Raft key-value store.
 
-The client keeps to the outcome rule of `harness.systems.base`. Each command of an operation is one request with the
-session's next sequence number; every attempt of it carries the same one, so that the store applies it once
-however often it arrives (Raft thesis, section 6.3). That makes it safe to try again after an unknown outcome. The
-session is one that nobody opens and that does not end, or with `session_ttl_ms` one with a life time: a client opens it
-before it writes, and another one when it learns that the last has ended. Which commands an operation takes is the
-contract of the workload (`harness.systems.raft.contracts`).
+The client follows the outcome rule of `harness.systems.base`. The workload's contract
+(`harness.systems.raft.contracts`) translates an operation into commands. Each command is one request with the session's
+next sequence number. All its attempts carry that number, so the store applies it at most once (Raft thesis, section
+6.3), and a retry after an unknown outcome is safe. By default the session is implicit, and never expires. With
+`session_ttl_ms`, the client opens a session before its first write, and a new one when the old one has expired.
 
-Each operation is first tried on the node that the client is bound to, as Jepsen binds clients to nodes: a client
-of a deposed leader then keeps asking the deposed leader, which is where stale reads are seen.
+As in Jepsen, each client is bound to a *home* node, where it first tries each operation. So the clients of a deposed
+leader keep sending to it, which exposes stale reads.
 """
 
 from __future__ import annotations
@@ -25,10 +24,10 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.sim.messages.host import Process, SimHost
 from splitbrain.harness.systems.base import ClientOptions, Driver, Machine, Outcome, Service
 from splitbrain.harness.systems.raft import simulated
-from splitbrain.harness.systems.raft.contracts import CONTRACTS, TELLING_KEYS, contract_of
+from splitbrain.harness.systems.raft.contracts import CONTRACTS, KEY_REVISION_CONTRACTS, contract_of
 from splitbrain.harness.systems.raft.random_commands import RandomClient
 from splitbrain.harness.systems.raft.service import RaftService
-from splitbrain.harness.systems.raft.session import did_nothing
+from splitbrain.harness.systems.raft.session import as_failure
 from splitbrain.harness.systems.raft.tunables import TUNABLES, options_with
 from splitbrain.harness.systems.raft.watch import InvariantWatch
 from splitbrain.harness.systems.raft.whole import WholeServer
@@ -36,8 +35,8 @@ from splitbrain.harness.systems.transport import Lost, NotSent, Transport
 from splitbrain.raft import api
 from splitbrain.raft.bugs import BUGS
 
-UNLOGGED = frozenset({*api.READS, api.Watch})  # commands that need no entry of the log
-# Answered with the revision of the store at that moment; a watch may lag behind, and leases are no keys.
+UNLOGGED = frozenset({*api.READS, api.Watch})  # commands that need no log entry
+# Commands whose responses carry the store's current revision. A watch may lag, and lease commands concern no key.
 OF_KEYS = (api.Get, api.Range, api.Put, api.Txn, api.If)
 
 
@@ -52,9 +51,9 @@ class RaftDriver(Driver):
     features = ("via", "with_log", "bug", "session_ttl_ms")
 
     def __init__(self, options: Mapping[str, Any] | None = None) -> None:
-        self._told = dict(options or {})
-        self._options = options_with(simulated.SIM_OPTIONS, self._told)
-        self.service = RaftService(self._told)
+        self._user_options = dict(options or {})
+        self._options = options_with(simulated.SIM_OPTIONS, self._user_options)
+        self.service = RaftService(self._user_options)
         self.simulation = self.random_commands = self
 
     def with_options(self, options: Mapping[str, Any]) -> RaftDriver:
@@ -63,12 +62,12 @@ class RaftDriver(Driver):
 
     def numbers(self, contract: str) -> Literal["store", "key"] | None:
         """Return whether a read by this contract reports the revision of the store or of its key."""
-        if contract == "lease":  # which is no key
+        if contract == "lease":  # leases have no revisions
             return None
-        return "key" if contract in TELLING_KEYS else "store"
+        return "key" if contract in KEY_REVISION_CONTRACTS else "store"
 
     def watch(self, now_us: Callable[[], int]) -> InvariantWatch:
-        """The invariants of the protocol."""
+        """Return a new monitor of the protocol's invariants."""
         return InvariantWatch(now_us)
 
     def check_replies(self, watch: InvariantWatch) -> None:
@@ -84,24 +83,24 @@ class RaftDriver(Driver):
     def sim_process(
         self, host: SimHost, nodes: tuple[str, ...], bug: str | None, watch: InvariantWatch
     ) -> Process:
-        """A node's program, with the seeded bug if one is asked for."""
+        """Create a node for the message-level simulation, with the seeded bug if one is given."""
         return simulated.process(host, nodes, bug, watch, self._options)
 
     def whole_program(
         self, machine: Machine, addresses: Mapping[str, str], bug: str | None, watch: InvariantWatch
     ) -> WholeServer:
-        """The program of ``python -m splitbrain.raft``."""
-        return WholeServer(machine, addresses, bug, watch, self._told)
+        """Create the server of ``python -m splitbrain.raft`` for the full-stack simulation."""
+        return WholeServer(machine, addresses, bug, watch, self._user_options)
 
     def client(
         self, transport: Transport, nodes: tuple[str, ...], home: str, client_id: str, options: ClientOptions
     ) -> RaftClient:
-        """A client with a session of its own."""
+        """Create a client with its own session."""
         return RaftClient(transport, nodes, home, client_id, options)
 
 
 class RaftClient:
-    """One session; see the module."""
+    """A client that performs operations in one session, with retries and redirects."""
 
     def __init__(
         self, transport: Transport, nodes: tuple[str, ...], home: str, client_id: str, options: ClientOptions
@@ -109,34 +108,34 @@ class RaftClient:
         self.settings = options.settings
         self.state: dict[str, Any] = {}
         self._contract = contract_of(options.workload)
-        self._tells_store = options.workload not in TELLING_KEYS
-        self._revisions: list[int] = []  # of the store, as each command of the operation has seen it
+        self._reports_store_revision = options.workload not in KEY_REVISION_CONTRACTS
+        self._revisions: list[int] = []  # the store's revision at each command of the operation
         self._deadline_s = 0.0
-        self._asking = False
+        self._in_request = False
         self._transport = transport
         self._nodes = nodes
         self._home = nodes.index(home)
         self.client_id = client_id
         self._options = options
-        self._session = "" if options.session_ttl_ms else client_id  # none is open yet
+        self._session = "" if options.session_ttl_ms else client_id  # "" until one is opened
         self._seq = 0
-        self.logged: list[tuple[str, int]] = []
+        self.logged: list[tuple[str, int]] = []  # session and sequence number of the operation's writes
 
     @functools.cached_property
     def _now_s(self) -> Callable[[], float]:
-        """The clock of the loop; to ask for the loop takes a system call each time."""
+        """The event loop's clock, cached because getting the loop costs a system call each time."""
         return asyncio.get_running_loop().time
 
     async def invoke(self, f: str, key: Any, value: Any) -> Outcome:
         """Perform an operation by the workload's contract, within its timeout."""
         self.logged = []
         self._deadline_s = self._now_s() + self._options.op_timeout_ms / 1000
-        self._asking = False
+        self._in_request = False
         self._revisions = []
         try:
             outcome = await self._contract[f](self, key, value)
         except (TypeError, ValueError, LookupError, AttributeError) as error:
-            if self._asking:
+            if self._in_request:
                 raise
             raise ConfigError(
                 f"the operation {f} of key {key!r} cannot be performed with the value {value!r} "
@@ -147,22 +146,25 @@ class RaftClient:
         return outcome
 
     async def ask(self, command: api.Command) -> Outcome:
-        """One command of the operation: try until the system answers or the operation's time runs out."""
-        self._asking = True  # what is wrong meanwhile is not the plan's value
+        """Send one command of the operation, and retry until the store decides it or the operation times out."""
+        self._in_request = True  # `invoke` must not blame the plan for an exception raised here
         is_logged = type(command) not in UNLOGGED
         if is_logged and not self._session:
-            opened = await self._try(self.client_id, api.OpenSession(self._options.session_ttl_ms))
+            opened = await self._send_with_retries(
+                self.client_id, api.OpenSession(self._options.session_ttl_ms)
+            )
             if opened.type != "ok":
-                self._asking = False
-                return did_nothing(opened)
+                self._in_request = False
+                return as_failure(opened)
             self._session = opened.value["session"]
-        outcome = await self._try(self._session or self.client_id, command)
+        outcome = await self._send_with_retries(self._session or self.client_id, command)
         if outcome.error == "expired" and self._options.session_ttl_ms:
             self._session = ""
-        self._asking = False
+        self._in_request = False
         return outcome
 
-    async def _try(self, client: str, command: api.Command) -> Outcome:
+    async def _send_with_retries(self, client: str, command: api.Command) -> Outcome:
+        """Send a command with a new sequence number to one node after another, until it is decided or time is up."""
         self._seq += 1
         request = api.Request(client, self._seq, command)
         if type(command) not in UNLOGGED:
@@ -171,17 +173,19 @@ class RaftClient:
         attempts = _Attempts(
             (self._nodes[self._home],) if only_home else self._nodes, 0 if only_home else self._home
         )
-        now_s, most_s = self._now_s, self._options.attempt_timeout_ms / 1000
+        now_s, attempt_timeout_s = self._now_s, self._options.attempt_timeout_ms / 1000
         while (left_s := self._deadline_s - now_s()) > 0:
             try:
-                response = await self._transport.request(attempts.node, request, min(left_s, most_s))
+                response = await self._transport.request(
+                    attempts.node, request, min(left_s, attempt_timeout_s)
+                )
             except NotSent:
                 attempts.try_next()
             except (Lost, TimeoutError):
                 attempts.unsure = True
                 attempts.try_next()
             else:
-                if (outcome := self._take(response, command, attempts)) is not None:
+                if (outcome := self._handle_response(response, command, attempts)) is not None:
                     return outcome
             if attempts.exhausted():
                 if only_home:
@@ -196,26 +200,32 @@ class RaftClient:
         """Close the connections; late responses are discarded."""
         await self._transport.close()
 
-    def _take(self, response: api.Response, command: api.Command, attempts: _Attempts) -> Outcome | None:
-        """The outcome, or None and the node to be asked next."""
+    def _handle_response(
+        self, response: api.Response, command: api.Command, attempts: _Attempts
+    ) -> Outcome | None:
+        """Return the outcome if the response is final; otherwise choose the next node, and return None."""
         if type(response) is api.NotLeader:
             attempts.redirect(response.leader)
             return None
-        decided = _decided(response, attempts.node, is_unsure=attempts.unsure)
+        decided = _final_outcome(response, attempts.node, is_unsure=attempts.unsure)
         if decided is not None:
-            if self._tells_store and isinstance(response, api.Done) and isinstance(command, OF_KEYS):
+            if (
+                self._reports_store_revision
+                and isinstance(response, api.Done)
+                and isinstance(command, OF_KEYS)
+            ):
                 self._revisions.append(response.revision)
             if self._options.follows_leader:
                 self._home = self._nodes.index(attempts.node)
             return decided
-        if not isinstance(response, api.Refused):  # Unknown, and whatever else a node may answer one day
+        if not isinstance(response, api.Refused):  # Unknown, or a response that this client does not know
             attempts.unsure = True
         attempts.try_next()
         return None
 
 
-def _decided(response: api.Response, node: str, *, is_unsure: bool) -> Outcome | None:
-    """How an operation ended, if this answer ends it."""
+def _final_outcome(response: api.Response, node: str, *, is_unsure: bool) -> Outcome | None:
+    """Return the outcome for a final response, or None if the command must be retried."""
     if isinstance(response, api.Done):
         return Outcome("ok", response.value, None, node, response.mod_revision or None)
     if isinstance(response, api.Mismatch):
@@ -225,14 +235,14 @@ def _decided(response: api.Response, node: str, *, is_unsure: bool) -> Outcome |
     if isinstance(response, api.OverLimit):
         return Outcome("fail", error="over-limit", node=node)
     if isinstance(response, api.Expired):
-        # In a session that has ended, an attempt before its end may have had an effect.
+        # An earlier attempt may have taken effect before the session expired.
         unsure = response.what == "session" and is_unsure
         return Outcome("info" if unsure else "fail", error="expired", node=node)
     return None
 
 
 class _Attempts:
-    """Which node to ask next, and whether any attempt may have had an effect."""
+    """The retry state of one request: the node to try next, and whether an attempt may have taken effect."""
 
     def __init__(self, nodes: tuple[str, ...], home: int) -> None:
         self._nodes = nodes
@@ -243,21 +253,21 @@ class _Attempts:
         self.unsure = False
 
     def exhausted(self) -> bool:
-        """Whether every node was asked since the last pause."""
+        """Whether every node was tried since the last backoff."""
         return len(self._tried) >= len(self._nodes)
 
     def start_over(self) -> None:
-        """After a pause: forget who was asked."""
+        """Forget which nodes were tried."""
         self._tried.clear()
 
     def try_next(self) -> None:
-        """The next node of the ring."""
+        """Move to the next node in round-robin order."""
         self._tried.append(self.node)
         self._next = (self._next + 1) % len(self._nodes)
         self.node = self._nodes[self._next]
 
     def redirect(self, leader: str | None) -> None:
-        """The node named a leader; follow it, unless that one was asked in vain already."""
+        """Move to the named leader, or to the next node if that leader is unknown or was already tried."""
         if leader is not None and leader in self._nodes and leader not in self._tried and leader != self.node:
             self._tried.append(self.node)
             self.node = leader

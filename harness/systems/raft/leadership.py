@@ -1,18 +1,17 @@
-"""Who leads, and who asks for votes: leadership changes for a reason, or clients wait for nothing.
+"""The invariant monitor for leader churn: every election and every step-down needs a reason.
 
 Theory of operation
-    An election that nobody needs loses no data. It costs every client the time until somebody leads again, and a
-    cluster in which that happens all the time still answers everybody in the end, so no history shows it. But the
-    reason for an election can be looked up the moment it begins:
+    A needless election loses no data, but clients wait until there is a leader again. Even with constant churn they
+    get responses in the end, so no history shows the bug. The monitor checks the reason when the role changes:
 
-    - A leader gives its term up by itself only where no majority has answered it for an election timeout, or where it
-      has left the cluster.
-    - Only a voter asks for votes, and a follower does so only when it has heard nothing from a leader for an election
-      timeout, or was asked to take over by the leader of that very term.
+    - A leader steps down within its term only if no majority has responded for an election timeout, or if it is no
+      longer a voter.
+    - Only a voter requests votes. A follower does so only after an election timeout without a message from a leader,
+      or when the leader of its term has asked it to take over.
 
 Rules of this module
-    1. Time is that of the node's own clock, by which it has to decide.
-    2. In a joint configuration both majorities must have answered.
+    1. Times are measured on the node's own clock, since the node decides by that clock.
+    2. In a joint configuration, both majorities must have responded.
 """
 
 from __future__ import annotations
@@ -27,38 +26,38 @@ from splitbrain.raft.node import Node
 
 
 class Leadership:
-    """Of all nodes of one cluster."""
+    """The monitor of the role changes in one cluster."""
 
     def __init__(self) -> None:
-        self._seen: dict[str, tuple[Role, int]] = {}  # what each node was at the last look, and in which term
+        self._previous: dict[str, tuple[Role, int]] = {}  # each node's role and term at its previous check
 
     def restarted(self, name: str) -> None:
-        """What the node was is forgotten."""
-        self._seen.pop(name, None)
+        """Forget a node's previous role."""
+        self._previous.pop(name, None)
 
     def check(self, core: Core, nodes: Iterable[Node]) -> InvariantViolation | None:
-        """Look at a node after an event; says what it has begun or ended without a reason, or nothing.
+        """Check a node after an event; return a violation if it campaigned or stepped down without a reason.
 
         Args:
-            core: of that node.
-            nodes: all nodes, as they live now.
+            core: that node's core.
+            nodes: the current incarnations of all nodes.
         """
         role = core.role
-        before, term = self._seen.get(core.name, (None, 0))
-        if role is before and core.term == term:
+        previous_role, term = self._previous.get(core.name, (None, 0))
+        if role is previous_role and core.term == term:
             return None
-        self._seen[core.name] = (role, core.term)
+        self._previous[core.name] = (role, core.term)
         if isinstance(role, Candidate):
-            return _about_candidate(core, role, before) or (
-                _about_takeover(core, nodes) if role.transfer else None
+            return _check_candidacy(core, role, previous_role) or (
+                _check_takeover(core, nodes) if role.transfer else None
             )
-        if isinstance(before, Leader) and core.term == term:
-            return _about_end(core, before)
+        if isinstance(previous_role, Leader) and core.term == term:
+            return _check_step_down(core, previous_role)
         return None
 
 
-def _about_candidate(core: Core, role: Candidate, before: Role | None) -> InvariantViolation | None:
-    if isinstance(before, Candidate):
+def _check_candidacy(core: Core, role: Candidate, previous_role: Role | None) -> InvariantViolation | None:
+    if isinstance(previous_role, Candidate):
         return None
     if not _is_voter(core):
         return InvariantViolation("Elections", f"{core.name} requests votes, but is not a voter")
@@ -72,7 +71,7 @@ def _about_candidate(core: Core, role: Candidate, before: Role | None) -> Invari
     )
 
 
-def _about_takeover(core: Core, nodes: Iterable[Node]) -> InvariantViolation | None:
+def _check_takeover(core: Core, nodes: Iterable[Node]) -> InvariantViolation | None:
     for node in nodes:
         role = node.core.role
         if isinstance(role, Leader) and node.core.term == core.term - 1 and not role.has_asked:
@@ -84,12 +83,16 @@ def _about_takeover(core: Core, nodes: Iterable[Node]) -> InvariantViolation | N
     return None
 
 
-def _about_end(core: Core, before: Leader) -> InvariantViolation | None:
+def _check_step_down(core: Core, previous_role: Leader) -> InvariantViolation | None:
     config, timeout_us = core.config, core.options.election_timeout_us_max
     if not _is_voter(core):
         return None
     since_us = core.now_us - timeout_us
-    heard = [name for name, one in before.progress.items() if name == core.name or one.heard_us >= since_us]
+    heard = [
+        name
+        for name, progress in previous_role.progress.items()
+        if name == core.name or progress.heard_us >= since_us
+    ]
     if not all(_has_majority(heard, voters) for voters in (config.voters, config.outgoing) if voters):
         return None
     others = [name for name in heard if name != core.name]

@@ -66,7 +66,7 @@ _ABSENT = _Record()
 
 
 class StoreModel:
-    """The state after some entries.
+    """The state of the store after a prefix of the log.
 
     >>> model = StoreModel(Options())
     >>> model.apply(LogEntry("c1", 1, api.Put("x", 1))), model.query(api.Range())
@@ -76,7 +76,7 @@ class StoreModel:
     def __init__(self, options: Options) -> None:
         self._options = options
         self._records: dict[str, _Record] = {}
-        self._changed: dict[str, None] = {}  # the keys of the revision in the making
+        self._changed: dict[str, None] = {}  # the keys changed since the last revision
         self._revision = self._compacted = 0
         self._events: list[tuple[dict[str, Json], int]] = []  # with the size of the value
         self._clock_us = 0
@@ -165,7 +165,7 @@ class StoreModel:
         return Done(value, mod_revision, self._revision + bool(self._changed))
 
     def _commit(self) -> None:
-        """Make the changes one revision, and forget the oldest events beyond the limits."""
+        """Make the changes one revision, and discard the oldest events beyond the limits."""
         self._revision += bool(self._changed)
         for key in self._changed:
             if key in self._records:
@@ -338,7 +338,7 @@ class StoreModel:
 
 
 def _selects(start: str, end: str | None, key: str) -> bool:
-    """Whether a key is in a range: without an end it is one key, and the end "" is behind all keys."""
+    """Whether a key is in a range. An end of None selects only `start`, and "" is unbounded."""
     return key == start if end is None else start <= key and (not end or key < end)
 
 

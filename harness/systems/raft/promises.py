@@ -1,21 +1,20 @@
-"""What a Raft cluster rests on: a majority has written down what it has promised.
+"""The invariant monitor for durability: a leader's election and commits must be backed by a majority of disks.
 
 Theory of operation
-    Committing and leading are claims about disks. An entry is committed once a majority of the voters has it on disk,
-    and a node leads once a majority has written down its vote for it; a crash can then take neither back. Whether the
-    claim is true can be seen the moment it is made. The loss that follows from a false one needs a crash, or another
-    leader, at the right time, and most runs never come to that.
+    An entry is committed once a majority of the voters has it on disk, and a node leads once a majority has its vote on
+    disk. No crash can then undo either. A leader that claims one of them too early loses data only if a crash or an
+    election follows at the right moment, which is rare. The monitor checks the claim when it is made.
 
-    So the syncs of each node's storage are listened to, and whenever a leader is new or commits, its claim is compared
-    with what the disks have confirmed, and so is what it counts on its followers for. Of every node, the log must go on
-    where its snapshot ends. A leader must end what it has begun: a change of membership, and the wait for a successor.
+    It intercepts the syncs of each node's storage. Whenever a leader is elected or commits, it compares that claim, and
+    the leader's `match_index` of each follower, with the synced records. It also checks that each node's log agrees
+    with its snapshot, and that a leader finishes its membership changes and leadership transfers.
 
 Rules of this module
-    1. What a disk has confirmed counts for ever, also where another entry has taken its place since: a deposed leader
-       does not know of that. And a disk that lies or rots is not the protocol's fault.
-    2. What a node finds on its disk when it starts is durable, confirmed or not.
-    3. In a joint configuration both majorities are needed. A commit may end one, so the configuration that was in force
-       at the last look counts as well.
+    1. A synced entry counts forever, even after it is overwritten, because a deposed leader cannot know of that. Nor is
+       the protocol to blame for a disk that loses or corrupts synced data.
+    2. The state that a node recovers at startup counts as durable, whether or not its sync was confirmed.
+    3. A joint configuration needs both majorities. A commit may end a configuration, so a majority of the one at the
+       previous check is accepted too.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ from splitbrain.raft.core.quorum import majority
 
 
 class Promises:
-    """Of all nodes of one cluster.
+    """The synced entries and votes of all nodes of one cluster, and the checks of leaders against them.
 
     >>> from splitbrain.raft.core import Entry, EntryKind
     >>> promises = Promises()
@@ -40,18 +39,18 @@ class Promises:
     """
 
     def __init__(self) -> None:
-        # By node: the term of the entry that it has at an index.
-        self._held: defaultdict[str, dict[int, int]] = defaultdict(dict)
-        self._former: set[tuple[str, int, int]] = set()  # node, index and term of those that were replaced
-        self._votes: dict[tuple[int, str], set[str]] = {}  # by term and candidate
-        self._started: set[str] = set()
-        # Of leaders: term, commit index, configuration and the index of its entry.
-        self._looks: dict[str, tuple[int, int, Config, int]] = {}
+        # node -> index -> the term of the entry on its disk
+        self._on_disk: defaultdict[str, dict[int, int]] = defaultdict(dict)
+        self._overwritten: set[tuple[str, int, int]] = set()  # node, index and term of overwritten entries
+        self._votes: dict[tuple[int, str], set[str]] = {}  # (term, candidate) -> voters
+        self._started: set[str] = set()  # nodes that have not been checked since they started
+        # leader -> its term, commit index, configuration and that configuration's index, at its previous check
+        self._previous: dict[str, tuple[int, int, Config, int]] = {}
 
     # -- disks -------------------------------------------------------------------------------------
 
     def listen(self, name: str, storage: Any) -> None:
-        """A life of a node begins, with this storage."""
+        """Intercept the writes and syncs of a new incarnation's storage."""
         self._started.add(name)
         write, sync = storage.write, storage.sync
         written: list[Record] = []
@@ -73,25 +72,25 @@ class Promises:
         storage.write, storage.sync = noted_write, noted_sync
 
     def confirmed(self, name: str, records: Sequence[Record]) -> None:
-        """These are on the node's disk."""
-        held = self._held[name]
+        """Note that these records are durable on the node's disk."""
+        on_disk = self._on_disk[name]
         for record in records:
             if isinstance(record, SaveEntries):
                 for entry in record.entries:
-                    self._keep(name, held, entry.index, entry.term)
+                    self._note_entry(name, on_disk, entry.index, entry.term)
             elif isinstance(record, SaveSnapshot):
-                self._keep(name, held, record.snapshot.index, record.snapshot.term)
+                self._note_entry(name, on_disk, record.snapshot.index, record.snapshot.term)
             elif isinstance(record, SaveHardState) and record.voted_for is not None:
                 self._votes.setdefault((record.term, record.voted_for), set()).add(name)
 
-    def _keep(self, name: str, held: dict[int, int], index: int, term: int) -> None:
-        known = held.setdefault(index, term)
+    def _note_entry(self, name: str, on_disk: dict[int, int], index: int, term: int) -> None:
+        known = on_disk.setdefault(index, term)
         if known != term:
-            self._former.add((name, index, known))
-            held[index] = term
+            self._overwritten.add((name, index, known))
+            on_disk[index] = term
 
-    def _found(self, core: Core) -> None:
-        """What a node starts with."""
+    def _note_recovered(self, core: Core) -> None:
+        """Note the state that a node recovered at startup as durable."""
         records: list[Record] = [SaveHardState(core.term, core.voted_for)]
         if core.snapshot is not None:
             records.append(SaveSnapshot(core.snapshot))
@@ -102,58 +101,65 @@ class Promises:
     # -- claims ------------------------------------------------------------------------------------
 
     def holders(self, index: int, term: int, names: Sequence[str]) -> list[str]:
-        """Who of these has, or had, that entry."""
+        """Return those of `names` that have, or once had, this entry on disk."""
         return [name for name in names if self._has(name, index, term)]
 
     def _has(self, name: str, index: int, term: int | None) -> bool:
-        return self._held[name].get(index) == term or (name, index, term) in self._former
+        return self._on_disk[name].get(index) == term or (name, index, term) in self._overwritten
 
     def voters_for(self, candidate: str, term: int, names: Sequence[str]) -> list[str]:
-        """Who of these has written down a vote for it."""
+        """Return those of `names` that have synced a vote for the candidate in this term."""
         votes = self._votes.get((term, candidate), ())
         return [name for name in names if name in votes]
 
     def check(self, core: Core) -> InvariantViolation | None:
-        """Look at a node after an event; says which claim of it is false, or nothing."""
+        """Check a node after an event, and return a violation or None."""
         name = core.name
         if name in self._started:
             self._started.remove(name)
-            self._looks.pop(name, None)
-            self._found(core)
+            self._previous.pop(name, None)
+            self._note_recovered(core)
         role = core.role
-        return _about_log(core) or (self._about_leader(core, role) if type(role) is Leader else None)
+        return _check_log_meets_snapshot(core) or (
+            self._check_leader(core, role) if type(role) is Leader else None
+        )
 
-    def _about_leader(self, core: Core, role: Leader) -> InvariantViolation | None:
+    def _check_leader(self, core: Core, role: Leader) -> InvariantViolation | None:
         name, term, commit_index, config = core.name, core.term, core.commit_index, core.config
-        last_term, last_commit, last_config, last_at = self._looks.get(name, (0, 0, config, 0))
-        self._looks[name] = (term, commit_index, config, core.config_index)
+        last_term, last_commit, last_config, last_config_index = self._previous.get(name, (0, 0, config, 0))
+        self._previous[name] = (term, commit_index, config, core.config_index)
         violation = None
         if last_term != term:
-            violation = self._about_votes(name, term, config)
-        elif commit_index < last_at < core.config_index:
+            violation = self._check_votes(name, term, config)
+        elif commit_index < last_config_index < core.config_index:
             kind = "joint configuration" if last_config.outgoing else "configuration"
             violation = InvariantViolation(
                 "Membership",
                 f"{name}, leader of term {term}, moved to a new configuration before the "
-                f"{kind} of entry {last_at} was committed",
+                f"{kind} of entry {last_config_index} was committed",
             )
         elif commit_index > last_commit:
-            violation = self._about_commit(core, (config, last_config))
-        return violation or self._about_followers(core, role) or _about_change(core) or about_transfer(core)
+            violation = self._check_commit(core, (config, last_config))
+        return (
+            violation
+            or self._check_followers(core, role)
+            or _check_membership_change(core)
+            or check_transfer(core)
+        )
 
-    def _about_votes(self, name: str, term: int, config: Config) -> InvariantViolation | None:
+    def _check_votes(self, name: str, term: int, config: Config) -> InvariantViolation | None:
         for voters in filter(None, (config.voters, config.outgoing)):
-            found = self.voters_for(name, term, voters)
-            if len(found) < majority(len(voters)):
+            supporters = self.voters_for(name, term, voters)
+            if len(supporters) < majority(len(voters)):
                 return InvariantViolation(
                     "Durable Votes",
-                    f"{name} became leader of term {term}, but {_of(found, voters)} had "
+                    f"{name} became leader of term {term}, but {_describe_voters(supporters, voters)} had "
                     "written a vote for it to disk",
                 )
         return None
 
-    def _about_followers(self, core: Core, role: Leader) -> InvariantViolation | None:
-        """What was acknowledged in this term is on disk; what is compacted here is known no longer."""
+    def _check_followers(self, core: Core, role: Leader) -> InvariantViolation | None:
+        """Check the leader's record of each follower: its read round, and its `match_index` unless compacted."""
         for name, progress in role.progress.items():
             if progress.read_seq > role.read_seq:
                 return InvariantViolation(
@@ -171,24 +177,25 @@ class Promises:
                 )
         return None
 
-    def _about_commit(self, core: Core, configs: Sequence[Config]) -> InvariantViolation | None:
+    def _check_commit(self, core: Core, configs: Sequence[Config]) -> InvariantViolation | None:
+        """Check that the committed entry has the leader's term, and is on a quorum of disks in one of `configs`."""
         name, index, term = core.name, core.commit_index, core.term
-        if (committed := core.log.term(index) or 0) != term:
+        if (entry_term := core.log.term(index) or 0) != term:
             return InvariantViolation(
                 "Commitment",
-                f"{name} committed entry {index} of term {committed} as leader of term "
+                f"{name} committed entry {index} of term {entry_term} as leader of term "
                 f"{term}, but a leader may commit only entries of its own term by counting replicas",
             )
         violation = None
         for config in configs:
             for voters in filter(None, (config.voters, config.outgoing)):
-                found = self.holders(index, term, voters)
-                if len(found) < majority(len(voters)):
+                holders = self.holders(index, term, voters)
+                if len(holders) < majority(len(voters)):
                     violation = violation or (
                         InvariantViolation(
                             "Commitment",
                             f"{name} committed entry {index} of term {term}, but "
-                            f"{_of(found, voters)} had written it to disk",
+                            f"{_describe_voters(holders, voters)} had written it to disk",
                         )
                     )
                     break
@@ -197,21 +204,21 @@ class Promises:
         return violation
 
 
-def _about_change(core: Core) -> InvariantViolation | None:
-    """Whoever leads ends a change of membership as soon as it can, also one that another leader began."""
-    index, at, config = core.commit_index, core.config_index, core.config
-    if at > index or core.log.term(index) != core.term:
+def _check_membership_change(core: Core) -> InvariantViolation | None:
+    """Check that a leader finishes a membership change as soon as it can, even one that another leader began."""
+    index, config_index, config = core.commit_index, core.config_index, core.config
+    if config_index > index or core.log.term(index) != core.term:
         return None
     if not config.outgoing:
-        return None if core.name in config.voters else _stays(core)
+        return None if core.name in config.voters else _removed_leader_stays(core)
     return InvariantViolation(
         "Membership",
         f"{core.name}, leader of term {core.term}, has committed the joint configuration of "
-        f"entry {at}, but does not append the new configuration",
+        f"entry {config_index}, but does not append the new configuration",
     )
 
 
-def _stays(core: Core) -> InvariantViolation | None:
+def _removed_leader_stays(core: Core) -> InvariantViolation | None:
     return InvariantViolation(
         "Membership",
         f"{core.name} is still leader of term {core.term}, although it has committed a "
@@ -219,10 +226,10 @@ def _stays(core: Core) -> InvariantViolation | None:
     )
 
 
-def about_transfer(core: Core) -> InvariantViolation | None:
-    """A leader whose successor does not take over within an election timeout takes writes again (thesis 3.10).
+def check_transfer(core: Core) -> InvariantViolation | None:
+    """Check that a leader abandons a leadership transfer after an election timeout (thesis 3.10).
 
-    One that has planned to wait longer, or still waits after a later heartbeat, blocks every write until it is deposed.
+    A leader with a later deadline, or one that still waits at a heartbeat after it, blocks all writes until deposed.
     """
     role = core.role
     if not isinstance(role, Leader) or role.transfer_to is None:
@@ -241,24 +248,24 @@ def about_transfer(core: Core) -> InvariantViolation | None:
     )
 
 
-def _about_log(core: Core) -> InvariantViolation | None:
-    """It goes on where the snapshot ends."""
+def _check_log_meets_snapshot(core: Core) -> InvariantViolation | None:
+    """Check that the log and the snapshot agree on the term of the snapshot's last entry."""
     snapshot = core.snapshot
-    if snapshot is None or (kept := core.log.term(snapshot.index)) in (None, snapshot.term):
+    if snapshot is None or (log_term := core.log.term(snapshot.index)) in (None, snapshot.term):
         return None
     return InvariantViolation(
         "Log Matching",
-        f"on {core.name}, entry {snapshot.index} has term {kept} in the log, but term "
+        f"on {core.name}, entry {snapshot.index} has term {log_term} in the log, but term "
         f"{snapshot.term} in the snapshot",
     )
 
 
-def _of(found: Sequence[str], voters: Sequence[str]) -> str:
-    """Who has done it, of all that could.
+def _describe_voters(subset: Sequence[str], voters: Sequence[str]) -> str:
+    """Describe a subset of the voters for a message.
 
-    >>> _of(["n1"], ["n1", "n2", "n3"]), _of([], ["n1", "n2"])
+    >>> _describe_voters(["n1"], ["n1", "n2", "n3"]), _describe_voters([], ["n1", "n2"])
     ('only 1 of the 3 voters (n1)', 'none of the 2 voters')
     """
-    if not found:
+    if not subset:
         return f"none of the {len(voters)} voters"
-    return f"only {len(found)} of the {len(voters)} voters ({', '.join(found)})"
+    return f"only {len(subset)} of the {len(voters)} voters ({', '.join(subset)})"

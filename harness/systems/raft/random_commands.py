@@ -20,8 +20,8 @@ from splitbrain.raft import api
 
 PREFIX = "~"
 KEYS = tuple(PREFIX + name for name in ("a", "aa", "b", "c", "d", "\N{EURO SIGN}"))
-ENDS = (*KEYS, "", "")
-#: With values that Python takes for equal, and one that makes a reply large (`raft.sessions.SMALL_REPLY_BYTES`).
+ENDS = (*KEYS, "", "")  # of ranges; "" is unbounded
+#: Includes values that Python treats as equal, and one that makes a reply large (`raft.sessions.SMALL_REPLY_BYTES`).
 VALUES: Sequence[api.Json] = (None, 0, 1, 1, True, 1.0, "s", [], [1], {"b": 1, "a": 2}, "x" * 1_100)
 #: The store generates names like the last two.
 LEASES = ("p", "q", "lease-2", "lease-5")
@@ -31,11 +31,11 @@ NESTING_MAX = 2
 PAUSES_S = (0.001, 0.002, 0.005, 0.01, 0.03)
 ATTEMPTS_MAX, ATTEMPT_S = 3, 0.1
 RESEND_PROBABILITY = 0.1
-PHASE_COMMANDS, KIND_PROBABILITY = 80, 0.6
+PHASE_COMMANDS, KIND_PROBABILITY = 80, 0.6  # each phase enables each kind of command with this probability
 
 
 class RandomClient:
-    """One client; see the module."""
+    """A client that sends random commands, and follows redirects to the leader."""
 
     def __init__(self, name: str, transport: Transport, nodes: Sequence[str], rng: HasRandom) -> None:
         self._name = self._session = name
@@ -47,7 +47,7 @@ class RandomClient:
         self._revision = 0  # of the last reply
 
     async def run(self, duration_s: float) -> None:
-        """Send commands for so long; some requests are sent again, at once or after their successor."""
+        """Send commands for `duration_s`. Some requests are resent, at once or after their successor."""
         now_s = asyncio.get_running_loop().time
         end_s = now_s() + duration_s
         recent: list[api.Request] = []
@@ -76,6 +76,7 @@ class RandomClient:
         return None
 
     def _learn(self, command: api.Command, reply: api.Response | None) -> None:
+        """Update the latest revision and the current session from a reply."""
         if isinstance(reply, api.Done):
             self._revision = reply.revision
             if isinstance(command, api.OpenSession):
@@ -84,6 +85,7 @@ class RandomClient:
             self._session = self._name
 
     def _kinds(self) -> Sequence[Callable[[], api.Command]]:
+        """Return a generator for each kind of command; repetitions are weights."""
         rng = self._rng
         return (
             self._put, self._put, self._delete, self._read, self._read, self._read,

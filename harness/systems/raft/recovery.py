@@ -1,8 +1,8 @@
-"""The monitor of the write-ahead log: after a crash it gives back what was synced, and at most what was written.
+"""The invariant monitor for the write-ahead log: recovery must return all synced records, and only written ones.
 
-A majority hides one node's lost entries, and the cluster survives a node that cannot start: no history shows either.
-A log that is written wrongly may be replaced by a snapshot before the next crash, so a copy of the files is also
-recovered after the first commits of an incarnation, and then now and again.
+A majority hides one node's lost entries, and the cluster survives a node that cannot start, so no history shows either.
+A wrongly written log may be replaced by a snapshot before the next crash. So the monitor also recovers a copy of the
+files after the first commits of an incarnation, and then periodically.
 """
 
 from __future__ import annotations

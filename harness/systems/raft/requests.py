@@ -1,12 +1,12 @@
-"""What a node owes to its clients, seen where it answers: reads that are fresh, and writes that run once.
+"""The invariant monitor for client requests: reads are fresh, and writes are executed once.
 
 Theory of operation
-    A read must see all that was committed before it was asked for. A stale one shows in a history only if a client has
-    just written that key, and another one reads it, in the moment before the node hears that it is behind. But how far
-    anybody had committed by then is known here, and so is how far the node had got when it answered.
+    A read must see all entries that were committed before it began. A history shows a stale read only if one client
+    has just written the key, and another reads it before the node learns that it is behind. The monitor instead
+    compares the node's applied index with the cluster's highest commit index at the start of the read.
 
-    A write that is sent again must not run again. A second run may change nothing, as where both put the same value; so
-    it is noted which entry of the log ran a request first.
+    A retried write must not be executed again. A second execution may be invisible, as when it puts the same value. So
+    the monitor records the log index at which each request was first executed.
 """
 
 from __future__ import annotations
@@ -19,21 +19,21 @@ from splitbrain.raft.node import Node
 
 
 class Watch(Protocol):
-    """Who is told of what is wrong."""
+    """The part of `InvariantWatch` that this monitor uses."""
 
     @property
     def last_committed(self) -> int:
-        """The last entry that any node has committed."""
+        """The highest index that any node has committed."""
 
     def broken(self, violation: InvariantViolation) -> None:
-        """Something is."""
+        """Report a violation."""
 
 
-def answering(node_class: type[Node], watch: Watch) -> type[Node]:
-    """The same node, whose answers are looked at."""
-    read, answer_read = node_class._read, node_class._answer_read  # noqa: SLF001 - what `super()` finds, found once
+def with_request_checks(node_class: type[Node], watch: Watch) -> type[Node]:
+    """Return a subclass of the node that reports stale reads and repeated writes to `watch`."""
+    read, answer_read = node_class._read, node_class._answer_read  # noqa: SLF001 - faster than `super()` in each call
     execute = node_class.machine_class._execute  # noqa: SLF001
-    ran: dict[tuple[str, int], int] = {}  # by client and number: the entry that ran it
+    executed_at: dict[tuple[str, int], int] = {}  # (client, seq) -> the index of its first execution
 
     class Machine(node_class.machine_class):  # type: ignore[name-defined, misc]
         __slots__ = ()
@@ -41,32 +41,32 @@ def answering(node_class: type[Node], watch: Watch) -> type[Node]:
         def _execute(self, request: Request) -> Response:
             index = self.node.applied_index + 1
             if request.client:
-                first = ran.setdefault((request.client, request.seq), index)
+                first = executed_at.setdefault((request.client, request.seq), index)
                 if first != index:
-                    watch.broken(_about_second(self.node.name, request, first, index))
+                    watch.broken(_repeated_write(self.node.name, request, first, index))
             return execute(self, request)
 
-    class Answering(node_class):  # type: ignore[valid-type, misc]
+    class RequestChecked(node_class):  # type: ignore[valid-type, misc]
         machine_class = Machine
 
         def start(self) -> None:
-            self._committed_before: dict[int, int] = {}  # by the number of a read
+            self._committed_before: dict[int, int] = {}  # the read's number -> the commit index at its start
             super().start()
 
         def _read(self, command: Query, reply: Reply) -> None:
-            self._committed_before[self._read_count + 1] = watch.last_committed  # the number that it gets
+            self._committed_before[self._read_count + 1] = watch.last_committed  # the node's next read number
             read(self, command, reply)
 
         def _answer_read(self, context: int) -> None:
             committed = self._committed_before.pop(context, 0)
             if self.applied_index < committed:
-                watch.broken(_about_read(self.name, self.applied_index, committed))
+                watch.broken(_stale_read(self.name, self.applied_index, committed))
             answer_read(self, context)
 
-    return Answering
+    return RequestChecked
 
 
-def _about_second(name: str, request: Request, first: int, index: int) -> InvariantViolation:
+def _repeated_write(name: str, request: Request, first: int, index: int) -> InvariantViolation:
     return InvariantViolation(
         "Exactly Once",
         f"{name} applied request {request.seq} of client {request.client} twice, at log "
@@ -74,7 +74,7 @@ def _about_second(name: str, request: Request, first: int, index: int) -> Invari
     )
 
 
-def _about_read(name: str, applied_index: int, committed: int) -> InvariantViolation:
+def _stale_read(name: str, applied_index: int, committed: int) -> InvariantViolation:
     return InvariantViolation(
         "Fresh Reads",
         f"{name} served a read after applying only up to entry {applied_index}, but entry {committed} "

@@ -1,4 +1,4 @@
-"""The reference system as a process: `python -m splitbrain.raft`, spoken to through its `POST /v1/request`."""
+"""The Raft store as a real process: the command line of `python -m splitbrain.raft`, and its HTTP API and log."""
 
 from __future__ import annotations
 
@@ -21,13 +21,15 @@ _encode = msgspec.json.Encoder().encode
 _decoder: msgspec.json.Decoder[api.Response] = msgspec.json.Decoder(api.Response)
 
 
-class _Told(msgspec.Struct):
+class _DigestResponse(msgspec.Struct):
+    """The body of a response to `GET /v1/digest`."""
+
     applied_index: int
     digests: dict[int, dict[str, str]]
 
 
 class RaftService(Service):
-    """See the module and `harness.systems.base.Service`.
+    """The `harness.systems.base.Service` of the Raft store. Clients use `POST /v1/request`.
 
     >>> service = RaftService()
     >>> service.encode(api.Request("c1", 7, api.Get("x"))).body
@@ -64,7 +66,7 @@ class RaftService(Service):
         first_path: str | None = None,
         is_wiped: bool = False,
     ) -> list[str]:
-        """One server; all members are known to each from the start."""
+        """Return the command line of one server. Each server is given all members at the start."""
         del first_path
         members = [
             f"--member={name}={address}:{PEER_PORT},{address}:{CLIENT_PORT}"
@@ -85,11 +87,11 @@ class RaftService(Service):
         ]
 
     def encode(self, request: api.Request) -> Call:
-        """A whole request as JSON."""
+        """Build the HTTP request that carries a request of the store."""
         return Call("POST", "/v1/request", _encode(request))
 
     def decode(self, status: int, body: bytes) -> api.Response:
-        """A whole response as JSON; 503 is what a load balancer says for all nodes."""
+        """Parse an HTTP response. A 503 comes from the load balancer when no node leads, with `refusal` as its body."""
         if status not in (200, 503):
             return api.Unknown(f"the node answered {status}")
         try:
@@ -98,20 +100,24 @@ class RaftService(Service):
             return api.Unknown(f"the node sent a malformed response: {error}")
 
     def event(self, line: str) -> tuple[int, str, dict[str, Any]] | None:
-        """From the log as JSON.
+        """Parse a line of the JSON log into its monotonic time, event name and fields; None for other lines.
 
         >>> RaftService().event('{"ts": "", "mono_ns": 7, "level": "info", "node": "n1", "event": "leader", "term": 3}')
         (7, 'leader', {'term': 3})
         """
         try:
-            said = msgspec.json.decode(line)
-            at_ns, name = int(said.pop("mono_ns")), str(said.pop("event"))
+            fields = msgspec.json.decode(line)
+            at_ns, name = int(fields.pop("mono_ns")), str(fields.pop("event"))
         except (msgspec.DecodeError, AttributeError, KeyError, ValueError, TypeError):
             return None
-        return at_ns, name, {key: value for key, value in said.items() if key not in ("ts", "level", "node")}
+        return (
+            at_ns,
+            name,
+            {key: value for key, value in fields.items() if key not in ("ts", "level", "node")},
+        )
 
     def members(self, status: Any) -> Members:
-        """From `/status`."""
+        """Extract the membership from a response to `/status`."""
         config = status["config"]
         return Members(
             voters=tuple(config["voters"]),
@@ -121,45 +127,45 @@ class RaftService(Service):
         )
 
     def change_members(self, voters: Sequence[str], learners: Sequence[str]) -> Call:
-        """`POST /v1/members`."""
+        """Build the request for a membership change."""
         return Call("POST", "/v1/members", _encode({"voters": list(voters), "learners": list(learners)}))
 
     def transfer(self, node: str) -> Call:
-        """`POST /v1/transfer`."""
+        """Build the request for a leadership transfer to this node."""
         return Call("POST", "/v1/transfer", _encode({"to": node}))
 
     def log_call(self, after: int) -> Call:
-        """`GET /v1/log`."""
+        """Build the request for the committed entries after an index."""
         return Call("GET", f"/v1/log?after={after}", b"")
 
     def log_part(self, body: bytes) -> LogPart:
-        """From `GET /v1/log`; an entry without a client only carries the time.
+        """Parse the response to `GET /v1/log`; an entry without a client only carries the time.
 
         >>> entry = b'{"index": 9, "term": 2, "request": ["c1", 4, ["get", "x", false], 0]}'
         >>> RaftService().log_part(b'{"after": 8, "commit_index": 9, "entries": [%s]}' % entry).entries
         [LoggedEntry(place=9, term=2, request=('c1', 4))]
         """
-        said = msgspec.json.decode(body)
+        response = msgspec.json.decode(body)
         entries = [
             LoggedEntry(
                 int(entry["index"]),
                 int(entry["term"]),
                 (entry["request"][0], entry["request"][1]) if entry["request"] else None,
             )
-            for entry in said["entries"]
+            for entry in response["entries"]
         ]
-        return LogPart(int(said["after"]), int(said["commit_index"]), entries)
+        return LogPart(int(response["after"]), int(response["commit_index"]), entries)
 
     def digests(self, body: bytes) -> Digests:
-        """From `GET /v1/digest`.
+        """Parse the response to `GET /v1/digest`; the digest of the current state comes first.
 
         >>> RaftService().digests(b'{"applied_index": 7, "digests": {"3": {}, "7": {"key x": "a1"}}}')
         {'entry 7': {'key x': 'a1'}, 'entry 3': {}}
         """
-        told = msgspec.json.decode(body, type=_Told)
-        order = sorted(told.digests, key=lambda index: index != told.applied_index)
-        return {f"entry {index}": told.digests[index] for index in order}
+        response = msgspec.json.decode(body, type=_DigestResponse)
+        order = sorted(response.digests, key=lambda index: index != response.applied_index)
+        return {f"entry {index}": response.digests[index] for index in order}
 
     def leader_term(self, status: Any) -> int | None:
-        """From `/status`."""
+        """Return the term from a response to `/status`, or None if the node is not the leader."""
         return int(status["term"]) if status["role"] == "leader" else None

@@ -1,4 +1,8 @@
-"""What contracts are made of: a client's session, and the steps that most operations consist of."""
+"""The building blocks of the Raft store's contracts: a client's session, and steps that many operations share.
+
+A `Procedure` performs one operation of a workload, given the session, the key and the value. A `Contract` maps the
+names of a workload's operations to their procedures.
+"""
 
 from __future__ import annotations
 
@@ -10,12 +14,12 @@ from splitbrain.raft import api
 
 
 class Session(Protocol):
-    """What a procedure has to work with.
+    """The client as a procedure sees it.
 
     Attributes:
-        client_id: a name that no other client of the run has.
+        client_id: a name that is unique in the run.
         settings: the workload's options.
-        state: what the client keeps from one operation to the next, for as long as its process lives.
+        state: values that persist between operations, for the life of the client's process.
     """
 
     client_id: str
@@ -23,15 +27,15 @@ class Session(Protocol):
     state: dict[str, Any]
 
     async def ask(self, command: api.Command) -> Outcome:
-        """Try until the system answers or the operation's time runs out."""
+        """Send a command, and retry until the store decides it or the operation times out."""
 
 
 Procedure = Callable[[Session, Any, Any], Awaitable[Outcome]]
 Contract = Mapping[str, Procedure]
 
 
-def one(make: Callable[[Any, Any], api.Command]) -> Procedure:
-    """An operation that is one command."""
+def single_command(make: Callable[[Any, Any], api.Command]) -> Procedure:
+    """Return a procedure that sends the single command `make(key, value)`."""
 
     def ask(session: Session, key: Any, value: Any) -> Awaitable[Outcome]:
         return session.ask(make(key, value))
@@ -39,26 +43,29 @@ def one(make: Callable[[Any, Any], api.Command]) -> Procedure:
     return ask
 
 
-async def change(session: Session, key: Any, compute: Callable[[Any], tuple[Any, Any]]) -> Outcome:
-    """Read a key, write what `compute` makes of it if it still holds that, and answer what `compute` says."""
+async def read_modify_write(session: Session, key: Any, compute: Callable[[Any], tuple[Any, Any]]) -> Outcome:
+    """Read a key and replace its value, starting again if another client changed it in between.
+
+    `compute` maps the current value to the new value and the operation's result.
+    """
     while True:
-        seen = await session.ask(api.Get(key))
-        if seen.type != "ok":
-            return did_nothing(seen)
-        new, answer = compute(seen.value)
-        if new == seen.value:
-            return telling(seen, answer)
-        outcome = await session.ask(api.Txn((("w", key, new),), ((key, seen.value),)))
+        read = await session.ask(api.Get(key))
+        if read.type != "ok":
+            return as_failure(read)
+        new, result = compute(read.value)
+        if new == read.value:
+            return with_value(read, result)
+        outcome = await session.ask(api.Txn((("w", key, new),), ((key, read.value),)))
         if outcome.error != "mismatch":
-            return telling(outcome, answer)
+            return with_value(outcome, result)
 
 
-def did_nothing(outcome: Outcome) -> Outcome:
-    """Nothing was written yet, so whatever became of a read, the operation did not happen."""
+def as_failure(outcome: Outcome) -> Outcome:
+    """Turn an unsuccessful step into a definite failure. Use it only while the operation has had no effect."""
     return Outcome("fail", error=outcome.error, node=outcome.node)
 
 
-def telling(outcome: Outcome, value: Any) -> Outcome:
-    """The outcome with what was done, or tried."""
-    told = value if outcome.type != "fail" else None
-    return Outcome(outcome.type, value=told, error=outcome.error, node=outcome.node)
+def with_value(outcome: Outcome, value: Any) -> Outcome:
+    """Return the outcome with this value, or with none if it failed, and without its revision."""
+    reported = value if outcome.type != "fail" else None
+    return Outcome(outcome.type, value=reported, error=outcome.error, node=outcome.node)

@@ -1,8 +1,7 @@
-"""A Raft node as a process of a simulated host, with messages, requests and records as values.
+"""A Raft node for the message-level simulation, where messages, requests and disk records are Python values.
 
-What is found damaged on the disk is treated as `raft.wal` treats it: a damaged end of the log is a write that a crash
-tore, nothing in it was promised, and it is cut off; damage with something intact behind it was durable once, and the
-node refuses to start.
+Disk damage is treated as in `raft.wal`. A damaged end of the log is a torn write that was never acknowledged, and is
+truncated. Damage before an intact record means that durable data was lost, and the node refuses to start.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ def process(
     watch: InvariantWatch,
     options: Options = SIM_OPTIONS,
 ) -> SimNode:
-    """A node's program, with the seeded bug if one is asked for."""
+    """Create a node on a simulated host, with the seeded bug if one is given."""
     host.storage = SimStorage(host)
     watch.restarted(host.name)
     node_class = _node_class(bug, watch)
@@ -49,7 +48,7 @@ def _node_class(bug: str | None, watch: InvariantWatch) -> type[Node]:
 
 
 class SimStorage:
-    """Raft's records on a simulated disk: what survived a crash is folded into the saved state."""
+    """A `raft.host.Storage` on a simulated disk."""
 
     def __init__(self, host: SimHost) -> None:
         self._host = host
@@ -57,10 +56,10 @@ class SimStorage:
         self.sync = host.sync
 
     def load(self) -> Any:
-        """What survived.
+        """Replay the records on the disk, starting from the result that an earlier call cached in `disk.folded`.
 
         Raises:
-            DiskError: what was durable cannot be read back.
+            DiskError: durable records are damaged.
         """
         disk = self._host.disk
         if disk.is_damaged:
@@ -69,18 +68,18 @@ class SimStorage:
                 raise eio(f"read record {len(records)} of the log")
             disk.cut(len(records))
         records = disk.read()
-        known, saved = disk.folded or (0, Saved())
-        saved = replay(records[known:], saved)
+        replayed_count, saved = disk.folded or (0, Saved())
+        saved = replay(records[replayed_count:], saved)
         disk.folded = (len(records), saved)
         return saved
 
     def write(self, records: Sequence[Record]) -> None:
-        """Append records."""
+        """Append records, and tell the host if they reach a crash point: a snapshot or a membership change."""
         self._write(records)
         if self._host.crash_point is not None:
-            self._look_for_crash_point(records)
+            self._report_crash_points(records)
 
-    def _look_for_crash_point(self, records: Sequence[Record]) -> None:
+    def _report_crash_points(self, records: Sequence[Record]) -> None:
         for record in records:
             if isinstance(record, SaveSnapshot):
                 self._host.reached("snapshot")
@@ -89,12 +88,12 @@ class SimStorage:
 
 
 class OperatedNode:
-    """What operators and the nemesis ask of a node, at either depth."""
+    """The operations of administrators and the nemesis on a node, shared by both depths of simulation."""
 
     node: Node
 
     def members(self) -> Members | None:
-        """The members, if this node leads; settled once it has committed its configuration, and one of its term."""
+        """Return the membership if this node leads. It is settled once it and an entry of this term are committed."""
         core = self.node.core
         if core.role.name != "leader":
             return None
@@ -106,22 +105,22 @@ class OperatedNode:
         )
 
     def change_members(self, voters: Sequence[str], learners: Sequence[str]) -> str | None:
-        """Begins a change; why not, if it does not."""
+        """Start a membership change; return an error message or None."""
         outcome = self.node.change_config(voters, learners)
         return outcome if isinstance(outcome, str) else None
 
     def transfer(self, node: str) -> str | None:
-        """Hands over leadership; why not, if it does not."""
+        """Start a leadership transfer; return an error message or None."""
         return None if self.node.transfer(node) else f"leadership cannot go to {node}"
 
     def leader_term(self) -> int | None:
-        """The term in which this node thinks that it leads, or None."""
+        """Return the term in which this node believes that it leads, or None."""
         status = self.node.status()
         return status.term if status.role == "leader" else None
 
 
 class SimNode(OperatedNode):
-    """The process."""
+    """A node with the interface of a simulated host's process."""
 
     def __init__(self, node: Node) -> None:
         self.node = node
@@ -129,5 +128,4 @@ class SimNode(OperatedNode):
         self.on_request = node.on_request
 
     def on_message(self, _src: str, message: Any) -> None:
-        """A message from another node."""
         self.node.on_message(message)

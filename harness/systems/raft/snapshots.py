@@ -1,12 +1,12 @@
-"""A snapshot holds the whole state, and a state that is restored is that of the snapshot and nothing else.
+"""The invariant monitor for snapshots: a snapshot holds the whole state, and a restore leaves nothing of the old one.
 
 Theory of operation
-    What a snapshot leaves out is missed only where a node has to live on it: after a restart, or far behind the others.
-    What a restore leaves over shows only where something was there before. Both can be seen at once: another machine is
-    restored from the same bytes, and the two must tell the same digest. They must also answer alike: what a machine
-    keeps beside its state, to find things sooner, must not outlive the state that it was made of.
+    State that a snapshot omits is missed only after a restart, or by a follower that is far behind. State that a
+    restore leaves over shows only on a node that had some. The monitor finds both at once: it restores a new state
+    machine from the same bytes, and the two must have the same digest. They must also answer a query alike, because an
+    index or cache must not outlive the state that it was built from.
 
-    That takes as long as the snapshot itself, so it is done for the first ones of a run, and then now and again.
+    This costs as much as the snapshot itself, so it is done for the first ones of a run, and then periodically.
 """
 
 from __future__ import annotations
@@ -19,25 +19,27 @@ from splitbrain.raft.api import Range
 from splitbrain.raft.kv import KeyValue
 from splitbrain.raft.node import Node
 
-FIRST, EVERY = 6, 16
+FIRST, EVERY = 6, 16  # an expensive check runs on the first six occasions, and then on every sixteenth
 EVERYTHING = Range("", "")
 
 
-def compared(machine_class: type[KeyValue], broken: Callable[[InvariantViolation], None]) -> type[KeyValue]:
-    """The same state machine, whose snapshots are looked at; `broken` is called with each violation.
+def with_snapshot_checks(
+    machine_class: type[KeyValue], broken: Callable[[InvariantViolation], None]
+) -> type[KeyValue]:
+    """Return a subclass of the state machine that checks its snapshots, and calls `broken` with each violation.
 
-    Its `node` is to be set before it is used.
+    The attribute `node` of an instance must be set before it is used.
     """
     snapshot, restore = machine_class.snapshot, machine_class.restore
     taken, restored = count(1), count(1)
 
-    class Compared(machine_class):  # type: ignore[valid-type, misc]
+    class SnapshotChecked(machine_class):  # type: ignore[valid-type, misc]
         __slots__ = ("node",)
         node: Node
 
         def snapshot(self) -> bytes:
             data = snapshot(self)
-            if is_due(next(taken)) and self._again(data).digest() != self.digest():
+            if is_due(next(taken)) and self._restore_fresh(data).digest() != self.digest():
                 broken(
                     InvariantViolation(
                         "Whole Snapshots", f"{self.node.name} took a snapshot that lacks part of its state"
@@ -48,19 +50,19 @@ def compared(machine_class: type[KeyValue], broken: Callable[[InvariantViolation
         def restore(self, data: bytes) -> None:
             due = is_due(next(restored))
             if due:
-                _answer(self)  # now it has whatever it keeps to find things sooner
+                _read_all(self)  # builds any index or cache of the old state
             restore(self, data)
             if not due:
                 return
-            again = self._again(data)
-            if again.digest() != self.digest():
+            fresh = self._restore_fresh(data)
+            if fresh.digest() != self.digest():
                 broken(
                     InvariantViolation(
                         "Whole Snapshots",
                         f"{self.node.name} installed a snapshot, but kept state that is not in the snapshot",
                     )
                 )
-            elif _answer(again) != _answer(self):
+            elif _read_all(fresh) != _read_all(self):
                 broken(
                     InvariantViolation(
                         "Whole Snapshots",
@@ -69,7 +71,7 @@ def compared(machine_class: type[KeyValue], broken: Callable[[InvariantViolation
                     )
                 )
 
-        def _again(self, data: bytes) -> KeyValue:
+        def _restore_fresh(self, data: bytes) -> KeyValue:
             options = self.node.options
             machine = machine_class(
                 options.sessions_max,
@@ -80,11 +82,11 @@ def compared(machine_class: type[KeyValue], broken: Callable[[InvariantViolation
             restore(machine, data)
             return machine
 
-    return Compared
+    return SnapshotChecked
 
 
-def _answer(machine: KeyValue) -> object:
-    """What a read of everything gives; an error is an answer, too."""
+def _read_all(machine: KeyValue) -> object:
+    """Return the response to a read of all keys, or the type of the lookup error that it raises."""
     try:
         return machine.query(EVERYTHING)
     except LookupError as error:
@@ -92,5 +94,5 @@ def _answer(machine: KeyValue) -> object:
 
 
 def is_due(number: int) -> bool:
-    """Whether to look at the one with this number, counted from 1."""
+    """Whether to run an expensive check on the occasion with this number, counted from 1."""
     return number <= FIRST or not number % EVERY

@@ -1,8 +1,8 @@
-"""Whoever may answer reads by a lease leads alone.
+"""The invariant monitor for read leases: while a leader holds one, no other node may lead.
 
-A lease says that nobody else can be elected while it lasts. Whether that is true can be seen whenever somebody is
-elected. A stale read also needs a write and then a read, in the few milliseconds before the old leader hears of the new
-one. A leader that has asked another node to campaign cannot know when that happens, so it has no lease.
+A lease assumes that no other leader can be elected before it expires, so the monitor checks at each election. A history
+would show the bug only with a write and then a read in the few milliseconds before the old leader hears of the new one.
+A leader that has asked another node to take over cannot know when that happens, so it must give up its lease.
 """
 
 from __future__ import annotations
@@ -14,16 +14,16 @@ from splitbrain.raft.core import Core, Leader
 from splitbrain.raft.node import Node
 
 
-def lease_beside(core: Core, nodes: Iterable[Node]) -> InvariantViolation | None:
-    """Who still has a lease of an earlier term while this node leads; None where nobody has.
+def check_sole_lease(core: Core, nodes: Iterable[Node]) -> InvariantViolation | None:
+    """Return a violation if this leader kept its lease in a transfer, or a leader of an earlier term still has one.
 
     Args:
-        core: of the node to be looked at.
-        nodes: all nodes, as they live now.
+        core: the core of the node to check.
+        nodes: the current incarnations of all nodes.
     """
     if not core.options.lease_reads or not isinstance(core.role, Leader):
         return None
-    if core.role.has_asked and core._lease_holds(core.role):  # noqa: SLF001 - the one decision
+    if core.role.has_asked and core._lease_holds(core.role):  # noqa: SLF001 - the core's own rule
         return InvariantViolation(
             "Sole Lease",
             f"{core.name}, leader of term {core.term}, asked another node to take over, but "
@@ -41,11 +41,11 @@ def lease_beside(core: Core, nodes: Iterable[Node]) -> InvariantViolation | None
 
 
 def _has_lease(node: Node) -> bool:
-    """By the node's own clock as it is now, not as it was when something last happened there."""
+    """Whether a leader's lease holds by its clock's current time, rather than the time of its last event."""
     core, role = node.core, node.core.role
     assert isinstance(role, Leader), "only a leader has a lease"
-    seen_us, core.now_us = core.now_us, node.host.now_us()
+    saved_us, core.now_us = core.now_us, node.host.now_us()
     try:
-        return core._lease_holds(role)  # noqa: SLF001 - the one decision
+        return core._lease_holds(role)  # noqa: SLF001 - the core's own rule
     finally:
-        core.now_us = seen_us
+        core.now_us = saved_us

@@ -1,8 +1,8 @@
-"""Options of the store's nodes that a run may set, by the names of the flags of `python -m splitbrain.raft`.
+"""The options of the store's nodes that a run may set, named like the flags of `python -m splitbrain.raft`.
 
-The values are those that a search draws from, the usual one several times. Small numbers bring rare paths about: with
-a snapshot every few entries, followers are served snapshots, restarts begin from one, and logs are compacted in the
-middle of everything.
+A sweep draws each option from the listed values; repetitions are weights. Small values reach rare paths. With a
+snapshot every few entries, for example, followers receive snapshots, restarts begin from one, and compaction
+interleaves with everything else.
 """
 
 from __future__ import annotations
@@ -41,19 +41,19 @@ TUNABLES: Mapping[str, Sequence[Any]] = {
 }  # fmt: skip
 
 
-def options_with(base: Options, told: Mapping[str, Any]) -> Options:
-    """The same options but for these.
+def options_with(base: Options, overrides: Mapping[str, Any]) -> Options:
+    """Return `base` with the options that a run has set.
 
     >>> options_with(Options(), {"heartbeat_ms": 20}).heartbeat_us
     20000
     """
-    return settings.options_of(told, base) if told else base
+    return settings.options_of(overrides, base) if overrides else base
 
 
-def flags(told: Mapping[str, Any]) -> list[str]:
-    """For the command line of a server.
+def flags(options: Mapping[str, Any]) -> list[str]:
+    """Format options as flags of a server.
 
     >>> flags({"lease_reads": True, "snapshot_entries": 10})
     ['--lease-reads=true', '--snapshot-entries=10']
     """
-    return [f"--{name.replace('_', '-')}={str(value).lower()}" for name, value in told.items()]
+    return [f"--{name.replace('_', '-')}={str(value).lower()}" for name, value in options.items()]

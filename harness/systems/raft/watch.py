@@ -1,11 +1,11 @@
-"""The protocol's invariants, watched while a cluster runs: what is wrong is seen where it happens, before a client is.
+"""The invariant monitor of a simulated Raft cluster, which detects a bug where it happens, before a client sees it.
 
-After each event of a node, `raft.invariants` compares what it has become with its own past and with all other nodes.
-The first violation ends the watching, for what follows from it says nothing new; the run goes on.
+After each event of a node, `raft.invariants` compares its state with its own past and with all other nodes. The other
+monitors of this package (`promises`, `leadership`, `disks`, ...) run from here too. Only the first violation is
+recorded, because later ones follow from it; the run continues.
 
-Nodes that have applied the same entries must hold the same state, whether a client reads it or not. So digests of whole
-states are compared at every `DIGEST_EVERY`th entry, and at the end of the run wherever two nodes have got equally far.
-Now and again it is also seen whether a node would find on its disk what it stands for.
+Nodes that have applied the same entries must hold the same state, whether or not a client reads it. So their digests
+are compared every `DIGEST_EVERY` entries, and at the end of the run between nodes with the same applied index.
 """
 
 from __future__ import annotations
@@ -18,14 +18,14 @@ from msgspec.structs import replace
 
 from splitbrain.harness.systems.base import CommittedRequests
 from splitbrain.harness.systems.invariants import InvariantViolation
-from splitbrain.harness.systems.raft.disks import DiskLook
+from splitbrain.harness.systems.raft.disks import DiskMonitor
 from splitbrain.harness.systems.raft.leadership import Leadership
-from splitbrain.harness.systems.raft.promises import Promises, about_transfer
+from splitbrain.harness.systems.raft.promises import Promises, check_transfer
 from splitbrain.harness.systems.raft.recovery import WriteHistory
 from splitbrain.harness.systems.raft.replies import modelled
-from splitbrain.harness.systems.raft.requests import answering
-from splitbrain.harness.systems.raft.snapshots import compared
-from splitbrain.harness.systems.raft.sole_leases import lease_beside
+from splitbrain.harness.systems.raft.requests import with_request_checks
+from splitbrain.harness.systems.raft.snapshots import with_snapshot_checks
+from splitbrain.harness.systems.raft.sole_leases import check_sole_lease
 from splitbrain.raft.core import Core, EntryKind, Leader, Snapshot
 from splitbrain.raft.invariants import Invariants, InvariantViolated
 from splitbrain.raft.kv import request_of
@@ -35,12 +35,12 @@ DIGEST_EVERY = 128
 
 
 class InvariantWatch:
-    """Over all nodes of one cluster.
+    """The invariant monitor of all nodes of one cluster; a `harness.systems.base.Watch`.
 
     Attributes:
-        violations: at most one.
-        violated_us: when that was seen, on the clock that this was given.
-        on_violated: is called then, if anybody wants to know at once.
+        violations: the first violation, if any.
+        violated_us: when it was detected, by the clock `now_us`.
+        on_violated: an optional callback for that moment.
         is_idle: see `harness.systems.base.Watch`.
         checks_replies: state machines are compared with a model; to be set before the nodes start.
         write_histories: by node, at depth `whole`.
@@ -59,16 +59,15 @@ class InvariantWatch:
         self._invariants = Invariants(now_us)
         self._promises = Promises()
         self._leadership = Leadership()
-        self._committed_us: list[
-            int
-        ] = []  # when entry 1, 2, ... was first known to be committed, at the latest
-        self._digests: dict[int, tuple[str, str]] = {}  # by entry: of which node, and what it is
-        self._nodes: dict[str, Node] = {}  # as they live now
-        self._restored: dict[str, int] = {}  # by node: the entry that its last snapshot named
+        # When entry 1, 2, ... was first seen to be committed; it may have been committed earlier.
+        self._committed_us: list[int] = []
+        self._digests: dict[int, tuple[str, str]] = {}  # index -> the first node to reach it, and its digest
+        self._nodes: dict[str, Node] = {}  # the current incarnations
+        self._restored: dict[str, int] = {}  # node -> the index of the last snapshot that it restored
 
     @property
     def opened_us(self) -> int:
-        """See `harness.systems.base.Watch`."""
+        """The origin of the times in a violation's report; 0 during startup."""
         return self._invariants.from_us
 
     @opened_us.setter
@@ -76,22 +75,22 @@ class InvariantWatch:
         self._invariants.from_us = at_us
 
     def restarted(self, node: str) -> None:
-        """The node has only what its disk kept."""
+        """Forget a node's volatile state."""
         self._invariants.restarted(node)
         self._leadership.restarted(node)
 
     def check(self, core: Core) -> None:
-        """Look at a node after an event."""
+        """Check a node after an event."""
         if self.violations or self.is_idle:
             return
         try:
             self._invariants.check(core)
-            if broken := (
+            if violation := (
                 self._promises.check(core)
                 or self._leadership.check(core, self._nodes.values())
-                or lease_beside(core, self._nodes.values())
+                or check_sole_lease(core, self._nodes.values())
             ):
-                self.broken(broken)
+                self.broken(violation)
                 return
             committed_us = self._committed_us
             if core.commit_index > len(committed_us):
@@ -105,23 +104,23 @@ class InvariantWatch:
 
     @property
     def last_committed(self) -> int:
-        """The last entry that any node has committed."""
+        """The highest index that any node has committed."""
         return self._invariants.last_committed
 
     def started(self, node: Node) -> None:
-        """A life of a node begins."""
+        """Register a new incarnation of a node."""
         self._nodes[node.name] = node
         self._promises.listen(node.name, node.host.storage)
 
     def restored(self, name: str, index: int) -> None:
-        """A node has the state of a snapshot; it is compared with others once it has applied an entry.
+        """Note that a node has restored a snapshot. Its state is compared only after it has applied another entry.
 
-        A snapshot may hold more than it names, if that does no harm when it is applied again.
+        A snapshot may include effects of later entries, if applying those again is harmless.
         """
         self._restored[name] = index
 
     def applied(self, name: str, index: int, digest: str) -> None:
-        """A node has applied that entry, and this is the digest of its state."""
+        """Compare a node's digest at an index with that of the first node that reached the index."""
         other, expected = self._digests.setdefault(index, (name, digest))
         if digest != expected and not self.violations:
             self.broken(
@@ -133,20 +132,20 @@ class InvariantWatch:
             )
 
     def finish(self) -> None:
-        """The run is over: compare what the nodes hold now."""
-        self.on_violated = None  # nothing is left to be ended
+        """Compare the final states of the nodes, and check for a stuck leadership transfer."""
+        self.on_violated = None  # the run is over, so there is nothing to stop
         nodes, self._nodes = self._nodes, {}
-        at: dict[int, list[Node]] = {}
+        by_index: dict[int, list[Node]] = {}
         for node in nodes.values():
             if node.applied_index != self._restored.get(node.name):
-                at.setdefault(node.applied_index, []).append(node)
-        for index, equal in at.items():
-            if index in self._digests or len(equal) > 1:
-                for node in equal:
+                by_index.setdefault(node.applied_index, []).append(node)
+        for index, group in by_index.items():
+            if index in self._digests or len(group) > 1:
+                for node in group:
                     self.applied(node.name, index, node.machine.digest())
         for node in nodes.values():
-            core: Core | None = getattr(node, "core", None)  # none where the disk could not be read
-            if core is not None and (stuck := about_transfer(core)):
+            core: Core | None = getattr(node, "core", None)  # None if the disk could not be read
+            if core is not None and (stuck := check_transfer(core)):
                 self.broken(stuck)
 
     def broken(self, violation: InvariantViolation) -> None:
@@ -160,7 +159,7 @@ class InvariantWatch:
             self.on_violated()
 
     def committed(self, leader: Any) -> CommittedRequests | str:
-        """See `harness.systems.base.Watch`.
+        """Return the log index and commit time of each committed request, or the reason why these are unknown.
 
         The leader has every entry that was ever committed once it has committed one of its own term (Leader
         Completeness), so nothing is missing if all up to its commit index were seen.
@@ -174,38 +173,38 @@ class InvariantWatch:
             return "the leader had committed nothing of its own term at the end of the run"
         if len(self._committed_us) < core.commit_index:
             return f"entry {len(self._committed_us) + 1} of the log was compacted before it was seen"
-        found: dict[tuple[str, int], tuple[int, int]] = {}
+        requests: dict[tuple[str, int], tuple[int, int]] = {}
         for index, at_us in enumerate(self._committed_us, 1):
             entry = self._invariants.committed[index]
             if entry.kind is EntryKind.COMMAND:
-                found.setdefault(request_of(entry.data), (index, at_us))
-        return found
+                requests.setdefault(request_of(entry.data), (index, at_us))
+        return requests
 
 
 def watched(node_class: type[Node], watch: InvariantWatch) -> type[Node]:
-    """The same node, looked at after each of its turns; a glance here saves most of the looks there."""
-    node_class = answering(node_class, watch)
-    finish_turn = node_class._finish_turn  # noqa: SLF001 - what `super()` finds, found once
+    """Return a subclass of the node that `watch` checks after each turn in which its Raft state has changed."""
+    node_class = with_request_checks(node_class, watch)
+    finish_turn = node_class._finish_turn  # noqa: SLF001 - faster than `super()` in each call
 
     apply = node_class.machine_class.apply
 
-    class Digested(compared(node_class.machine_class, watch.broken)):  # type: ignore[misc]
+    class Digested(with_snapshot_checks(node_class.machine_class, watch.broken)):  # type: ignore[misc]
         __slots__ = ()
 
         def apply(self, data: bytes) -> Any:
             answer = apply(self, data)
-            index = self.node.applied_index + 1  # which the node notes after this
+            index = self.node.applied_index + 1  # the node advances it afterwards
             if not index % DIGEST_EVERY:
                 watch.applied(self.node.name, index, self.digest())
             return answer
 
     class Watched(node_class):  # type: ignore[valid-type, misc]
-        _glanced: tuple[Any, ...] = (None,) * 5
+        _last_checked: tuple[Any, ...] = (None,) * 5  # commit index, log changes, term, vote, role
         machine_class = modelled(Digested, watch.broken) if watch.checks_replies else Digested
 
         def start(self) -> None:
             self.machine.node = self
-            self._disk_look = DiskLook(self)
+            self._disk_monitor = DiskMonitor(self)
             watch.started(self)
             super().start()
 
@@ -216,18 +215,24 @@ def watched(node_class: type[Node], watch: InvariantWatch) -> type[Node]:
         def _finish_turn(self) -> None:
             finish_turn(self)
             core = self.core
-            commit_index, changes, term, voted_for, role = self._glanced
+            commit_index, changes, term, voted_for, role = self._last_checked
             if (
                 core.commit_index != commit_index
                 or core.log.changes != changes
                 or core.role is not role
                 or core.term != term
                 or core.voted_for != voted_for
-                or (type(role) is Leader and role.transfer_to is not None)  # nothing else changes meanwhile
+                or (type(role) is Leader and role.transfer_to is not None)  # a stuck transfer changes nothing
             ):
-                self._glanced = (core.commit_index, core.log.changes, core.term, core.voted_for, core.role)
+                self._last_checked = (
+                    core.commit_index,
+                    core.log.changes,
+                    core.term,
+                    core.voted_for,
+                    core.role,
+                )
                 watch.check(core)
-                if not watch.violations and (broken := self._disk_look.look()):
-                    watch.broken(broken)
+                if not watch.violations and (violation := self._disk_monitor.check()):
+                    watch.broken(violation)
 
     return Watched

@@ -1,9 +1,8 @@
-"""The program of ``python -m splitbrain.raft`` in a simulated world: command line, server, framing, HTTP and log.
+"""The server of ``python -m splitbrain.raft`` in the full-stack simulation: command line, framing, HTTP and log.
 
-Only the directory is another: `raft.wal` works on the files of the simulated machine, and where the server would start
-a thread for that it takes the loop's executor, which the simulator runs inline and lets take as long as the disk.
-What the log cannot read back ends the process, as it does in reality; here that is told as a failure of the disk,
-which it is.
+Only the disk differs from production. `raft.wal` uses the files of the simulated machine. In place of the disk thread,
+the server uses the loop's executor, which the simulator runs inline and completes after the disk's latency. An
+unreadable log ends the process, as in production, and is reported as a disk failure.
 """
 
 from __future__ import annotations
@@ -34,19 +33,18 @@ FLAGS = [
     for name in ("snapshot_entries", "snapshot_trailing", "snapshot_chunk_bytes")
     if (value := getattr(SIM_OPTIONS, name)) != getattr(Options(), name)
 ]
-SEGMENTS_PER_SNAPSHOT = (
-    4  # as with a server's defaults, so that a small `snapshot_log_bytes` makes small segments
-)
+# The ratio of a server's defaults, so that a small `snapshot_log_bytes` makes small segments.
+SEGMENTS_PER_SNAPSHOT = 4
 
 
 class InlineWorker:
-    """Does the disk's work in the simulated executor."""
+    """A `raft.file_storage.Worker` that runs disk jobs in the simulated executor."""
 
     def __init__(self, on_success: Callable[[], None]) -> None:
         self._on_success = on_success
 
     def submit(self, job: Callable[[], None], then: Callable[[BaseException | None], None]) -> None:
-        """Do the job now; call back when the disk is done with it."""
+        """Run the job now, and call back after the simulated disk's latency."""
 
         def finish(done: asyncio.Future[None]) -> None:
             if done.exception() is None:
@@ -56,11 +54,11 @@ class InlineWorker:
         asyncio.get_running_loop().run_in_executor(None, job).add_done_callback(finish)
 
     def close(self) -> None:
-        """Whoever runs inline is never under way."""
+        """Do nothing: jobs run inline, so none is ever running."""
 
 
 class WholeServer(OperatedNode):
-    """One life of a server."""
+    """One incarnation of a server, which reports to the invariant monitor."""
 
     def __init__(
         self,
@@ -71,16 +69,13 @@ class WholeServer(OperatedNode):
         options: Mapping[str, Any] = MappingProxyType({}),
     ) -> None:
         argv = RaftService().argv("python", machine.name, addresses, Path("/data"), bug)
-        more = [
-            *FLAGS,
-            *flags(options),
-            *(["--join"] if machine.joins else []),
-        ]  # of two flags the last one counts
-        told = settings.load([*argv[argv.index("splitbrain.raft") + 1 :], *more], {})
+        # If a flag is repeated, the last one counts.
+        extra_flags = [*FLAGS, *flags(options), *(["--join"] if machine.joins else [])]
+        server_settings = settings.load([*argv[argv.index("splitbrain.raft") + 1 :], *extra_flags], {})
         history = watch.write_histories[machine.name]
-        segment_bytes = told.options.snapshot_log_bytes // SEGMENTS_PER_SNAPSHOT
+        segment_bytes = server_settings.options.snapshot_log_bytes // SEGMENTS_PER_SNAPSHOT
         self._server = Server(
-            told,
+            server_settings,
             disk=machine.files,
             worker=lambda: InlineWorker(history.confirm),
             wal=lambda disk: MonitoredWal(disk, history, self._report_recovery, segment_bytes=segment_bytes),
@@ -92,7 +87,7 @@ class WholeServer(OperatedNode):
 
     @property
     def node(self) -> Node:  # type: ignore[override]
-        """The node, which there is once the server runs."""
+        """The server's node, which exists once the server runs."""
         return self._server.node
 
     async def run(self) -> None:
@@ -107,7 +102,7 @@ class WholeServer(OperatedNode):
             raise eio(f"keep the log: {error}") from error
 
     def leader_term(self) -> int | None:
-        """The term in which this server thinks that it leads, or None; a server that starts has no node yet."""
+        """Return the term in which this server believes that it leads, or None, also while it is starting."""
         node = getattr(self._server, "node", None)
         return super().leader_term() if node is not None and hasattr(node, "core") else None
 

@@ -5,8 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.systems.raft.disks import DiskLook, lost_in_restart
-from splitbrain.harness.systems.raft.snapshots import compared
+from splitbrain.harness.systems.raft.disks import DiskMonitor, lost_in_restart
+from splitbrain.harness.systems.raft.snapshots import with_snapshot_checks
 from splitbrain.raft.api import Put, Request
 from splitbrain.raft.core import (
     Core,
@@ -70,11 +70,11 @@ def test_a_node_is_not_to_blame_for_a_damaged_disk():
 
 def test_a_node_is_looked_at_when_its_term_or_its_snapshot_is_new():
     looked_at = node(later=(TruncateFrom(2),))
-    look = DiskLook(looked_at)
-    assert look.look()
-    assert not look.look()
+    look = DiskMonitor(looked_at)
+    assert look.check()
+    assert not look.check()
     looked_at.core.term = 4
-    assert look.look().invariant == "Monotonic Term"
+    assert look.check().invariant == "Monotonic Term"
 
 
 @pytest.mark.parametrize(
@@ -104,7 +104,7 @@ class OldOrderKept(KeyValue):
 def test_a_restored_machine_answers_from_what_was_restored(machine_class, is_right):
     """Its digest does not tell: it is that of the state, not of what is kept beside it."""
     said = []
-    machine = compared(machine_class, said.append)()
+    machine = with_snapshot_checks(machine_class, said.append)()
     machine.node = SimpleNamespace(name="a", options=Options())
     machine.apply(encode_command(Request("c", 1, Put("x", 1))))
     other = KeyValue()

@@ -113,7 +113,7 @@ def test_of_a_joint_configuration_both_majorities_have_the_entry_until_the_commi
         promises, core = written(2, 2, *names), Core()
         core.config = Members(("n1",))
         assert promises.check(core) is None
-        promises._looks["n1"] = (2, 0, joint, 0)  # what the last look saw
+        promises._previous["n1"] = (2, 0, joint, 0)  # as at the previous check
         core.config, core.commit_index = joint, 2
         assert (promises.check(core) is None) is is_enough
 

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from splitbrain.harness.systems.raft.sole_leases import lease_beside
+from splitbrain.harness.systems.raft.sole_leases import check_sole_lease
 from splitbrain.raft.core import Core, Options
 from splitbrain.raft.core.roles import Leader
 
@@ -27,6 +27,6 @@ def leading(name, term, lease_us=0, now_us=0, **options):
 )
 def test_a_lease_of_an_earlier_term_must_have_ended_by_the_clock_of_its_node(old, is_broken):
     new = leading("b", 2, lease_reads=True)
-    violation = lease_beside(new.core, [old, new])
+    violation = check_sole_lease(new.core, [old, new])
     assert (violation and violation.invariant) == ("Sole Lease" if is_broken else None)
     assert old.core.now_us == 0, "a look changes nothing"
