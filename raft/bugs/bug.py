@@ -1,4 +1,4 @@
-"""What a seeded bug is."""
+"""The description of a seeded bug."""
 
 from __future__ import annotations
 
@@ -13,9 +13,19 @@ from splitbrain.raft.node import Node
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bug:
-    """One seeded bug: what is wrong, what it breaks and needs, who had it, and the classes that have it.
+    """One seeded bug, and the subclasses that implement it.
 
-    A mutant that breaks nothing has an empty `breaks`: it shows that a detector does not call everything a bug.
+    Attributes:
+        name: the value for `--bug`.
+        summary: what the buggy code does.
+        breaks: the guarantees that it violates, in the codes of `raft.bugs`. It is empty for an equivalent mutant,
+            which tests that the checkers raise no false alarm.
+        needs: the faults that trigger it, in the codes of `raft.bugs`.
+        reference: a real system that had the bug, or the rule that it breaks.
+        core: the subclass of the protocol core, if the bug is there.
+        machine: likewise, of the state machine.
+        node: likewise, of the node.
+        options: options of the node without which the bug is unreachable.
     """
 
     name: str
@@ -26,4 +36,4 @@ class Bug:
     core: type[Core] | None = None
     machine: type[KeyValue] | None = None
     node: type[Node] | None = None
-    options: Mapping[str, Any] = field(default_factory=dict)  # without which the bug is never met
+    options: Mapping[str, Any] = field(default_factory=dict)

@@ -1,4 +1,4 @@
-"""The table of seeded bugs, and how a node gets them."""
+"""The catalogue of seeded bugs, and the function that builds a node class with some of them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from splitbrain.raft.node import Node
 
 
 def assemble(names: Iterable[str]) -> type[Node]:
-    """A node class with these bugs; `Node` itself for none.
+    """Return a node class with the named bugs, or `Node` itself if there are none.
 
     >>> assemble([]) is Node
     True

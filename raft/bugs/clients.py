@@ -1,4 +1,4 @@
-"""Defects of what clients are told, and of how their requests are applied."""
+"""Seeded bugs in the responses to clients, and in how their requests are applied."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from splitbrain.raft.node import Node
 
 
 class SessionsForgottenEarly(KeyValue):
-    """Remembers the answer to one client, the last one."""
+    """A state machine that caches the response of only the most recent client."""
 
     __slots__ = ()
 
@@ -26,14 +26,14 @@ class SessionsForgottenEarly(KeyValue):
 
 
 class AbandonedReportedDone(Node):
-    """A deposed leader reports its open writes as done."""
+    """A deposed leader reports its pending writes as successful."""
 
     def _answer_abandoned(self) -> Response:
         return Done()
 
 
 class AnsweredByIndex(WaitsOn):
-    """Answers a write when any entry is applied at its index."""
+    """A write is reported as successful when any entry is applied at its index, even one of another term."""
 
     def _apply(self, entries: Sequence[Entry]) -> None:
         for entry in entries:
@@ -43,7 +43,7 @@ class AnsweredByIndex(WaitsOn):
 
 
 class RefusedAndDone(Node):
-    """Refuses a write when too many wait, and has appended it by then."""
+    """An overloaded leader rejects a write, but appends it to the log anyway."""
 
     def _propose(self, request: Request, reply: Reply) -> None:
         if not self.core.is_full:
@@ -64,27 +64,28 @@ class TxnReadsAfterWrites(KeyValue):
         answer = super()._on_txn(txn, client)
         if not isinstance(answer, Done):
             return answer
-        done: Any = answer.value
-        late = [[kind, key, self.value_of(key) if kind == "r" else value] for kind, key, value in done]
-        return msgspec.structs.replace(answer, value=late)
+        results: Any = answer.value
+        final_reads = [
+            [kind, key, self.value_of(key) if kind == "r" else value] for kind, key, value in results
+        ]
+        return msgspec.structs.replace(answer, value=final_reads)
 
 
 class WatchToldOfLastChange(KeyValue):
-    """Of several changes a watch is told of the last one."""
+    """A watch receives only the last of several changes."""
 
     __slots__ = ()
 
     def events(self, watch: Watch, after: int) -> Done | Compacted:
-        """Leaves the others out."""
         answer = super().events(watch, after)
         if isinstance(answer, Done):
-            told: Any = answer.value
-            answer = Done({**told, "events": told["events"][-1:]}, revision=answer.revision)
+            value: Any = answer.value
+            answer = Done({**value, "events": value["events"][-1:]}, revision=answer.revision)
         return answer
 
 
 class AppliedInAnyOrder(Node):
-    """Entries that are committed together are applied the last one first."""
+    """Entries that are committed together are applied in reverse order."""
 
     def _apply(self, entries: Sequence[Entry]) -> None:
         super()._apply(entries[::-1])
@@ -92,7 +93,7 @@ class AppliedInAnyOrder(Node):
 
 
 class ApplyUsesClock(Node):
-    """What ends by time ends by the clock of each node, when it applies something."""
+    """Before applying entries, each node expires leases and sessions by its own estimate of the time."""
 
     def _apply(self, entries: Sequence[Entry]) -> None:
         if self.machine.clock_us:
@@ -101,18 +102,17 @@ class ApplyUsesClock(Node):
 
 
 class ReadChangesState(KeyValue):
-    """A read takes one of the numbers of which names are made."""
+    """A read increments the counter from which the names of leases and sessions are generated."""
 
     __slots__ = ()
 
     def query(self, command: Query, clock_us: int = 0) -> Response:
-        """Counts."""
         self._named += 1
         return super().query(command, clock_us)
 
 
 class ExpiredSessionRuns(KeyValue):
-    """A request of a session that has ended runs, whether it did before or not."""
+    """A request of an expired session is executed, even if it was executed before."""
 
     __slots__ = ()
 

@@ -1,4 +1,4 @@
-"""Defects of what clients coordinate by: leases, sessions, watches."""
+"""Seeded bugs in leases, sessions and watches. Their descriptions are in `raft.bugs.catalogue`."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class SessionExpiryNotReplicated(Node):
 
 
 class KeepAliveNotReplicated(Node):
-    """The leader renews a lease in its memory only: the next leader takes it for one that nobody renewed."""
+    """The leader renews a lease only in its own memory, so the next leader sees no renewal."""
 
     def _propose(self, request: Request, reply: Reply) -> None:
         lease = request.command.lease if isinstance(request.command, KeepAlive) else ""
@@ -44,11 +44,10 @@ class KeepAliveNotReplicated(Node):
 
 
 class WatchGap(KeyValue):
-    """A node that was restored from a snapshot does not know of the changes before it, and does not say so."""
+    """A restore discards the events before the snapshot, without reporting them to watchers as compacted."""
 
     __slots__ = ()
 
     def restore(self, data: bytes) -> None:
-        """Forgets the changes."""
         super().restore(data)
         self.keys.forget_events()

@@ -1,4 +1,7 @@
-"""The defects themselves: each class overrides what it gets wrong, and nothing else."""
+"""The seeded bugs that `raft.bugs.catalogue` describes, and base classes that other bugs share.
+
+Each class overrides only the decision that it gets wrong.
+"""
 
 from __future__ import annotations
 
@@ -26,18 +29,18 @@ from splitbrain.raft.sessions import Sessions
 
 
 class Unguarded(Core):
-    """Does not notice what the protocol rules out."""
+    """A core that continues after a protocol violation, instead of raising; the base of every core with a bug."""
 
     __slots__ = ()
 
     def _impossible(self, what: str) -> None:
-        """Goes on."""
+        """Ignore the violation."""
 
 
 class AsInThePaper(Core):
-    """Without PreVote, CheckQuorum and stickiness, as most of the systems were that had these bugs.
+    """A core without PreVote, CheckQuorum and leader stickiness, like most systems that had these bugs.
 
-    With them such a bug is still there, and harder to reach.
+    These extensions do not remove such a bug, but make it harder to reach.
     """
 
     __slots__ = ()
@@ -76,7 +79,7 @@ class ReadBeforeOwnCommit(Core):
 
 
 class ReadRoundReused(AsInThePaper):
-    """All reads of a term share one round: an answer to an earlier message confirms a later read."""
+    """All reads of a term share one round number, so the reply to an earlier message confirms a later read."""
 
     __slots__ = ()
 
@@ -86,7 +89,7 @@ class ReadRoundReused(AsInThePaper):
 
 
 class ReadQuorumShort(AsInThePaper):
-    """One answer less than a majority confirms a read."""
+    """One reply less than a majority confirms a read."""
 
     __slots__ = ()
 
@@ -99,7 +102,7 @@ class ReadQuorumShort(AsInThePaper):
 
 
 class VoteNotPersisted(Core):
-    """A grant writes nothing; what is written later has the term without the vote."""
+    """Granting a vote writes nothing to disk, and later writes save the term without the vote."""
 
     __slots__ = ()
 
@@ -109,7 +112,7 @@ class VoteNotPersisted(Core):
 
 
 class TermNotPersisted(Core):
-    """The term is not written down: a restarted node begins again at 0."""
+    """The term is not saved, so a restarted node starts at term 0."""
 
     __slots__ = ()
 
@@ -173,7 +176,7 @@ class VoteClearedSameTerm(AsInThePaper):
 
 
 class VoteTwice(AsInThePaper):
-    """A follower grants its vote to everyone who asks, in the same term too."""
+    """A follower grants its vote to every up-to-date candidate, even twice in one term."""
 
     __slots__ = ()
 
@@ -185,10 +188,10 @@ class VoteTwice(AsInThePaper):
 
 
 class CommitPriorTerm(AsInThePaper):
-    """Counts replicas of old entries.
+    """The leader commits entries of earlier terms by counting their replicas (Figure 8).
 
-    What would hide that is gone too, as it was in systems that had the bug: a new leader appends no entry of its
-    own term until a client asks for one, and reads wait only for what it was elected with.
+    As in the systems that had the bug, the no-op that would hide it is missing too. A new leader appends nothing until
+    a client writes, and reads wait only for the entries that the leader inherited.
     """
 
     __slots__ = ()
@@ -207,7 +210,7 @@ class CommitPriorTerm(AsInThePaper):
 
 
 class WaitsOn(Node):
-    """A leader that was deposed lets its writers wait, and answers if their entries get committed."""
+    """A deposed leader keeps its writes pending, and responds if their entries are committed. Other bugs need this."""
 
     def _fail_pending_requests(self) -> None:
         waiting, self._proposals = self._proposals, {}
@@ -260,7 +263,7 @@ class TruncateWithoutConflict(Core):
 
 
 class FollowerCommitsUnchecked(Core):
-    """A follower takes over the commit index before it knows that the logs agree."""
+    """A follower adopts the leader's commit index before it knows that the logs agree."""
 
     __slots__ = ()
 
@@ -270,7 +273,7 @@ class FollowerCommitsUnchecked(Core):
 
 
 class StaleSuffixRetained(Core):
-    """Takes equal indexes for equal entries: an entry that is there already is kept, whatever its term."""
+    """A follower keeps any entry that it already has at an index, even if the term conflicts."""
 
     __slots__ = ()
 
@@ -290,15 +293,15 @@ class AckBeforeFsync(Core):
 
 
 class SyncsNowAndThen(Node):
-    """The disk is synced five times a second, as servers do that call this a setting for speed.
+    """A node that syncs its disk only five times a second, as some servers do for speed. Other bugs need this.
 
-    Each node has a timer of its own, so that one has lost what another still has.
+    The timers of the nodes are out of phase, so one node can lose what another still has.
     """
 
     _synced_us = 0
 
     def _sync(self) -> bool:
-        shift_us = sum(self.name.encode()) * 77_000  # the timer of each began at another time
+        shift_us = sum(self.name.encode()) * 77_000  # each node's timer has its own phase
         now_us = self.host.now_us() + shift_us
         if now_us // 200_000 == self._synced_us // 200_000:
             return False
@@ -320,7 +323,7 @@ class RetryNotDeduped(KeyValue):
 
 
 class DefiniteErrorForMaybe(Node):
-    """A deposed leader reports writes that may yet be committed as certainly failed."""
+    """A deposed leader reports a definite failure for writes that may still be committed."""
 
     def _answer_abandoned(self) -> Response:
         return NotLeader(self.core.leader)
@@ -338,7 +341,7 @@ class NeverSyncs(Node):
 
 
 class PreVoteCountedAsVote(Core):
-    """A candidate takes the answer to a pre-vote for a vote."""
+    """A candidate counts a pre-vote as a real vote."""
 
     __slots__ = ()
 
@@ -347,7 +350,7 @@ class PreVoteCountedAsVote(Core):
 
 
 class LeaseTooLong(Core):
-    """The lease of a leader runs from the answer to a heartbeat, and for longer than voters keep their promise."""
+    """The read lease starts at the reply to a heartbeat, and lasts longer than voters withhold their votes."""
 
     __slots__ = ()
 
@@ -367,7 +370,6 @@ class SessionNotInSnapshot(KeyValue):
     __slots__ = ()
 
     def snapshot(self) -> bytes:
-        """Leaves the sessions out."""
         sessions, self.sessions = self.sessions, Sessions(1)
         data = super().snapshot()
         self.sessions = sessions
@@ -375,7 +377,7 @@ class SessionNotInSnapshot(KeyValue):
 
 
 class ConfigNotRolledBack(Core):
-    """A membership whose entry was removed from the log stays in force."""
+    """A configuration stays active after its entry was truncated from the log."""
 
     __slots__ = ()
 

@@ -1,4 +1,4 @@
-"""Defects of elections: who may vote, for whom, and whose votes count."""
+"""Seeded bugs in elections: which nodes may vote or campaign, and which votes count."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from splitbrain.raft.core.types import Index, Term
 
 
 class VoteClearedByPreVote(Core):
-    """Who asks for pre-votes forgets whom it has voted for in its term."""
+    """A node that starts a pre-vote forgets its vote of the current term."""
 
     __slots__ = ()
 
@@ -32,7 +32,7 @@ class VoteClearedByPreVote(Core):
 
 
 class RefusalCounted(AsInThePaper):
-    """Every answer counts as a vote."""
+    """A candidate counts every reply as a vote, even a rejection."""
 
     __slots__ = ()
 
@@ -41,7 +41,7 @@ class RefusalCounted(AsInThePaper):
 
 
 class VoteFromOutsider(AsInThePaper):
-    """Counts votes, and does not look whose they are."""
+    """A candidate counts votes without checking that they come from voters."""
 
     __slots__ = ()
 
@@ -50,7 +50,7 @@ class VoteFromOutsider(AsInThePaper):
 
 
 class QuorumOfAnswers(AsInThePaper):
-    """Wins with the votes of most of those who have answered."""
+    """A candidate wins with a majority of the nodes that have replied."""
 
     __slots__ = ()
 
@@ -76,7 +76,7 @@ class SelfVoteTwice(AsInThePaper):
 
 
 class UptodateByTerm(AsInThePaper):
-    """Looks at the last term only, not at the length of the log."""
+    """A voter compares only the last terms of the logs, and ignores their lengths."""
 
     __slots__ = ()
 
@@ -86,7 +86,7 @@ class UptodateByTerm(AsInThePaper):
 
 
 class UptodateByCommit(AsInThePaper):
-    """A log is long enough if it has what the voter knows to be committed."""
+    """A voter accepts any log that reaches its own commit index."""
 
     __slots__ = ()
 
@@ -96,7 +96,7 @@ class UptodateByCommit(AsInThePaper):
 
 
 class ReplyTermIgnored(Core):
-    """A leader takes no notice of a newer term in an answer. Nobody asks before an election, or counts answers."""
+    """A leader ignores a newer term in a reply. PreVote and CheckQuorum, which would hide that, are off."""
 
     __slots__ = ()
 
@@ -114,7 +114,7 @@ class ReplyTermIgnored(Core):
 
 
 class StickinessNeverEnds(Core):
-    """Who has ever heard a leader votes for no other."""
+    """A node that has ever heard from a leader ignores all candidates, except in a transfer."""
 
     __slots__ = ()
 
@@ -123,7 +123,7 @@ class StickinessNeverEnds(Core):
 
 
 class LeaderNotCountedInContact(Core):
-    """A leader asks whether a majority of the others has answered, where it is one of the majority itself."""
+    """CheckQuorum does not count the leader itself towards the majority."""
 
     __slots__ = ()
 
@@ -147,7 +147,7 @@ class OutsiderCampaigns(Core):
 
 
 class PreVoteLeaderKept(Core):
-    """Who asks for pre-votes still believes in its leader, and who believes in one refuses all others."""
+    """A pre-candidate still believes in its old leader, and a node with a leader ignores all candidates."""
 
     __slots__ = ()
 
@@ -161,7 +161,7 @@ class PreVoteLeaderKept(Core):
 
 
 class RecoveringFollowerElects(Core):
-    """A follower that lacks earlier entries does not count what it hears from its leader."""
+    """A follower that lacks earlier entries does not reset its election timer on the leader's messages."""
 
     __slots__ = ()
 
@@ -174,7 +174,7 @@ class RecoveringFollowerElects(Core):
 
 
 class OwnVoteBeforeFsync(Core):
-    """A candidate asks for votes, and counts its own, before that is on its disk."""
+    """A candidate requests votes, and counts its own, before its own vote is on disk."""
 
     __slots__ = ()
 

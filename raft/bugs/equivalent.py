@@ -1,4 +1,7 @@
-"""Mutants that are no bugs: another order or another moment, on which nobody may rely."""
+"""Equivalent mutants: changes of order or timing that break no guarantee, so no checker may report them.
+
+Each docstring gives the change, and why it is harmless.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ from splitbrain.raft.core.types import Index
 
 
 class LateAckLowersMatch(Core):
-    """What is committed stays so; the next acknowledgement raises the number again."""
+    """A late acknowledgement lowers `match_index`. The commit index never falls, and the next one raises it again."""
 
     __slots__ = ()
 
@@ -19,17 +22,16 @@ class LateAckLowersMatch(Core):
 
 
 class SnapshotOneEntryOld(Core):
-    """The entry is applied once more after a restore, and its client's session knows it."""
+    """A snapshot's index is one too low. After a restore, the session deduplicates the entry that is reapplied."""
 
     __slots__ = ()
 
     def compact(self, index: Index, data: bytes) -> None:
-        """Names the entry before."""
         super().compact(index - 1, data)
 
 
 class TransferTooEarly(Core):
-    """Who lacks entries is not elected."""
+    """The leader sends TimeoutNow before the target has caught up. A candidate that lacks committed entries loses."""
 
     __slots__ = ()
 
@@ -40,12 +42,11 @@ class TransferTooEarly(Core):
 
 
 class WritesDuringTransfer(Core):
-    """Such writes are committed, or their clients do not know."""
+    """The leader accepts writes during a transfer. They are either committed or reported as unknown."""
 
     __slots__ = ()
 
     def propose(self, data: bytes, now_us: int) -> Index | None:
-        """Takes them."""
         role = self.role
         if not isinstance(role, Leader):
             return None
@@ -56,7 +57,10 @@ class WritesDuringTransfer(Core):
 
 
 class ChangeBeforeOwnCommit(Core):
-    """Changes of a single member need that rule (Ongaro 2015); joint ones need both majorities anyway."""
+    """A new leader changes the membership before it has committed an entry of its term.
+
+    Only single-server changes need that rule (Ongaro 2015). Joint consensus requires both majorities anyway.
+    """
 
     __slots__ = ()
 

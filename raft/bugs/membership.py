@@ -1,4 +1,4 @@
-"""Defects of changes of membership, and of leadership that is handed over."""
+"""Seeded bugs in membership changes and leadership transfers."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from splitbrain.raft.core.types import Index, NodeId
 
 
 class ChangeWhileOpen(Core):
-    """Begins a change while another one is under way."""
+    """A leader starts a membership change while another one is in progress."""
 
     __slots__ = ()
 
@@ -36,7 +36,7 @@ class ChangeWhileOpen(Core):
 
 
 class ConfigLostAtRestart(Core):
-    """A restarted node belongs to the cluster that its snapshot knows, or the first one."""
+    """A restarted node ignores the configurations in its log, and uses that of its snapshot or the initial one."""
 
     __slots__ = ()
 
@@ -47,7 +47,7 @@ class ConfigLostAtRestart(Core):
 
 
 class ChangeNotTakenOver(Core):
-    """Only the leader that has begun a change of membership ends it."""
+    """Only the leader that started a membership change finishes it."""
 
     __slots__ = ()
 
@@ -57,7 +57,7 @@ class ChangeNotTakenOver(Core):
 
 
 class LearnerCounted(Core):
-    """Entries are committed by a majority of all members."""
+    """Entries are committed by a majority of all members, including learners."""
 
     __slots__ = ()
 
@@ -66,20 +66,20 @@ class LearnerCounted(Core):
 
 
 class RemovedLeaderCounted(Core):
-    """A leader that is no voter any more counts itself among them."""
+    """A leader that is no longer a voter still counts itself towards the majority."""
 
     __slots__ = ()
 
     def _reached(self, role: Leader, value_of: Callable[[Progress], int]) -> int:
         voters, outgoing = {*self.voters, self.name}, self.config.outgoing
-        found = reached([value_of(role.progress[name]) for name in voters])
+        value = reached([value_of(role.progress[name]) for name in voters])
         return (
-            min(found, reached([value_of(role.progress[name]) for name in outgoing])) if outgoing else found
+            min(value, reached([value_of(role.progress[name]) for name in outgoing])) if outgoing else value
         )
 
 
 class JointSkipped(Core):
-    """Several members change at once, without a time in which both majorities decide."""
+    """Several members change at once, without a joint configuration."""
 
     __slots__ = ()
 
@@ -88,7 +88,7 @@ class JointSkipped(Core):
 
 
 class LatestConfigInSnapshot(Core):
-    """A snapshot has the latest membership, which may be that of an entry behind it."""
+    """A snapshot records the latest configuration, even if that comes from an entry after the snapshot."""
 
     __slots__ = ()
 
@@ -98,7 +98,7 @@ class LatestConfigInSnapshot(Core):
 
 
 class JointLostInSnapshot(Core):
-    """A snapshot that is taken during a change has the new voters only."""
+    """A snapshot of a joint configuration records only the new voters."""
 
     __slots__ = ()
 
@@ -107,7 +107,7 @@ class JointLostInSnapshot(Core):
 
 
 class TransferWithoutElection(Core):
-    """Who is asked to take over leads the next term at once."""
+    """The target of a leadership transfer becomes leader of the next term without an election."""
 
     __slots__ = ()
 
@@ -119,7 +119,7 @@ class TransferWithoutElection(Core):
 
 
 class TransferNeverGivenUp(Core):
-    """A leader waits for its successor for ever, and takes no writes."""
+    """A leader waits forever for the target of a transfer, and rejects writes meanwhile."""
 
     __slots__ = ()
 
@@ -130,7 +130,7 @@ class TransferNeverGivenUp(Core):
 
 
 class TransferOutlastsReads(Core):
-    """Only the heartbeat timer gives a transfer up, and each round of reads puts that timer off."""
+    """Only the heartbeat timer aborts a transfer, and each round of reads postpones that timer."""
 
     __slots__ = ()
 
@@ -140,7 +140,7 @@ class TransferOutlastsReads(Core):
 
 
 class JointLeftEarly(Core):
-    """Any commit ends a joint configuration, also that of an entry before it."""
+    """Any commit ends a joint configuration, even the commit of an earlier entry."""
 
     __slots__ = ()
 
@@ -152,7 +152,7 @@ class JointLeftEarly(Core):
 
 
 class OldConfigOutlivesSnapshot(Core):
-    """A node that installs a snapshot goes on with the membership that it had."""
+    """A node that installs a snapshot keeps its old configuration."""
 
     __slots__ = ()
 
@@ -164,15 +164,15 @@ class OldConfigOutlivesSnapshot(Core):
 
 
 class ConfigInForceAtCommit(Core):
-    """A membership counts from when its entry is committed, not from when it is in the log."""
+    """A configuration takes effect when its entry is committed, instead of when it is appended."""
 
     __slots__ = ()
 
     def _adopt_config(self) -> None:
-        known, committed = self._configs, getattr(self, "commit_index", 0)
-        self._configs = [one for one in known if one[0] <= committed] or known[:1]
+        configs, committed = self._configs, getattr(self, "commit_index", 0)
+        self._configs = [item for item in configs if item[0] <= committed] or configs[:1]
         super()._adopt_config()
-        self._configs = known
+        self._configs = configs
 
     def _take_committed(self) -> Sequence[Entry]:
         self._adopt_config()
@@ -180,7 +180,7 @@ class ConfigInForceAtCommit(Core):
 
 
 class RemovedLeaderStays(Core):
-    """A leader that was removed leads on."""
+    """A leader that was removed from the cluster keeps leading."""
 
     __slots__ = ()
 
@@ -190,7 +190,7 @@ class RemovedLeaderStays(Core):
 
 
 class LearnerCannotVote(Core):
-    """Who has not been a voter from the beginning gives no votes."""
+    """A node that was ever a non-voter grants no votes."""
 
     _was_outside = False
 

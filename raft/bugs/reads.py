@@ -1,4 +1,4 @@
-"""Defects of reads: by rounds, by leases, and through followers."""
+"""Seeded bugs in reads: ReadIndex rounds, leader leases and follower reads."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from splitbrain.raft.node import Node
 
 
 class ReadThenConfirm(Node):
-    """Reads when the request comes, and answers with that when leadership is confirmed."""
+    """A node reads the value when the request arrives, and returns it after leadership is confirmed."""
 
     def _read(self, command: Query, reply: Reply) -> None:
         early = self.machine.query(command)
@@ -36,7 +36,7 @@ class ReadThenConfirm(Node):
 
 
 class FollowerStaleRead(Node):
-    """A follower answers from its own memory."""
+    """A follower serves reads from its own state, without contacting the leader."""
 
     def _read(self, command: Query, reply: Reply) -> None:
         if isinstance(self.core.role, Leader):
@@ -46,7 +46,7 @@ class FollowerStaleRead(Node):
 
 
 class FollowerReadNotWaited(Core):
-    """A follower asks the leader for the index, and does not wait until it has applied that far."""
+    """A follower gets a read index from the leader, but does not wait until it has applied that index."""
 
     __slots__ = ()
 
@@ -56,7 +56,7 @@ class FollowerReadNotWaited(Core):
 
 
 class FollowerReadUnconfirmed(AsInThePaper):
-    """A leader tells followers its commit index without confirming that it still leads."""
+    """A leader gives followers its commit index as a read index, without confirming that it still leads."""
 
     __slots__ = ()
 
@@ -66,7 +66,7 @@ class FollowerReadUnconfirmed(AsInThePaper):
 
 
 class FollowerReadsAtOwnCommit(Core):
-    """A follower asks whether the leader still leads, and then reads what it knows to be committed itself."""
+    """A follower waits for the leader's confirmation, but then reads at its own commit index."""
 
     __slots__ = ()
 
@@ -76,7 +76,7 @@ class FollowerReadsAtOwnCommit(Core):
 
 
 class LeaseFromAnswer(Core):
-    """Counts the lease from when a heartbeat was answered, not from when it was sent."""
+    """The lease starts when a heartbeat is acknowledged, instead of when it was sent."""
 
     __slots__ = ()
 
@@ -90,7 +90,7 @@ class LeaseFromAnswer(Core):
 
 
 class LeaseSurvivesTransfer(Core):
-    """A leader that has asked another node to take over answers from its lease all the same."""
+    """A leader keeps serving lease reads after it has asked another node to take over."""
 
     __slots__ = ()
 
@@ -99,7 +99,7 @@ class LeaseSurvivesTransfer(Core):
 
 
 class LeaseWithoutPromise(Core):
-    """Voters elect another leader at any time."""
+    """Voters lack leader stickiness, so they may elect another leader during the lease."""
 
     __slots__ = ()
 
@@ -109,7 +109,7 @@ class LeaseWithoutPromise(Core):
 
 
 class LeaseCheckedOnTimer(Core):
-    """A leader looks at its lease when it sends heartbeats, and relies on it until the next ones."""
+    """A leader checks its lease when it sends heartbeats, and relies on the result until the next ones."""
 
     _had_lease = False
 
@@ -122,17 +122,16 @@ class LeaseCheckedOnTimer(Core):
 
 
 class LeaseSurvivesPause(Core):
-    """A lease is compared with the time at which something last happened, which may be before a pause."""
+    """The lease is checked against the time of the previous event, which may be before a pause."""
 
     __slots__ = ()
 
     def read(self, context: Any, now_us: int) -> bool:
-        """Does not look at the clock."""
         return super().read(context, min(now_us, self.now_us))
 
 
 class RoundOfEarlierTerm(Core):
-    """Refuses a message of an earlier term with the round of that message, and the term of now."""
+    """The rejection of a message from an earlier term carries the current term, but echoes the old read round."""
 
     __slots__ = ()
 

@@ -1,4 +1,4 @@
-"""Defects of replication and commitment."""
+"""Seeded bugs in log replication and commitment."""
 
 from __future__ import annotations
 
@@ -14,15 +14,14 @@ from splitbrain.raft.core.progress import Progress
 from splitbrain.raft.core.types import Index, NodeId, Term
 from splitbrain.raft.node import Node
 
-NEVER: Index = 1 << 62  # no follower gets so far
+NEVER: Index = 1 << 62  # an index that no follower ever acknowledges
 
 
 class AckOwnLastIndex(Core):
-    """A follower acknowledges its whole log, whether the leader has it or not.
+    """A follower acknowledges its whole log, including entries that the leader does not have.
 
-    What would hide that is gone too, as it was in systems that had the bug: a new leader asks with empty messages where
-    the logs agree. This store's first message has an entry, which removes what does not belong there before it is
-    acknowledged.
+    As in the systems that had the bug, a new leader probes with empty messages. The correct store's first message
+    carries an entry, which would truncate the follower's stale entries before they are acknowledged.
     """
 
     __slots__ = ()
@@ -35,13 +34,13 @@ class AckOwnLastIndex(Core):
         super()._send_append(peer, progress, 0 if progress.probing else count_max)
 
     def _on_append_reply(self, reply: AppendReply) -> None:
-        """Nobody can have more than the leader."""
+        """Limit an acknowledgement to the length of the leader's log."""
         known = min(reply.index, self.log.last_index)
         super()._on_append_reply(msgspec.structs.replace(reply, index=known) if reply.ok else reply)
 
 
 class MismatchAcked(Core):
-    """A follower without the entry before the new ones answers like one that has taken them."""
+    """A follower whose log fails the consistency check acknowledges the message anyway."""
 
     __slots__ = ()
 
@@ -51,7 +50,7 @@ class MismatchAcked(Core):
 
 
 class LogMatchesByIndex(Core):
-    """The consistency check asks whether there is an entry, not of which term."""
+    """The consistency check requires an entry at `prev_index`, but ignores its term."""
 
     __slots__ = ()
 
@@ -60,7 +59,7 @@ class LogMatchesByIndex(Core):
 
 
 class PurgedPrefixConflicts(Core):
-    """Entries that are compacted are taken for ones that conflict, and the log behind them is removed."""
+    """A follower treats a message that starts in its compacted prefix as a conflict, and truncates its log."""
 
     __slots__ = ()
 
@@ -71,7 +70,7 @@ class PurgedPrefixConflicts(Core):
 
 
 class Remembering(Core):
-    """Has room for what a defect remembers: how far the followers were when this node led last."""
+    """A core with a slot for `ProgressKept`: the followers' match indexes when this node last led."""
 
     __slots__ = ("reached_once",)
 
@@ -79,7 +78,7 @@ class Remembering(Core):
 
 
 class ProgressKept(AsInThePaper, Remembering):
-    """A node that leads again believes that its followers have what they had the last time."""
+    """A re-elected leader reuses its followers' match indexes from its earlier term."""
 
     __slots__ = ()
 
@@ -92,12 +91,12 @@ class ProgressKept(AsInThePaper, Remembering):
 
     def _become_follower(self, term: Term, leader: NodeId | None) -> None:
         if isinstance(self.role, Leader):
-            self.reached_once = {name: one.match_index for name, one in self.role.progress.items()}
+            self.reached_once = {name: progress.match_index for name, progress in self.role.progress.items()}
         super()._become_follower(term, leader)
 
 
 class QuorumUnsorted(Core):
-    """Takes the one in the middle without sorting them."""
+    """The leader commits the match index of the middle voter, without sorting the indexes."""
 
     __slots__ = ()
 
@@ -106,7 +105,7 @@ class QuorumUnsorted(Core):
 
 
 class CommitsWhatItReceives(Core):
-    """A follower takes all that it receives for committed."""
+    """A follower treats every entry that it receives as committed."""
 
     __slots__ = ()
 
@@ -115,9 +114,9 @@ class CommitsWhatItReceives(Core):
 
 
 class CommitsWholeLog(Core):
-    """A follower commits as far as the leader has, also entries of its own that the leader has never sent.
+    """A follower commits up to the leader's commit index, including stale entries that the leader never sent.
 
-    A new leader asks with empty messages where the logs agree, as in `AckOwnLastIndex`.
+    A new leader probes with empty messages, as in `AckOwnLastIndex`.
     """
 
     __slots__ = ()
@@ -130,7 +129,7 @@ class CommitsWholeLog(Core):
 
 
 class CommitFollowsEachMessage(Core):
-    """A follower takes over the commit index of each message, also of one that comes late."""
+    """A follower adopts the commit index of every message, so a late one lowers it."""
 
     __slots__ = ()
 
@@ -139,7 +138,7 @@ class CommitFollowsEachMessage(Core):
 
 
 class HeartbeatAcksUnsynced(Core):
-    """An answer waits for what the same message has brought, and not for what is being written already."""
+    """A reply waits for the sync of its own message's entries, but not for earlier writes still in flight."""
 
     __slots__ = ()
 
@@ -150,7 +149,7 @@ class HeartbeatAcksUnsynced(Core):
 
 
 class LeaderCountsUnsynced(Core):
-    """The leader counts its own log before that is on its disk."""
+    """The leader counts itself as a replica of entries that are not on its disk yet."""
 
     __slots__ = ()
 
@@ -160,7 +159,7 @@ class LeaderCountsUnsynced(Core):
 
 
 class RejectionIgnored(Core):
-    """A leader does not go back for a follower that rejects its entries."""
+    """A leader does not lower `next_index` for a follower that rejects its entries."""
 
     __slots__ = ()
 
@@ -170,7 +169,7 @@ class RejectionIgnored(Core):
 
 
 class InflightLeak(Core):
-    """What a follower has answered keeps its place in the window."""
+    """Acknowledged messages stay in the follower's in-flight window."""
 
     __slots__ = ()
 
@@ -178,14 +177,14 @@ class InflightLeak(Core):
         role = self.role
         progress = role.progress.get(reply.src) if isinstance(role, Leader) else None
         if progress is not None and reply.ok:
-            window = progress._inflight  # noqa: SLF001 - the defect is in there
-            for place, (_, size) in enumerate(window):
-                window[place] = (NEVER, size)
+            window = progress._inflight  # noqa: SLF001 - the bug is in this private state
+            for position, (_, size) in enumerate(window):
+                window[position] = (NEVER, size)
         super()._on_append_reply(reply)
 
 
 class UncommittedBytesLeak(Core):
-    """What is committed counts on as uncommitted."""
+    """Committed entries still count towards `uncommitted_bytes`."""
 
     __slots__ = ()
 
@@ -196,7 +195,7 @@ class UncommittedBytesLeak(Core):
 
 
 class DurableIndexKept(Node):
-    """What has been on the disk once counts as durable, also where another entry has taken its place."""
+    """An index that was once synced counts as durable, even after its entry has been replaced."""
 
     _syncing_index = _durable_index = 0
 
@@ -211,14 +210,16 @@ class DurableIndexKept(Node):
 
     def _hold(self, messages: Sequence[Message]) -> None:
         at_once = [
-            one for one in messages if isinstance(one, AppendReply) and one.index <= self._durable_index
+            message
+            for message in messages
+            if isinstance(message, AppendReply) and message.index <= self._durable_index
         ]
         self._deliver(at_once)
-        super()._hold([one for one in messages if one not in at_once])
+        super()._hold([message for message in messages if message not in at_once])
 
 
 class EntryCacheStale(Core):
-    """What a leader sends comes from a cache, which still has the entries that were removed from its log."""
+    """A leader sends entries from a cache, which still holds those that were truncated from its log."""
 
     def __init__(self, *args: Any, **rest: Any) -> None:
         super().__init__(*args, **rest)

@@ -1,4 +1,4 @@
-"""Defects of snapshots, and of what a node finds on its disk."""
+"""Seeded bugs in snapshots, in syncing, and in recovery from the disk."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ from splitbrain.raft.node import Node
 
 
 class KeepsWrongTail(Core):
-    """Entries behind a snapshot stay, whatever history they are of.
+    """A follower keeps the entries after a snapshot, even if its log conflicts with the snapshot.
 
-    The follower has the last entry of the snapshot in another term than the leader, and refuses all that follows it.
-    The leader takes that for late answers, for the snapshot was acknowledged.
+    The follower then has the snapshot's last entry with another term than the leader, and rejects all that follows.
+    The leader treats these rejections as late replies, because the snapshot was acknowledged.
     """
 
     __slots__ = ()
@@ -40,7 +40,7 @@ class KeepsWrongTail(Core):
 
 
 class ChunkOffsetUnchecked(Core):
-    """Adds the parts of a snapshot as they arrive, also twice."""
+    """A follower appends the chunks of a snapshot in order of arrival, including duplicates."""
 
     __slots__ = ()
 
@@ -50,7 +50,7 @@ class ChunkOffsetUnchecked(Core):
 
 
 class ChunksOfTwoSnapshots(Core):
-    """Goes on with the parts of another snapshot where the last one ended."""
+    """A follower continues a partial snapshot with the chunks of a different one."""
 
     __slots__ = ()
 
@@ -60,19 +60,19 @@ class ChunksOfTwoSnapshots(Core):
 
 
 class StaleSnapshotInstalled(Core):
-    """Installs a snapshot that is older than what it has."""
+    """A follower installs a snapshot that is older than its own state."""
 
     __slots__ = ()
 
     def _on_install_snapshot(self, chunk: InstallSnapshot) -> None:
         known, self.commit_index = self.commit_index, min(self.commit_index, chunk.index - 1)
         super()._on_install_snapshot(chunk)
-        if self.commit_index < chunk.index:  # there is more of it to come
+        if self.commit_index < chunk.index:  # the snapshot is incomplete
             self.commit_index = known
 
 
 class SnapshotNeverSent(Core):
-    """A leader that has compacted what a follower needs sends nothing."""
+    """A leader sends no snapshot to a follower that needs compacted entries."""
 
     __slots__ = ()
 
@@ -87,7 +87,6 @@ class LeasesNotInSnapshot(KeyValue):
     __slots__ = ()
 
     def snapshot(self) -> bytes:
-        """Leaves the leases out."""
         leases, self.leases = self.leases, LeaseTable()
         data = super().snapshot()
         self.leases = leases
@@ -95,42 +94,39 @@ class LeasesNotInSnapshot(KeyValue):
 
 
 class NamesNotInSnapshot(KeyValue):
-    """After a restore names are made up from the beginning."""
+    """A restore resets the counter from which the names of leases and sessions are generated."""
 
     __slots__ = ()
 
     def restore(self, data: bytes) -> None:
-        """Forgets how many there were."""
         super().restore(data)
         self._named = 0
 
 
 class OldOrderKept(KeyValue):
-    """What finds the keys in their order outlives the state that it was made of."""
+    """A restore keeps the sorted list of the old state's keys, which range reads use."""
 
     __slots__ = ()
 
     def restore(self, data: bytes) -> None:
-        """Keeps the order of the keys that there were."""
-        order = self.keys._order  # noqa: SLF001 - what is forgotten is private
+        order = self.keys._order  # noqa: SLF001 - the bug is in this private cache
         super().restore(data)
         self.keys._order = order  # noqa: SLF001
 
 
 class SnapshotMerged(KeyValue):
-    """A restored state is put on top of the old one."""
+    """A restore merges the snapshot into the old state, so deleted keys survive."""
 
     __slots__ = ()
 
     def restore(self, data: bytes) -> None:
-        """Keeps what the snapshot does not have."""
         old = self.keys.records
         super().restore(data)
         self.keys.records = {**old, **self.keys.records}
 
 
 class RightTailDropped(Core):
-    """A follower that installs a snapshot removes its whole log, also what it has acknowledged behind it."""
+    """A follower that installs a snapshot drops its whole log, including acknowledged entries after the snapshot."""
 
     __slots__ = ()
 
@@ -140,7 +136,7 @@ class RightTailDropped(Core):
 
 
 class CountedWhenSent(Core):
-    """A leader takes a snapshot for installed as soon as it sends it."""
+    """A leader counts a snapshot as installed as soon as it sends it."""
 
     __slots__ = ()
 
@@ -154,7 +150,7 @@ class CountedWhenSent(Core):
 
 
 class SyncCoversLaterWrites(Node):
-    """A sync that ends counts for all that is written by then, not for what was written when it began."""
+    """A finished sync is taken to cover writes that were made after it began."""
 
     def _on_synced(self, written: int) -> None:
         super()._on_synced(max(written, self._written))
@@ -170,7 +166,7 @@ class VoteBeforeFsync(Core):
 
 
 class VoteLostWithLog(Core):
-    """A node's vote is written into the part of the log that a snapshot takes the place of."""
+    """A node that restarts from a snapshot loses its vote, as if that were stored in the compacted log."""
 
     __slots__ = ()
 
@@ -181,7 +177,7 @@ class VoteLostWithLog(Core):
 
 
 class LastEntryCut(Core):
-    """A restarted node takes the last entry of its log for a write that was torn."""
+    """A restarted node always discards the last entry of its log as a torn write."""
 
     __slots__ = ()
 
@@ -195,7 +191,7 @@ class LastEntryCut(Core):
 
 
 class LogTakenForCommitted(Core):
-    """A restarted node takes its whole log for committed."""
+    """A restarted node treats its whole log as committed."""
 
     __slots__ = ()
 

@@ -1,4 +1,4 @@
-"""Defects of transactions: of conditions that are not looked at, and of writes that are not done together."""
+"""Seeded bugs in transactions: unchecked guards, and writes that are not atomic."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class GuardsUnchecked(KeyValue):
 
 
 class TxnInTwoParts(KeyValue):
-    """All writes of a transaction but the first are done only after the next entry of the log."""
+    """A transaction's writes, except to its first key, take effect only after the next entry of the log."""
 
     __slots__ = ("_rest",)
 
@@ -26,7 +26,7 @@ class TxnInTwoParts(KeyValue):
         self._rest: list[tuple[str, Json]] = []
 
     def apply(self, data: bytes) -> Response:
-        """Applies an entry, and then what was left of the one before."""
+        """Apply an entry, and then the postponed writes of the previous one."""
         rest, self._rest = self._rest, []
         answer = super().apply(data)
         for key, value in rest:
@@ -38,9 +38,9 @@ class TxnInTwoParts(KeyValue):
         written = [key for kind, key, _ in txn.ops if kind != "r"]
         before = {key: self.value_of(key) for key in written[1:] if key != written[0]}
         answer = super()._on_txn(txn, client)
-        for key, held in before.items():
+        for key, old in before.items():
             new = self.value_of(key)
-            if new != held:
+            if new != old:
                 self._rest.append((key, new))
-                self._put(key, canonical(held), "")
+                self._put(key, canonical(old), "")
         return answer
