@@ -1,4 +1,4 @@
-"""The Raft protocol without input or output: `raft.core.core` says how it works and where its rules are."""
+"""The Raft protocol without I/O. `raft.core.core` explains the design, and maps the paper's sections to modules."""
 
 from splitbrain.raft.core.base import ProtocolViolation
 from splitbrain.raft.core.core import Core

@@ -1,12 +1,14 @@
-"""State that all parts of the core share: Figure 2's "State" box, and the outbox of the turn.
+"""The state that all parts of the core share: Figure 2's "State" box, and the output of the current turn.
+
+A *turn* ends with a call of `Core.ready`, which returns the output that has accumulated since the previous call.
 
 Rules of this module
-    1. `term` and `voted_for` change through `_set_term` and `_record_vote` only, so that neither can change
-       without being written down before the next answer.
-    2. The log changes through `_append` and `_truncate_from` only, for the same reason; the membership in
-       force follows the log, in both directions (section 6).
-    3. Messages leave through `_send`, which asks `_hold_until_durable`: an answer is a promise, and a promise
-       is made only once it would survive a crash.
+    1. `term` and `voted_for` change only through `_set_term` and `_record_vote`, so that each change is saved before
+       the next reply.
+    2. The log changes only through `_append` and `_truncate_from`, for the same reason. The active configuration
+       follows the log, through appends and truncations (section 6).
+    3. Messages leave through `_send`, which consults `_hold_until_durable`. A reply is a promise, so it is sent only
+       once the state behind it would survive a crash.
 """
 
 from __future__ import annotations
@@ -31,7 +33,7 @@ _CONFIG = EntryKind.CONFIG  # a member of an enum is slow to look up
 
 
 class ProtocolViolation(AssertionError):
-    """Something happened that the protocol rules out: the node must stop rather than make it worse."""
+    """An event that the protocol rules out. The node must stop rather than do more harm."""
 
 
 class Base:
@@ -94,56 +96,57 @@ class Base:
         self.leader: NodeId | None = None
 
         first = saved.snapshot.config if saved.snapshot else Config(tuple(sorted(members)))
-        self._configs: list[tuple[Index, Config]] = [(covered, first)]
+        self._configs: list[tuple[Index, Config]] = [(covered, first)]  # by index; the last is active
         self._note_configs(saved.entries)
         self._adopt_config()
 
-        self.election_us = 0
+        self.election_us = 0  # the deadlines of the two timers
         self.heartbeat_us = 0
-        # When a leader was last heard of. Before a restart the node may have promised a lease.
+        # When a leader was last heard from. Before a restart the node may have promised a lease.
         self.heard_us = now_us if options.lease_reads else now_us - options.election_timeout_us_max
+        # The output of the current turn; see `Ready`.
         self._messages: list[Message] = []
         self._held: list[Message] = []
         self._records: list[Record] = []
-        self._unsaved: list[Entry] = []
+        self._unsaved: list[Entry] = []  # appended, and not in `_records` yet
         self._unsaved_hard_state = False
-        self._committed_out: Index = covered
+        self._committed_out: Index = covered  # the last index that was returned as committed
         self._reads: list[tuple[Any, Index]] = []
         self._installed: Snapshot | None = None
-        # Not from 0: an answer to the node's former self must not pass for one to a new question.
+        # Random, so that a reply to an earlier incarnation of this node cannot match a new read.
         self._read_id = int(random() * (1 << 48)) if options.follower_reads else 0
         self._reset_election_timer()
 
     # -- persistent state --------------------------------------------------------------------------
 
     def _set_term(self, term: Term) -> None:
-        """Enters a newer term, in which no vote has been given yet."""
+        """Enter a newer term, in which this node has not voted yet."""
         self.term = term
         self.voted_for = None
         self._unsaved_hard_state = True
 
     def _restored_term(self, saved: Saved) -> Term:
-        """The term a restarted node is in; no entry is ever saved ahead of its term."""
+        """Return the term of a restarted node; no entry is ever saved ahead of its term."""
         return saved.hard_state.term
 
     def _record_vote(self, candidate: NodeId) -> None:
-        """Gives the only vote of this term (Election Safety, section 5.2)."""
+        """Cast this node's only vote of the term (Election Safety, section 5.2)."""
         self.voted_for = candidate
         self._unsaved_hard_state = True
 
     def _hard_state(self) -> SaveHardState | None:
-        """What is written of `term` and `voted_for`; None writes nothing."""
+        """Return the record that saves `term` and `voted_for`; None saves nothing."""
         return SaveHardState(self.term, self.voted_for)
 
     def _append(self, entries: Sequence[Entry]) -> None:
-        """Adds entries to the log and to what is to be written."""
+        """Append entries to the log, and queue them for the disk."""
         self.log.append(entries)
         self._unsaved.extend(entries)
         if self._note_configs(entries):
             self._adopt_config()
 
     def _truncate_from(self, index: Index) -> None:
-        """Removes entries that conflict with the leader's (5.3), and their effect on the membership."""
+        """Remove entries that conflict with the leader's (5.3), and undo their effect on the membership."""
         if index <= self.commit_index:
             self._impossible("an entry that was committed conflicts with the leader's")
             self.commit_index = index - 1
@@ -163,10 +166,13 @@ class Base:
         self._records.append(SaveSnapshot(snapshot))
         self.snapshot = snapshot
 
-    # -- membership in force -----------------------------------------------------------------------
+    # -- active configuration ----------------------------------------------------------------------
 
     def _note_configs(self, entries: Sequence[Entry]) -> bool:
-        """A server uses the latest configuration in its log, committed or not (section 6)."""
+        """Record the configurations among new entries; return whether there were any.
+
+        A server uses the latest configuration in its log, committed or not (section 6).
+        """
         found = False
         for entry in entries:
             if entry.kind is _CONFIG:
@@ -175,7 +181,7 @@ class Base:
         return found
 
     def _forget_configs(self, index: Index) -> bool:
-        """A configuration whose entry is removed is in force no longer."""
+        """Drop the configurations from `index` on, whose entries were removed; return whether there were any."""
         found = False
         while self._configs[-1][0] >= index and len(self._configs) > 1:
             self._configs.pop()
@@ -183,8 +189,8 @@ class Base:
         return found
 
     def _config_at(self, index: Index) -> Config:
-        """The configuration in force after the entry at `index`."""
-        return next(config for at, config in reversed(self._configs) if at <= index)
+        """Return the configuration that is active after the entry at `index`."""
+        return next(config for config_index, config in reversed(self._configs) if config_index <= index)
 
     def _adopt_config(self) -> None:
         self.config = self._configs[-1][1]
@@ -194,26 +200,26 @@ class Base:
 
     @property
     def config_index(self) -> Index:
-        """The entry that put the membership in force, or the snapshot's; 0 for the first one."""
+        """The index of the active configuration's entry or snapshot; 0 for the initial configuration."""
         return self._configs[-1][0]
 
     def _config_changed(self) -> None:
-        """A hook for the leader, who keeps track of every member."""
+        """React to a new configuration; a leader updates its table of members."""
 
     def _may_campaign(self) -> bool:
         """Whether this node is a voter."""
         return self.name in self.voters or self.name in self.config.outgoing
 
     def _reached(self, role: Leader, value_of: Callable[[Progress], int]) -> int:
-        """The largest number a majority has reached; in a joint configuration, both (section 6)."""
+        """Return the largest value that a majority has reached; in a joint configuration, both (section 6)."""
         progress_of = role.progress.__getitem__
-        found = reached(map(value_of, map(progress_of, self.voters)))
+        value = reached(map(value_of, map(progress_of, self.voters)))
         if self.config.outgoing:
-            found = min(found, reached(map(value_of, map(progress_of, self.config.outgoing))))
-        return found
+            value = min(value, reached(map(value_of, map(progress_of, self.config.outgoing))))
+        return value
 
     def _new_seq(self, role: Leader, seq: int) -> None:
-        """Begins a round of confirmation; the leader confirms it to itself at once."""
+        """Start a round of leadership confirmation, which the leader itself confirms at once."""
         role.read_seq = seq
         role.progress[self.name].read_seq = seq
         role.rounds_moved = True
@@ -231,23 +237,22 @@ class Base:
         (self._held if self._hold_until_durable(message) else self._messages).append(message)
 
     def _hold_until_durable(self, message: Message) -> bool:
-        """Whether a message has to wait for the disk.
+        """Whether a message must wait for the disk.
 
-        Replies are promises, and a candidate's request rests on its log and on its own vote. Only what a
-        leader replicates may overtake its own disk: it counts its own log separately, once that is durable
-        (thesis 10.2.1).
+        Replies are promises, and a candidate's request depends on its log and its own vote. Only a leader's replication
+        may overtake its disk, because it counts its own log separately, once that is durable (thesis 10.2.1).
         """
         return type(message) not in _REPLICATED
 
     def _reset_election_timer(self) -> None:
-        """Draws a new election timeout, afresh each time, so that split votes do not repeat (section 5.2)."""
+        """Draw a new random election timeout, so that split votes do not repeat (section 5.2)."""
         low, high = self.options.election_timeout_us_min, self.options.election_timeout_us_max
         self.election_us = self.now_us + low + int(self.random() * (high - low))
 
     # -- roles -------------------------------------------------------------------------------------
 
     def _become_follower(self, term: Term, leader: NodeId | None) -> None:
-        """Steps down, or stays down, in `term`. A vote already given in this term stays given."""
+        """Become or remain a follower in `term`. A vote that was cast in this term stands."""
         if term > self.term:
             self._set_term(term)
         if not isinstance(self.role, Follower):
@@ -255,7 +260,7 @@ class Base:
                 self._reset_election_timer()
             self.role = Follower()
         elif self.leader != leader:
-            self.role.asked_reads.clear()  # the next leader knows nothing of them
+            self.role.asked_reads.clear()  # the new leader never received these reads
         self.leader = leader
 
     @property
@@ -268,7 +273,7 @@ class Base:
             return self.heartbeat_us
         return min(self.election_us, self.heartbeat_us)
 
-    # -- seams: what one part of the core asks of another ------------------------------------------
+    # -- hooks that other parts of the core implement ----------------------------------------------
 
     def _become_leader(self) -> None:
         raise NotImplementedError
@@ -283,7 +288,7 @@ class Base:
         raise NotImplementedError
 
     def _impossible(self, what: str) -> None:
-        """Something that the protocol rules out has happened."""
+        """Raise `ProtocolViolation`. Cores with a seeded bug override this to continue."""
         raise ProtocolViolation(
             f"{self.name}, {self.role.name} of term {self.term}: {what}; this is a bug, the node stops here"
         )

@@ -1,13 +1,13 @@
-"""The Raft protocol as a function of events: no clock, no dice, no socket, no file.
+"""The Raft protocol as a deterministic state machine, without clock, randomness, sockets or files.
 
 Theory of operation
-    Events come in through a few verbs: `step` (a message), `tick` (time has reached `deadline_us`), `propose`
-    (a command for the log), `read` (a linearizable read) and, after each of them, `ready`, which hands out
-    everything to be done: messages, records for the disk, messages that must wait for the disk, committed
-    entries, reads. See `Ready` for the one legal order of doing it. Time enters as `now_us` and chance as a
-    function; both belong to the driver, so the same inputs give the same outputs, byte for byte.
+    The *driver* (`raft.node`) passes events to four methods: `step` (a message), `tick` (time has reached
+    `deadline_us`), `propose` (a command for the log) and `read` (a linearizable read). It then calls `ready`, which
+    returns the work to do: messages, records for the disk, messages that must wait for the disk, committed entries and
+    reads. `Ready` gives the order in which to do it. The driver supplies the time (`now_us`) and the random numbers, so
+    the same inputs give the same outputs, byte for byte.
 
-Where the paper is
+Sections of the paper, and their modules
     Figure 2, state and persistence     base
     5.1         terms                   here, `step`
     5.2, 5.4.1  leader election         elections (and PreVote, stickiness, transfer of leadership)
@@ -16,9 +16,8 @@ Where the paper is
     7           compaction              snapshots
     8           reads (thesis 6.4)      reads
 
-Every rule that can be got wrong is one small method with one decision in it (`_may_grant`, `_up_to_date`,
-`_may_commit`, ...). Code that reads well is the reason; being able to seed a known bug by overriding exactly
-one of them is the reward (`raft.bugs`).
+Each rule that is easy to get wrong is a small method with one decision (`_may_grant`, `_up_to_date`, `_may_commit`,
+...). That keeps the code readable, and lets `raft.bugs` seed a known bug by overriding one method.
 
 A single node elects itself and commits alone:
 
@@ -68,9 +67,8 @@ from splitbrain.raft.core.types import Entry, EntryKind, Index, NodeId
 class Core(Membership, Elections, Reads):
     """One server of a Raft cluster.
 
-    Args of the constructor: the node's name, the names of the first voters (none for a node that joins a
-    running cluster), what the disk holds (None for a new node), and, by keyword, `random` (numbers in [0,
-    1)), `now_us` and `options`.
+    The constructor takes the node's name, the initial voters (none for a node that joins a running cluster), the saved
+    state (None for a new node), and by keyword `random` (numbers in [0, 1)), `now_us` and `options`.
     """
 
     __slots__ = ()
@@ -90,13 +88,13 @@ class Core(Membership, Elections, Reads):
     # -- events ------------------------------------------------------------------------------------
 
     def step(self, message: Message, now_us: int) -> None:
-        """Takes a message from another node, or a held one from this node once it is durable."""
+        """Handle a message from another node, or a held message to this node once it is durable."""
         self.now_us = now_us
         if message.term == self.term or self._settle_term(message):
             getattr(self, self._handlers[type(message)])(message)
 
     def _settle_term(self, message: Message) -> bool:
-        """What a message of another term means (section 5.1); says whether it is still to be handled."""
+        """Apply the rules for a message of another term (section 5.1); return whether to handle the message too."""
         if message.term < self.term:
             self._on_older_term(message)
             return False
@@ -104,16 +102,16 @@ class Core(Membership, Elections, Reads):
             if self._withholds_vote(message):
                 return False
             if message.pre:
-                return True  # asks about a term that nobody is in yet
+                return True  # a pre-vote names a future term, which must not be adopted
         elif isinstance(message, VoteReply) and message.pre and message.granted:
             return True
         self._become_follower(message.term, None)  # a newer term wins at once
         return True
 
     def _on_older_term(self, message: Message) -> None:
-        """A request from the past is refused, so that its sender learns the term; a reply means nothing."""
+        """Reject a request of an older term, so that its sender learns the current one. Ignore such a reply."""
         if isinstance(message, AppendEntries):
-            # Without its round: the sender may lead this term too, and numbers its rounds anew in each.
+            # Omit the read round: the sender may lead this term too, and round numbers restart in each term.
             self._reply(msgspec.structs.replace(message, read_seq=0), ok=False, index=message.prev_index)
         elif isinstance(message, RequestVote):
             self._send(VoteReply(self.name, message.src, self.term, granted=False, pre=message.pre))
@@ -132,7 +130,7 @@ class Core(Membership, Elections, Reads):
             )
 
     def tick(self, now_us: int) -> None:
-        """Takes the passing of time; does something once `deadline_us` is reached."""
+        """Advance the time, and act if `deadline_us` is reached."""
         self.now_us = now_us
         role = self.role
         if isinstance(role, Leader):
@@ -153,16 +151,19 @@ class Core(Membership, Elections, Reads):
         self._send_heartbeats()
 
     def _do_chores(self, role: Leader) -> None:
-        """Before all heartbeats, also those for reads: steady reads put off the timer for ever."""
+        """Abort an overdue transfer, and promote learners.
+
+        This also runs before the heartbeats for reads, because steady reads postpone the heartbeat timer forever.
+        """
         if role.transfer_to is not None and self.now_us >= role.transfer_until_us:
-            role.transfer_to = None  # the target did not make it: go on
+            role.transfer_to = None  # the transfer timed out: accept writes again
         if self.options.promotes_learners and self.config.learners:
             self._promote_learners(role)
 
     def propose(self, data: bytes, now_us: int) -> Index | None:
-        """Appends a command, and returns its index; None where this node is not the leader, or hands over.
+        """Append a command and return its index; None if this node is not the leader, or is transferring leadership.
 
-        The entry is this command's for certain only together with the current term.
+        The index identifies the command only together with the current term.
         """
         self.now_us = now_us
         role = self.role
@@ -171,7 +172,7 @@ class Core(Membership, Elections, Reads):
         return self._append_own(EntryKind.COMMAND, data)
 
     def read(self, context: Any, now_us: int) -> bool:
-        """Asks for a linearizable read, answered through `Ready.reads`; False if none is possible here."""
+        """Request a linearizable read, which `Ready.reads` later releases; False if this node cannot serve it."""
         self.now_us = now_us
         if isinstance(self.role, Leader):
             self._accept_read(self.role, context)
@@ -181,13 +182,13 @@ class Core(Membership, Elections, Reads):
         return False
 
     def transfer(self, target: NodeId, now_us: int) -> bool:
-        """Hands leadership over to a voter; False where that is impossible, given up after a while."""
+        """Start a leadership transfer to a voter; return False if that is impossible. The transfer may time out."""
         self.now_us = now_us
         return isinstance(self.role, Leader) and self._start_transfer(self.role, target)
 
     @property
     def is_changing_config(self) -> bool:
-        """Whether a change of membership is under way, as far as this server knows."""
+        """Whether a membership change is in progress, as far as this server knows."""
         return bool(self.config.outgoing) or self._configs[-1][0] > self.commit_index
 
     @property
@@ -197,7 +198,7 @@ class Core(Membership, Elections, Reads):
 
     @property
     def is_full(self) -> bool:
-        """Whether so much waits to be committed that no more should be proposed."""
+        """Whether the uncommitted entries have reached their limit, so that no more should be proposed."""
         if self.uncommitted >= self.options.uncommitted_entries_max:
             return True
         return (
@@ -208,7 +209,7 @@ class Core(Membership, Elections, Reads):
     # -- outcome -----------------------------------------------------------------------------------
 
     def ready(self) -> Ready | None:
-        """Takes what this turn has produced; None when there is nothing to do."""
+        """End the turn and return its output, or None if there is nothing to do."""
         role = self.role
         if type(role) is Leader and (self._unsaved or role.waiting_reads or role.sent_us):
             self._finish_turn_as_leader(role)
@@ -228,7 +229,7 @@ class Core(Membership, Elections, Reads):
         return ready
 
     def _finish_turn_as_leader(self, role: Leader) -> None:
-        """Sends what the turn has appended; counts the own log once it is durable."""
+        """Extend the lease, start waiting reads, replicate new entries, and acknowledge them once durable."""
         if role.sent_us:
             self._extend_lease(role)
         if self._can_start_round(role):

@@ -1,7 +1,7 @@
 """Leader election: section 5.2, with the restriction of section 5.4.1.
 
-And what keeps elections rare: PreVote (thesis 9.6), voters that stick to a leader they hear (thesis 4.2.3),
-and the orderly way to change the leader (thesis 3.10).
+It also has the extensions that keep elections rare: PreVote (thesis 9.6), leader stickiness (thesis 4.2.3), and
+leadership transfer (thesis 3.10).
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from splitbrain.raft.core.types import Index, NodeId, Term
 
 
 class Elections(Base):
-    """How a node becomes a candidate, gives votes, and counts them."""
+    """The part of the core that campaigns, grants votes and counts them."""
 
     __slots__ = ()
 
@@ -29,11 +29,11 @@ class Elections(Base):
             self._start_election(transfer=False)
 
     def _asks_first(self) -> bool:
-        """Whether to find out who would vote before disturbing anybody with a new term (thesis 9.6)."""
+        """Whether to run a pre-vote before disrupting the cluster with a new term (thesis 9.6)."""
         return self.options.pre_vote
 
     def _start_pre_vote(self) -> None:
-        """Asks everybody about the next term, and enters it only if a majority would vote."""
+        """Ask the peers whether they would vote in the next term, without entering it."""
         self.role = PreCandidate()
         self.leader = None
         self._reset_election_timer()
@@ -41,18 +41,18 @@ class Elections(Base):
         self._send(VoteReply(self.name, self.name, self.term + 1, granted=True, pre=True))
 
     def _start_election(self, *, transfer: bool) -> None:
-        """A new term, a vote for oneself, and a request to everybody else."""
+        """Enter a new term, vote for this node, and request the votes of the peers."""
         self._set_term(self.term + 1)
         self._record_vote(self.name)
         self.role = Candidate(transfer=transfer)
         self.leader = None
         self._reset_election_timer()
         self._request_votes()
-        # The own vote takes the same way as others': it counts once it is durable.
+        # The node's own vote is a held message like any other, so it counts once it is durable.
         self._send(VoteReply(self.name, self.name, self.term, granted=True))
 
     def _request_votes(self) -> None:
-        """Asks all who have not answered yet, again and again: requests get lost (section 5.1)."""
+        """Request a vote from each peer that has not replied. This repeats, because requests get lost (section 5.1)."""
         role = self.role
         assert isinstance(role, Candidate)
         self.heartbeat_us = self.now_us + self.options.heartbeat_us
@@ -82,11 +82,11 @@ class Elections(Base):
             role.refused.append(reply.src)
 
     def _answers(self, role: Candidate, reply: VoteReply) -> bool:
-        """Whether a reply is to the question this candidate asks: a pre-vote is not a vote."""
+        """Whether a reply belongs to this candidacy; a pre-vote is not a vote."""
         return role.pre == reply.pre and (not role.pre or not reply.granted or reply.term == self.term + 1)
 
     def _count_vote(self, role: Candidate, voter: NodeId) -> None:
-        """Counts each voter once, however often the network delivers its vote."""
+        """Count each voter once, however often the network delivers its vote."""
         if voter not in role.granted:
             role.granted.append(voter)
 
@@ -98,8 +98,8 @@ class Elections(Base):
 
     def _on_request_vote(self, request: RequestVote) -> None:
         if not self.config.members:
-            # A node that waits to join knows nobody, and has nothing that it could hold against a candidate. One that
-            # comes in the place of a former member would lend its vote to those who have not heard of the change.
+            # A node that waits to join has no configuration or log by which to judge a candidate. If it replaces a
+            # former member, its vote would count for candidates that have not heard of the change.
             self._send(VoteReply(self.name, request.src, self.term, granted=False, pre=request.pre))
             return
         if request.pre:
@@ -108,7 +108,7 @@ class Elections(Base):
                 and self._up_to_date(request.last_index, request.last_term)
                 and not self._is_preferable(request)
             )
-            # A grant bears the term it would be for; a refusal bears our own, which the asker may lack.
+            # A grant carries the proposed term. A rejection carries ours, which the candidate may not know.
             term = request.term if granted else self.term
             self._send(VoteReply(self.name, request.src, term, granted, pre=True))
             return
@@ -119,7 +119,7 @@ class Elections(Base):
         self._send(VoteReply(self.name, request.src, self.term, granted))
 
     def _may_grant(self, request: RequestVote) -> bool:
-        """One vote in a term, first come first served, and only to a log that has all that is committed."""
+        """Whether to grant a vote: one per term, first come first served, and only for an up-to-date log."""
         return (
             self.voted_for in (None, request.src)
             and self._up_to_date(request.last_index, request.last_term)
@@ -127,10 +127,10 @@ class Elections(Base):
         )
 
     def _is_preferable(self, request: RequestVote) -> bool:
-        """Whether this voter has as good a log as the candidate, and is wanted more as the leader.
+        """Whether this voter has the same log as the candidate and a higher priority, so that it should lead instead.
 
-        It will campaign itself, soon enough. Where it may not be elected, or its log is the lesser one, its priority
-        means nothing, so that priorities cost time at most, and never the leader.
+        It will soon campaign itself. Its priority is ignored if it cannot be elected or its log is behind, so
+        priorities can delay an election but never prevent one.
         """
         return (
             self.options.priority > request.priority
@@ -144,10 +144,10 @@ class Elections(Base):
         return (last_term, last_index) >= (self.log.last_term, self.log.last_index)
 
     def _withholds_vote(self, request: RequestVote) -> bool:
-        """Whether to ignore a candidate because there is a leader (thesis 4.2.3).
+        """Whether to ignore a candidate because there is a live leader (stickiness, thesis 4.2.3).
 
-        This keeps a node that was cut off, or removed, from deposing a leader that serves everybody else; and
-        it is what a lease rests on. A leader that hands over has asked for the election itself.
+        This keeps an isolated or removed node from deposing a working leader, and leases depend on it. In a transfer,
+        the leader itself has asked for the election.
         """
         if request.transfer or not self.options.check_quorum:
             return False
@@ -158,7 +158,7 @@ class Elections(Base):
     # -- transfer of leadership --------------------------------------------------------------------
 
     def _start_transfer(self, role: Leader, target: NodeId) -> bool:
-        """Begins to hand over: no more proposals, and an election at `target` once it has the whole log."""
+        """Stop accepting proposals, and have `target` campaign once it has the whole log; False if invalid."""
         if target == self.name or target not in self.voters:
             return False
         role.transfer_to = target
@@ -169,11 +169,11 @@ class Elections(Base):
     def _finish_transfer(self, role: Leader) -> None:
         target = role.transfer_to
         if target is not None and role.progress[target].match_index == self.log.last_index:
-            # The message may take longer than this leader waits for its effect, so a lease is worth nothing any more.
+            # The message may arrive after the transfer has timed out, so the lease is void for the rest of the term.
             role.has_asked = True
             self._send(TimeoutNow(self.name, target, self.term))
 
     def _on_timeout_now(self, message: TimeoutNow) -> None:
-        """Campaigns at once, past PreVote and stickiness: the leader of this very term says so."""
+        """Campaign at once, bypassing PreVote and stickiness, because the leader of this term has asked for it."""
         if isinstance(self.role, Follower) and self.leader == message.src and self._may_campaign():
             self._start_election(transfer=True)

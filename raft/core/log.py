@@ -1,7 +1,7 @@
-"""The log as it stands in memory (section 5.3). What is durable of it is the storage's business.
+"""The log in memory (section 5.3). The storage is responsible for its durability.
 
-Entries up to `offset` are compacted: only the term of the last of them is known. Index 0, term 0 is the
-imaginary entry before the first: it matches every log.
+Entries up to `offset` are compacted, and only the term of the last of them is known. Index 0 with term 0 is an
+imaginary entry before the first, which matches every log.
 """
 
 from __future__ import annotations
@@ -27,11 +27,11 @@ class Log:
         self.offset_term: Term = offset_term
         self.last_index: Index = 0
         self.last_term: Term = 0
-        self.changes = 0  # how many there were, for who wants to know whether there was one
+        self.changes = 0  # counts modifications, so that monitors can detect them cheaply
         self._note_last()
 
     def term(self, index: Index) -> Term | None:
-        """The term of the entry at `index`, or None where the log has none, or has it no longer."""
+        """Return the term of the entry at `index`, or None if that is beyond the log or compacted."""
         if index == self.last_index:
             return self.last_term
         if self.offset < index < self.last_index:
@@ -39,11 +39,11 @@ class Log:
         return self.offset_term if index == self.offset else None
 
     def slice(self, first: Index, last: Index) -> tuple[Entry, ...]:
-        """The entries from `first` to `last`, both included."""
+        """Return the entries from `first` to `last`, inclusive."""
         return tuple(self.entries[first - self.offset - 1 : last - self.offset])
 
     def batch(self, first: Index, count_max: int, bytes_max: int) -> tuple[tuple[Entry, ...], int]:
-        """The entries from `first` on that fit, at least one, and their size."""
+        """Return the entries from `first` on that fit the limits, at least one, and their size."""
         if first == self.last_index:
             last = self.entries[-1]
             return (last,), len(last.data)
@@ -56,7 +56,7 @@ class Log:
         return entries, size
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Adds entries; the first must follow the last one here."""
+        """Append entries; the first must follow the log's last."""
         assert entries[0].index == self.last_index + 1, (
             "a log has no gaps, so what is appended follows the last"
         )
@@ -64,12 +64,12 @@ class Log:
         self._note_last()
 
     def truncate_from(self, index: Index) -> None:
-        """Removes the entry at `index` and all that follow it."""
+        """Remove the entry at `index` and all that follow it."""
         del self.entries[index - self.offset - 1 :]
         self._note_last()
 
     def compact(self, index: Index) -> None:
-        """Forgets the entries up to `index` (section 7)."""
+        """Discard the entries up to `index` (section 7)."""
         term = self.term(index)
         assert term is not None, "only what the log has can be compacted"
         del self.entries[: index - self.offset]
@@ -77,24 +77,24 @@ class Log:
         self.changes += 1
 
     def restart_at(self, index: Index, term: Term) -> None:
-        """Forgets everything: a snapshot that covers `index` takes its place."""
+        """Discard all entries, because a snapshot up to `index` replaces them."""
         self.entries = []
         self.offset, self.offset_term = index, term
         self._note_last()
 
     def last_not_above(self, index: Index, term: Term) -> tuple[Index, Term]:
-        """The last entry not above `index` whose term is not above `term`: where two logs may still agree.
+        """Return the last (index, term) that exceeds neither argument: the last point where two logs may agree.
 
-        Entries with a higher term than the other log has at `index` cannot be in it at or before `index`, so
-        one answer skips them all (section 5.3). Terms never fall along a log, hence the bisection. Of
-        compacted entries nothing is known: there the logs may agree anywhere.
+        If the other log has `term` at `index`, it has no entry of a higher term up to there, so one reply skips all
+        such entries (section 5.3). Terms never fall along a log, which allows bisection. Compacted entries are unknown,
+        so the logs may agree anywhere among them.
         """
         within = min(index, self.last_index)
         if within < self.offset:
             return within, term
-        found = bisect_right(self.entries, term, hi=within - self.offset, key=_term_of)
-        if found:
-            return self.offset + found, self.entries[found - 1].term
+        count = bisect_right(self.entries, term, hi=within - self.offset, key=_term_of)
+        if count:
+            return self.offset + count, self.entries[count - 1].term
         return (self.offset, self.offset_term) if self.offset_term <= term else (self.offset - 1, term)
 
     def _note_last(self) -> None:

@@ -1,13 +1,12 @@
 """Changes of membership by joint consensus: section 6, thesis 4.3.
 
-A change of the voters takes two entries. The first puts the joint configuration in force: from the moment a
-server has it in its log, elections and commitment need both majorities. Once it is committed the leader
-appends the second, the new configuration alone. A leader that is not part of it goes on until that is
-committed, without counting itself, and then steps down. A change of learners only takes one entry.
+A change of the voters takes two entries. The first is the joint configuration: as soon as a server has it in its log,
+elections and commitment need both majorities. Once it is committed, the leader appends the new configuration alone. A
+leader that is not part of that one continues, without counting itself, until it is committed, and then steps down. A
+change that affects only learners takes one entry.
 
-A change begins only when the one before it is committed, and not before the leader has committed an entry of
-its own term (the flaw that was found in single-server changes in 2015; it costs nothing to rule out here
-too).
+A change starts only when the previous one is committed, and the leader has committed an entry of its own term. The
+second rule fixes a flaw found in single-server changes in 2015, and costs nothing here.
 """
 
 from __future__ import annotations
@@ -37,9 +36,9 @@ class Membership(Snapshots):
         *,
         now_us: int,
     ) -> Index | str:
-        """Begins a change; returns the index of its first entry, or a sentence that says why not.
+        """Start a membership change; return the index of its first entry, or an error message.
 
-        The addresses are added to those that are known.
+        `addresses` are added to the known ones.
         """
         self.now_us = now_us
         known = tuple(sorted({**dict(self.config.addresses), **dict(addresses)}.items()))
@@ -52,7 +51,7 @@ class Membership(Snapshots):
         return self._append_config(new)
 
     def _refuses_config(self, new: Config) -> str | None:
-        """Why this change may not begin now, if it may not."""
+        """Return the reason why this change may not start now, or None."""
         role = self.role
         if not isinstance(role, Leader):
             return "this node is not the leader"
@@ -72,45 +71,45 @@ class Membership(Snapshots):
         return self.log.term(self.commit_index) == self.term
 
     def _promote_learners(self, role: Leader) -> None:
-        """Makes voters of the learners that have caught up, when no other change is under way (thesis 4.2.1)."""
+        """Promote the learners that have caught up, unless another change is in progress (thesis 4.2.1)."""
         ready = {name for name in self.config.learners if not self._lags(role.progress[name])}
         if ready:
             rest = [name for name in self.config.learners if name not in ready]
             self.change_config((*self.voters, *ready), rest, now_us=self.now_us)
 
     def _lags(self, progress: Progress) -> bool:
-        """Whether a learner is behind, or away: of one that was never heard of nothing is known to be near."""
+        """Whether a learner is far behind, was silent for an election timeout, or has acknowledged nothing."""
         if not progress.match_index or self.now_us - progress.heard_us > self.options.election_timeout_us_max:
             return True
         return self.commit_index - progress.match_index > self.options.entries_per_append_max
 
     def _append_config(self, config: Config) -> Index:
-        """Appends a membership, without the addresses of those who have left."""
+        """Append a configuration, without the addresses of former members."""
         if config.addresses:
             members = config.members
-            kept = tuple(one for one in config.addresses if one[0] in members)
-            config = Config(config.voters, config.outgoing, config.learners, kept)
+            addresses = tuple(item for item in config.addresses if item[0] in members)
+            config = Config(config.voters, config.outgoing, config.learners, addresses)
         return self._append_own(EntryKind.CONFIG, msgspec.json.encode(config))
 
     def _config_changed(self) -> None:
-        """Keeps one Progress for each member, and none for anybody else."""
+        """Keep exactly one `Progress` for each member."""
         role = self.role
         if not isinstance(role, Leader):
             return
         role.rounds_moved = True
-        kept = role.progress
+        previous = role.progress
         members = (self.name, *self.peers)
-        fresh = self.log.last_index  # probes from there; the first answer says where the logs agree
-        role.progress = {name: kept.get(name) or Progress(fresh, self.now_us) for name in members}
+        next_index = self.log.last_index  # a new member is probed from here
+        role.progress = {name: previous.get(name) or Progress(next_index, self.now_us) for name in members}
         if role.transfer_to not in role.progress:
             role.transfer_to = None
 
     def _finish_config_change(self) -> None:
-        """Takes the next step once a configuration is committed."""
+        """Once a configuration is committed, leave the joint one, or step down if this leader was removed."""
         if self._configs[-1][0] > self.commit_index:
             return
         if self.config.outgoing:
             self._append_config(Config(self.voters, (), self.config.learners, self.config.addresses))
         elif self.name not in self.voters:
-            self._send_heartbeats()  # the last word: everybody learns that it is committed
+            self._send_heartbeats()  # so that the members learn of the commit
             self._become_follower(self.term, None)

@@ -1,8 +1,8 @@
 """The RPCs of Figure 2 as one-way messages.
 
-A reply is a message of its own, because the network loses, repeats and reorders: nothing here may rest on a
-reply belonging to the request sent last. So every reply carries what is needed to judge it alone: the term it
-was given in, the index it speaks of, and the read round it confirms.
+A reply is a separate message. The network loses, duplicates and reorders messages, so a reply need not belong to the
+latest request. Each reply therefore carries its own context: its term, the index that it refers to, and the read round
+that it confirms.
 
 Every message is a frozen tagged array, ready to be framed as msgpack.
 """
@@ -24,9 +24,9 @@ class RequestVote(msgspec.Struct, frozen=True, array_like=True, tag=1, gc=False)
     term: Term
     last_index: Index
     last_term: Term
-    pre: bool = False  # only asks whether it would be granted; nobody's term changes (thesis 9.6)
+    pre: bool = False  # only asks whether it would be granted; no term changes (thesis 9.6)
     transfer: bool = False  # the leader asked for this election (thesis 3.10)
-    priority: int = 0  # the candidate's; voters with as good a log and a higher one refuse
+    priority: int = 0  # the candidate's; a voter with the same log and a higher priority rejects it
 
 
 class VoteReply(msgspec.Struct, frozen=True, array_like=True, tag=2, gc=False):
@@ -90,7 +90,7 @@ class InstallSnapshot(msgspec.Struct, frozen=True, array_like=True, tag=5, gc=Fa
 
 
 class SnapshotReply(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=False):
-    """How many bytes of the snapshot at `index` have arrived; a whole one is answered with AppendReply."""
+    """The number of bytes received of the snapshot at `index`. A complete snapshot gets an AppendReply instead."""
 
     src: NodeId
     dst: NodeId
@@ -101,7 +101,7 @@ class SnapshotReply(msgspec.Struct, frozen=True, array_like=True, tag=6, gc=Fals
 
 
 class TimeoutNow(msgspec.Struct, frozen=True, array_like=True, tag=7, gc=False):
-    """The leader hands over: start an election at once (thesis 3.10)."""
+    """A leader's request to start an election at once, for a leadership transfer (thesis 3.10)."""
 
     src: NodeId
     dst: NodeId
@@ -109,7 +109,7 @@ class TimeoutNow(msgspec.Struct, frozen=True, array_like=True, tag=7, gc=False):
 
 
 class ReadIndex(msgspec.Struct, frozen=True, array_like=True, tag=8, gc=False):
-    """A follower asks the leader from which index on it may answer a read (thesis 6.4)."""
+    """A follower's request for the index that it must apply before it serves a read (thesis 6.4)."""
 
     src: NodeId
     dst: NodeId
@@ -118,7 +118,7 @@ class ReadIndex(msgspec.Struct, frozen=True, array_like=True, tag=8, gc=False):
 
 
 class ReadIndexReply(msgspec.Struct, frozen=True, array_like=True, tag=9, gc=False):
-    """The answer: the read may be answered once `index` is applied."""
+    """The reply to ReadIndex: the read may be served once `index` is applied."""
 
     src: NodeId
     dst: NodeId

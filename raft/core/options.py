@@ -1,4 +1,4 @@
-"""Every number a node can be given: the paper's timings, and the bound on everything that could grow."""
+"""The options of a node: the paper's timings, protocol extensions, and a limit on everything that could grow."""
 
 from __future__ import annotations
 
@@ -14,17 +14,15 @@ class Options:
     heartbeat_us: int = 50_000
     pre_vote: bool = True  # thesis 9.6
     check_quorum: bool = True  # thesis 6.2, and leader stickiness: thesis 4.2.3
-    lease_reads: bool = False  # thesis 6.4.1: rests on clocks, hence off
+    lease_reads: bool = False  # thesis 6.4.1; off by default, because it relies on clocks
     lease_drift_max: float = 0.1  # how much faster one clock may run than another
-    priority: int = 0  # of two logs that are equally good, that of the higher priority gets the votes
+    priority: int = 0  # of two nodes with equal logs, the one with the higher priority gets the votes
     promotes_learners: bool = False  # a learner becomes a voter once it has caught up (thesis 4.2.1)
     follower_reads: bool = False  # thesis 6.4, last paragraph
     snapshot_entries: int = 10_000  # applied entries between two snapshots
-    snapshot_log_bytes: int = 64 << 20  # or so many bytes of them, and as many as the last snapshot has
-    snapshot_trailing_bytes: int = 16 << 20  # and of those that are kept behind it, so many at most
-    snapshot_trailing: int = (
-        1_000  # entries kept in memory behind a snapshot, for followers that lag a little
-    )
+    snapshot_log_bytes: int = 64 << 20  # or this many bytes of entries, and at least the last snapshot's size
+    snapshot_trailing_bytes: int = 16 << 20  # limits the size of the `snapshot_trailing` entries
+    snapshot_trailing: int = 1_000  # compacted entries kept in memory, for followers that lag a little
     snapshot_chunk_bytes: int = 65_536
     entries_per_append_max: int = 64
     bytes_per_append_max: int = 1 << 20
@@ -38,11 +36,11 @@ class Options:
     sessions_max: int = 10_000
     leases_max: int = 10_000
     watches_max: int = 1_024  # requests that wait for a change
-    watch_events_max: int = 10_000  # changes that are kept for those who watch
+    watch_events_max: int = 10_000  # changes that are kept for watches
     watch_events_bytes_max: int = 64 << 20
 
     def __post_init__(self) -> None:
-        """Refuses timings under which no leader could last."""
+        """Reject invalid limits, and timings under which no leader could last."""
         if not 0 < self.election_timeout_us_min <= self.election_timeout_us_max:
             raise ValueError(
                 f"election timeout {self.election_timeout_us_min}..{self.election_timeout_us_max} us: "

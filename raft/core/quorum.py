@@ -1,8 +1,8 @@
-"""Majorities: the only place that counts.
+"""The arithmetic of majorities.
 
-Both kinds of question the protocol asks are here: "has a majority said yes?" (elections) and "what is the
-largest number a majority has reached?" (commit index, confirmed read round). Keep them pure; the property
-tests compare them with slow and obvious versions.
+The protocol asks two questions: "has a majority said yes?" (elections) and "what is the largest number that a majority
+has reached?" (commit index, confirmed read round). The functions are pure, and property tests compare them with slow,
+obvious versions.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from collections.abc import Iterable
 
 
 def majority(size: int) -> int:
-    """The smallest number of members any two groups of which must share one.
+    """Return the smallest group size at which any two groups of members intersect.
 
     >>> [majority(size) for size in (1, 2, 3, 4, 5)]
     [1, 2, 2, 3, 3]
@@ -20,7 +20,7 @@ def majority(size: int) -> int:
 
 
 def reached(values: Iterable[int]) -> int:
-    """The largest number that a majority of the members has reached, one value for each member.
+    """Return the largest number that a majority has reached, given one value for each member.
 
     >>> reached([7, 3, 5])  # two of three have reached 5
     5

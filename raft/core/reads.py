@@ -7,17 +7,16 @@ A read may be answered from a state machine once three things are known, in this
     2. The leader's commit index at some time after the read arrived: the read's index.
     3. The node was still the leader after that time: a majority answered a message sent after it.
 
-Reads that arrive together share a round. A round has a number of its own in the term, carried by
-AppendEntries and echoed by the replies, so that an answer to an earlier message never confirms a later read.
-While a round is out, new reads wait for the next one; every heartbeat starts one if any wait, since the
-answers to the last may be lost.
+Reads that arrive together share a *round* of confirmation. Its number is unique in the term. AppendEntries carries it
+and the replies echo it, so the reply to an earlier message never confirms a later read. While a round is in flight, new
+reads wait for the next one. Every heartbeat starts a round if reads are waiting, since replies may have been lost.
 
-A follower may answer reads too: it asks the leader for the index, and waits until it has applied that far.
+A follower may serve reads too: it asks the leader for the read index, and waits until it has applied that index.
 
-With `lease_reads` step 3 is saved (thesis 6.4.1): a majority that answered a heartbeat elects nobody else
-within the shortest election timeout after it was sent, as measured by clocks that differ by `lease_drift_max`
-at most. A leader that has asked another node to campaign (thesis 3.10) has no lease for the rest of its term: voters do
-not wait for such a candidate, and the message that asks for it may come at any time.
+`lease_reads` skips step 3 (thesis 6.4.1). A majority that acknowledged a heartbeat elects no other leader within the
+shortest election timeout after it was sent, provided that clock rates differ by at most `lease_drift_max`. A leader
+that has asked another node to campaign (thesis 3.10) has no lease for the rest of its term: voters accept such a
+candidate at once, and the request may arrive at any time.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ _read_seq = attrgetter("read_seq")
 
 
 class Reads(Base):
-    """Both sides of a read."""
+    """The part of the core that serves reads, on the leader and on followers."""
 
     __slots__ = ()
 
@@ -52,29 +51,29 @@ class Reads(Base):
         return self.log.term(self.commit_index) == self.term
 
     def _start_round(self, role: Leader) -> None:
-        """Gives the waiting reads their index, and a round that confirms them."""
+        """Assign the commit index to the waiting reads, and start a round that confirms them."""
         self._new_seq(role, self._next_seq(role))
         role.read_rounds.append(ReadRound(role.read_seq, self.commit_index, tuple(role.waiting_reads)))
         role.waiting_reads = []
 
     def _next_seq(self, role: Leader) -> int:
-        """A number no earlier round of this term had."""
+        """Return a round number that is new in this term."""
         return role.read_seq + 1
 
     def _confirmed_seq(self, role: Leader) -> int:
-        """The newest round that a majority has answered; the leader answers itself."""
+        """Return the newest round that a majority, including the leader, has acknowledged."""
         return self._reached(role, _read_seq)
 
     def _finish_rounds(self, role: Leader) -> None:
-        """Hands out the reads whose round a majority has confirmed and whose index is handed out already."""
+        """Release the reads whose round is confirmed, and whose index the driver has received as committed."""
         role.rounds_moved = False
-        # Under a lease nobody else leads now, so that no read has to wait for its round.
+        # Under a lease there is no other leader, so no read has to wait for its round.
         confirmed = role.read_seq if self._lease_holds(role) else self._confirmed_seq(role)
         rounds = role.read_rounds
         while rounds and rounds[0].seq <= confirmed and rounds[0].read_index <= self._committed_out:
-            done = rounds.popleft()
-            for context in done.contexts:
-                self._finish_read(context, done.read_index)
+            read_round = rounds.popleft()
+            for context in read_round.contexts:
+                self._finish_read(context, read_round.read_index)
 
     def _finish_read(self, context: Any, read_index: int) -> None:
         if isinstance(context, RemoteRead):
@@ -85,7 +84,7 @@ class Reads(Base):
     # -- lease -------------------------------------------------------------------------------------
 
     def _extend_lease(self, role: Leader) -> None:
-        """Counts the lease from when a confirmed heartbeat was sent, not from when it was answered."""
+        """Extend the lease, counting from when a confirmed heartbeat was sent rather than acknowledged."""
         confirmed = self._confirmed_seq(role)
         sent_us = role.sent_us
         lease_us = int(self.options.election_timeout_us_min * (1 - self.options.lease_drift_max))
@@ -94,7 +93,7 @@ class Reads(Base):
             role.lease_us = max(role.lease_us, at_us + lease_us)
 
     def _lease_holds(self, role: Leader) -> bool:
-        """Whether nobody else can be the leader now."""
+        """Whether the lease rules out another leader at this moment."""
         return self.options.lease_reads and not role.has_asked and self.now_us < role.lease_us
 
     def _read_by_lease(self, role: Leader) -> None:
@@ -105,11 +104,11 @@ class Reads(Base):
     # -- follower ----------------------------------------------------------------------------------
 
     def _ask_leader(self, role: Follower, context: Any) -> bool:
-        """Forwards a read; its answer, or the loss of it, leaves nothing behind once the leader changes."""
+        """Ask the leader for a read index; False if no leader is known. A change of leader drops the request."""
         if self.leader is None:
             return False
         if len(role.asked_reads) >= self.options.pending_reads_max:
-            del role.asked_reads[next(iter(role.asked_reads))]  # its answer is lost, or as good as
+            del role.asked_reads[next(iter(role.asked_reads))]  # the oldest, whose reply is probably lost
         self._read_id += 1
         role.asked_reads[self._read_id] = context
         self._send(ReadIndex(self.name, self.leader, self.term, self._read_id))
@@ -119,7 +118,7 @@ class Reads(Base):
         role = self.role
         if not isinstance(role, Leader):
             return
-        waiting = len(role.waiting_reads) + sum(len(one.contexts) for one in role.read_rounds)
+        waiting = len(role.waiting_reads) + sum(len(read_round.contexts) for read_round in role.read_rounds)
         if waiting < self.options.pending_reads_max:
             self._accept_read(role, RemoteRead(request.src, request.read_id))
 
@@ -129,7 +128,7 @@ class Reads(Base):
             role.answered_reads.append((role.asked_reads.pop(reply.read_id), reply.index))
 
     def _finish_asked(self, role: Follower) -> None:
-        """Hands out the reads whose index is handed out already."""
+        """Release the follower reads whose index the driver has received as committed."""
         ready = [read for read in role.answered_reads if read[1] <= self._committed_out]
         if ready:
             role.answered_reads = [read for read in role.answered_reads if read[1] > self._committed_out]

@@ -1,4 +1,4 @@
-"""What one turn of the core asks its driver to do."""
+"""The output of one turn of the core, which its driver (`raft.node`) carries out."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from splitbrain.raft.core.types import Entry, Index, Snapshot
 
 
 class Ready(msgspec.Struct, gc=False):
-    """The outcome of a turn.
+    """The work that results from a turn.
 
-    The only legal order of acting on it:
+    The driver must do it in this order:
 
-    1. send `messages`: they rest on nothing that is not durable yet;
-    2. write `records` to the storage, in order, and sync it (one sync may serve many turns);
-    3. once all that was written up to and including `records` is durable, send `held`. A message to oneself
-       is stepped back into the core: that is how a node's own vote and its own log count, and only then;
-    4. apply `committed` to the state machine, in order, and then answer `reads`, each of which has a context
-       and the index it needs applied.
+    1. Send `messages`, which depend on no unsynced state.
+    2. Write `records` to the storage, in order, and sync it. One sync may serve many turns.
+    3. Once all writes up to and including `records` are durable, send `held`. A message to the node itself goes back
+       into `Core.step`; only then do the node's own vote and its own log count.
+    4. Restore `snapshot`, if one has arrived from the leader. Apply `committed` to the state machine, in order. Then
+       serve `reads`, each of which is a context and the index that must be applied first.
 
-    Step 4 need not wait for step 3: what is committed is durable on a majority.
+    Step 4 need not wait for step 3, because committed entries are durable on a majority.
     """
 
     messages: Sequence[Message]

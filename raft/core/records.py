@@ -1,9 +1,7 @@
-"""What a node writes to its disk, and what it finds there.
+"""The records that a node writes to its disk, and the state that it recovers from them.
 
-The disk holds a sequence of records. A node's durable state is the fold of the sequence: `replay(records)`.
-Whatever keeps the records (a list in memory, a simulated disk that loses what was not synced, segment files)
-need know no more of Raft than that: it may lose a suffix that was never synced, and must never lose, change
-or swap anything else.
+A node's durable state is `replay(records)`. A storage (a list in memory, a simulated disk, segment files) needs to know
+nothing else about Raft. It may lose an unsynced suffix of the records, but must never lose, change or reorder others.
 """
 
 from __future__ import annotations
@@ -60,7 +58,7 @@ NOTHING_SAVED = Saved()
 
 
 def replay(records: Iterable[Record], start: Saved = NOTHING_SAVED) -> Saved:
-    """The state a sequence of records amounts to, from a state on that others have left.
+    """Return the state that results from applying records to `start`; raise ValueError if entries are missing.
 
     >>> from splitbrain.raft.core.types import Entry, EntryKind
     >>> first, other = Entry(1, 1, EntryKind.NOOP), Entry(1, 2, EntryKind.NOOP)
@@ -72,7 +70,7 @@ def replay(records: Iterable[Record], start: Saved = NOTHING_SAVED) -> Saved:
     entries = list(start.entries)
     next_index = _next_index(entries, snapshot)
     for record in records:
-        if isinstance(record, SaveEntries):  # most of them
+        if isinstance(record, SaveEntries):  # the common case
             new = record.entries
             if new and new[0].index != next_index:
                 raise ValueError(
@@ -98,7 +96,7 @@ def _next_index(entries: list[Entry], snapshot: Snapshot | None) -> Index:
 
 
 def _after(entries: list[Entry], snapshot: Snapshot) -> list[Entry]:
-    """The entries that stay behind a snapshot."""
-    at = snapshot.index - entries[0].index if entries else -1
-    same_history = 0 <= at < len(entries) and entries[at].term == snapshot.term
-    return entries[at + 1 :] if same_history else []
+    """Return the entries after a snapshot, or none if the log lacks the snapshot's last entry."""
+    position = snapshot.index - entries[0].index if entries else -1
+    same_history = 0 <= position < len(entries) and entries[position].term == snapshot.term
+    return entries[position + 1 :] if same_history else []

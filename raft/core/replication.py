@@ -16,14 +16,14 @@ _heard_us = attrgetter("heard_us")
 
 
 class Replication(Base):
-    """What a leader sends, what a follower keeps, and when it is committed."""
+    """The part of the core that sends, accepts and commits entries."""
 
     __slots__ = ()
 
     # -- leader ------------------------------------------------------------------------------------
 
     def _become_leader(self) -> None:
-        """Reinitialises `next_index` and `match_index`, and opens the term with an entry of its own."""
+        """Reinitialize `next_index` and `match_index`, and open the term with an entry."""
         next_index = self.log.last_index + 1
         members = (self.name, *self.peers)
         self.role = Leader({member: Progress(next_index, self.now_us) for member in members})
@@ -32,7 +32,7 @@ class Replication(Base):
         self._send_heartbeats()
 
     def _open_term(self) -> None:
-        """Appends a no-op: older entries, and reads, wait for one of this term (sections 5.4.2 and 8)."""
+        """Append a no-op, because older entries and reads wait for a commit in this term (sections 5.4.2 and 8)."""
         self._append_own(EntryKind.NOOP, b"")
 
     def _append_own(self, kind: EntryKind, data: bytes) -> Index:
@@ -43,7 +43,7 @@ class Replication(Base):
         return index
 
     def _send_heartbeats(self) -> None:
-        """Sends AppendEntries to everybody, with entries where the window allows."""
+        """Send AppendEntries to all peers, with entries where the window allows."""
         role = self.role
         assert isinstance(role, Leader)
         self.heartbeat_us = self.now_us + self.options.heartbeat_us
@@ -58,7 +58,7 @@ class Replication(Base):
                 self._send_append(peer, progress, 0)
 
     def _replicate(self, peer: NodeId, progress: Progress) -> bool:
-        """Sends the entries that `peer` lacks, as many as the window allows; says whether it sent any."""
+        """Send the entries that `peer` lacks, as many as the window allows; return whether any were sent."""
         sent = False
         options = self.options
         while progress.next_index <= self.log.last_index and progress.may_send(
@@ -111,7 +111,7 @@ class Replication(Base):
             role.rounds_moved = True
 
     def _advance_commit(self, role: Leader) -> None:
-        """Commits what a majority has, as Figure 2's last rule for leaders says."""
+        """Commit the entries that a majority has (Figure 2, last rule for leaders)."""
         index = self._quorum_index(role)
         if index > self.commit_index and self._may_commit(index):
             for entry in self.log.slice(max(self.commit_index, self.log.offset) + 1, index):
@@ -121,11 +121,11 @@ class Replication(Base):
             self._finish_config_change()
 
     def _quorum_index(self, role: Leader) -> Index:
-        """The last entry that a majority holds durably."""
+        """Return the highest index that a majority holds durably."""
         return self._reached(role, _match_index)
 
     def _may_commit(self, index: Index) -> bool:
-        """Only an entry of the current term is committed by counting; earlier ones with it (Figure 8)."""
+        """Whether an entry is of the current term. Only those commit by counting, and earlier ones follow (Figure 8)."""
         return self.log.term(index) == self.term
 
     def _lost_contact(self, role: Leader) -> bool:
@@ -140,7 +140,7 @@ class Replication(Base):
     def _on_append_entries(self, append: AppendEntries) -> None:
         self._hear_leader(append)
         if append.prev_index < self.log.offset:
-            # What is compacted is committed, and what is committed is the same everywhere.
+            # Compacted entries are committed, and committed entries are the same on all nodes.
             self._reply(append, ok=True, index=self.commit_index)
         elif self._log_matches(append):
             if append.entries:
@@ -151,7 +151,7 @@ class Replication(Base):
             self._reply(append, ok=False, index=append.prev_index)
 
     def _hear_leader(self, message: AppendEntries | InstallSnapshot) -> None:
-        """There is a leader of this term: follow it, and do not campaign for a while."""
+        """Follow the sender as the leader of this term, and reset the election timer."""
         if type(self.role) is not Follower or self.leader != message.src:
             if isinstance(self.role, Leader):
                 self._impossible("another leader of the same term")
@@ -164,7 +164,7 @@ class Replication(Base):
         return self.log.term(append.prev_index) == append.prev_term
 
     def _accept(self, prev_index: Index, entries: Sequence[Entry]) -> None:
-        """Appends what is new; only a real conflict removes anything, for messages come late and twice."""
+        """Append the new entries. Truncate only on a real conflict, because messages may be late or duplicated."""
         conflict = self._first_new(prev_index, entries)
         if conflict is None:
             return
@@ -173,7 +173,7 @@ class Replication(Base):
         self._append(entries[conflict - prev_index - 1 :])
 
     def _first_new(self, prev_index: Index, entries: Sequence[Entry]) -> Index | None:
-        """The index of the first entry that the log lacks or has in another term."""
+        """Return the index of the first entry that the log lacks or has with another term, or None."""
         del prev_index
         for entry in entries:
             if self.log.term(entry.index) != entry.term:
@@ -181,13 +181,13 @@ class Replication(Base):
         return None
 
     def _follow_commit(self, append: AppendEntries) -> None:
-        """Commits what the leader has, but only as far as this message proves the logs equal."""
+        """Adopt the leader's commit index, but only as far as this message proves the logs equal."""
         index = append.commit_index
         if index > self.commit_index:
             self.commit_index = max(self.commit_index, min(index, append.prev_index + len(append.entries)))
 
     def _acked_index(self, append: AppendEntries) -> Index:
-        """How far this message proves the logs equal: never further, whatever else the log holds."""
+        """Return the index up to which this message proves the logs equal, even if the log is longer."""
         return append.prev_index + len(append.entries)
 
     def _reply(self, append: AppendEntries, *, ok: bool, index: Index) -> None:

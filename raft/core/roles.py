@@ -1,4 +1,4 @@
-"""The states of Figure 4, each with the state it needs: a follower has no `next_index` to get wrong."""
+"""The roles of Figure 4. Each holds only its own state, so a follower has no `next_index` to get wrong."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class ReadRound(NamedTuple):
 
 
 class RemoteRead(NamedTuple):
-    """A read that a follower asked about: its context at the leader."""
+    """The leader's context for a read that a follower has forwarded."""
 
     follower: NodeId
     read_id: int
@@ -27,19 +27,19 @@ class RemoteRead(NamedTuple):
 
 @dataclass(slots=True)
 class Follower:
-    """Passive; answers candidates and the leader. `partial` is what has arrived of a snapshot."""
+    """The passive role, which replies to candidates and the leader."""
 
     name: ClassVar[str] = "follower"
-    asked_reads: dict[int, Any] = field(default_factory=dict)
-    answered_reads: list[tuple[Any, Index]] = field(default_factory=list)
-    partial_index: Index = 0
-    partial_term: int = 0
-    partial: bytearray = field(default_factory=bytearray)
+    asked_reads: dict[int, Any] = field(default_factory=dict)  # read id -> context, until the leader replies
+    answered_reads: list[tuple[Any, Index]] = field(default_factory=list)  # until their index is committed
+    partial_index: Index = 0  # of the snapshot that is being received
+    partial_term: int = 0  # of the leader that sends it
+    partial: bytearray = field(default_factory=bytearray)  # its chunks so far
 
 
 @dataclass(slots=True)
 class Candidate:
-    """Asks for votes in its term; `granted` holds the voters in the order in which they answered."""
+    """The role that requests votes in its term. `granted` holds the voters in the order of their replies."""
 
     name: ClassVar[str] = "candidate"
     pre: ClassVar[bool] = False
@@ -50,7 +50,7 @@ class Candidate:
 
 @dataclass(slots=True)
 class PreCandidate(Candidate):
-    """Asks whether it would get votes in the next term (thesis 9.6)."""
+    """A candidate that only asks whether it would get votes in the next term (thesis 9.6)."""
 
     name: ClassVar[str] = "pre-candidate"
     pre: ClassVar[bool] = True
@@ -58,19 +58,18 @@ class PreCandidate(Candidate):
 
 @dataclass(slots=True)
 class Leader:
-    """Replicates; `progress` has one value for each member, itself included."""
+    """The role that replicates the log. `progress` has one value for each member, including the leader."""
 
     name: ClassVar[str] = "leader"
     progress: dict[NodeId, Progress]
-    read_seq: int = 0
-    waiting_reads: list[Any] = field(default_factory=list)
+    read_seq: int = 0  # the number of the newest round of confirmation
+    waiting_reads: list[Any] = field(default_factory=list)  # contexts of reads that have no round yet
     read_rounds: deque[ReadRound] = field(default_factory=deque)
-    rounds_moved: bool = True  # one may be confirmed that was not when they were looked at last
-    sent_us: deque[tuple[int, int]] = field(
-        default_factory=lambda: deque(maxlen=64)
-    )  # of rounds not confirmed
+    rounds_moved: bool = True  # a round may have been confirmed since the last check
+    # The number and send time of each unconfirmed round, for the lease.
+    sent_us: deque[tuple[int, int]] = field(default_factory=lambda: deque(maxlen=64))
     lease_us: int = 0  # until when no other leader can be elected
-    has_asked: bool = False  # another node to campaign, which may do so at any time from now on
+    has_asked: bool = False  # TimeoutNow was sent in this term, so another node may campaign at any time
     transfer_to: NodeId | None = None
     transfer_until_us: int = 0
     uncommitted_bytes: int = 0  # of the entries of this term

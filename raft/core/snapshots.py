@@ -1,13 +1,13 @@
 """Log compaction: section 7.
 
-The state machine is the driver's, so the driver decides when to compact and hands in the bytes
-(`Core.compact`). A snapshot travels in chunks, one at a time, each named by the snapshot's index and its
-place; a chunk that does not continue what has arrived is answered with how much has. Half a snapshot is kept
-in memory only: after a crash the leader starts again.
+The driver owns the state machine, so it decides when to compact, and passes the bytes to `Core.compact`. A snapshot is
+sent in chunks, one at a time, each identified by the snapshot's index and its offset. The follower replies with the
+number of bytes that it has, also to a chunk that is out of order. It keeps a partial snapshot only in memory, so after
+a crash the leader starts again.
 
-An answer that tells of more than was known brings the next chunk at once. One that tells of less may be an old
-one, so it only moves the place at which the next heartbeat goes on. Were it answered at once, a network that
-repeats and reorders messages would make several streams of chunks out of one, and more out of each of them.
+A reply that reports progress triggers the next chunk at once. One that reports less may be late, so it only sets the
+offset for the next heartbeat. If it triggered a chunk too, duplicated and reordered messages would multiply the streams
+of chunks.
 """
 
 from __future__ import annotations
@@ -20,25 +20,25 @@ from splitbrain.raft.core.types import Index, NodeId, Snapshot
 
 
 class Snapshots(Replication):
-    """How the log is cut, and how a follower that needs what was cut is served."""
+    """The part of the core that compacts the log, and sends snapshots to followers that need compacted entries."""
 
     __slots__ = ()
 
     def compact(self, index: Index, data: bytes) -> None:
-        """Takes the state machine's state after the entry at `index`, and drops the log before it.
+        """Save the state machine's state after the entry at `index` as a snapshot, and compact the log.
 
-        Entries a little older stay in memory, so that followers only slightly behind need no snapshot.
+        The most recent entries stay in memory, so that followers that are slightly behind need no snapshot.
         """
         assert index <= self._committed_out, "a snapshot covers what was handed out as committed, and no more"
         term = self.log.term(index)
         if term is None or index <= (self.snapshot.index if self.snapshot is not None else 0):
-            return  # it covers nothing, or a snapshot from the leader was there first
+            return  # it covers nothing new, for example after a snapshot from the leader
         self._save_snapshot(Snapshot(index, term, self._config_at(index), data))
         self.log.compact(self._first_kept(index) - 1)
         self._drop_old_configs(index)
 
     def _first_kept(self, index: Index) -> Index:
-        """The first entry that stays in memory: a few entries behind a snapshot, and of large ones fewer."""
+        """Return the first index that stays in memory, by the limits on the number and size of trailing entries."""
         log, options = self.log, self.options
         first, size = index + 1, 0
         while first > max(log.offset, index - options.snapshot_trailing) + 1:
@@ -55,7 +55,7 @@ class Snapshots(Replication):
     # -- leader ------------------------------------------------------------------------------------
 
     def _send_snapshot(self, peer: NodeId, progress: Progress) -> None:
-        """Sends the chunk that is due; a snapshot once begun is sent to its end."""
+        """Send the next chunk. A transfer continues with its snapshot even if the leader has taken a newer one."""
         if progress.snapshot is None:
             progress.snapshot = self.snapshot
             progress.snapshot_offset = progress.snapshot_heard = 0
@@ -101,7 +101,7 @@ class Snapshots(Replication):
         role = self.role
         assert isinstance(role, Follower)
         if chunk.index <= self.commit_index:
-            self._have_snapshot(chunk, self.commit_index)  # the log has it all, and it is the same everywhere
+            self._have_snapshot(chunk, self.commit_index)  # all that it covers is committed here
             return
         self._take_chunk(role, chunk)
         if len(role.partial) < chunk.size:
@@ -114,7 +114,7 @@ class Snapshots(Replication):
         self._have_snapshot(chunk, chunk.index)
 
     def _take_chunk(self, role: Follower, chunk: InstallSnapshot) -> None:
-        """Adds a chunk if it continues what has arrived of the very same snapshot, from the same leader."""
+        """Add a chunk if it continues the same snapshot from the same leader."""
         if (role.partial_index, role.partial_term) != (chunk.index, chunk.term):
             role.partial = bytearray()
             role.partial_index, role.partial_term = chunk.index, chunk.term
@@ -122,7 +122,7 @@ class Snapshots(Replication):
             role.partial += chunk.data
 
     def _install(self, snapshot: Snapshot) -> None:
-        """Figure 13, steps 6 to 8: keeps what follows the snapshot, or drops the whole log."""
+        """Install a snapshot, and keep the entries after it or drop the whole log (Figure 13, steps 6 to 8)."""
         if self._keeps_suffix(snapshot):
             self.log.compact(max(self.log.offset, snapshot.index))
             self._drop_old_configs(snapshot.index)
@@ -141,6 +141,7 @@ class Snapshots(Replication):
         return self.log.term(snapshot.index) == snapshot.term
 
     def _have_snapshot(self, chunk: InstallSnapshot, index: Index) -> None:
+        """Acknowledge that this node has everything up to `index`."""
         self._send(
             AppendReply(
                 self.name, chunk.src, self.term, ok=True, index=index,

@@ -1,7 +1,7 @@
-"""The nouns of the paper: entries, hard state, membership.
+"""The values of the protocol: log entries, configurations, snapshots and hard state.
 
 Rules of this module
-    1. Every value is frozen and holds no reference back to anything that runs.
+    1. Every value is frozen, and holds no reference to a running object.
     2. Indexes start at 1 and terms at 1; 0 means "before the first" for both (Figure 2).
     3. An entry's `data` is opaque bytes: the core never looks into it.
 """
@@ -27,7 +27,7 @@ class EntryKind(enum.IntEnum):
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """One slot of the log; `(index, term)` names its content for ever (Log Matching, section 5.3)."""
+    """One entry of the log. `(index, term)` identifies its content forever (Log Matching, section 5.3)."""
 
     index: Index
     term: Term
@@ -36,11 +36,10 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Config(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """Who belongs to the cluster (section 6).
+    """The membership of the cluster (section 6).
 
-    While `outgoing` is not empty the configuration is joint: elections and commitment need a majority of
-    `voters` and one of `outgoing`. Learners get the log and count for nothing. `addresses` says of members where
-    they are, in words that mean nothing here.
+    While `outgoing` is not empty, the configuration is joint: elections and commitment need a majority of `voters` and
+    one of `outgoing`. Learners receive the log, but count towards no majority. `addresses` is opaque to the core.
     """
 
     voters: tuple[NodeId, ...] = ()
@@ -50,7 +49,7 @@ class Config(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     @property
     def members(self) -> tuple[NodeId, ...]:
-        """Everybody, in a fixed order."""
+        """All voters, outgoing voters and learners, sorted."""
         return tuple(sorted({*self.voters, *self.outgoing, *self.learners}))
 
 
@@ -64,7 +63,7 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class HardState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """`currentTerm` and `votedFor` of Figure 2: on disk before any answer that rests on them."""
+    """`currentTerm` and `votedFor` of Figure 2, which must be on disk before any reply that depends on them."""
 
     term: Term = 0
     voted_for: NodeId | None = None
