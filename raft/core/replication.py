@@ -125,7 +125,7 @@ class Replication(Base):
         return self._reached(role, _match_index)
 
     def _may_commit(self, index: Index) -> bool:
-        """Whether an entry is of the current term. Only those commit by counting, and earlier ones follow (Figure 8)."""
+        """Whether an entry is of the current term. Only those commit by counting; earlier ones follow (Figure 8)."""
         return self.log.term(index) == self.term
 
     def _lost_contact(self, role: Leader) -> bool:

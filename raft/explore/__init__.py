@@ -1,4 +1,4 @@
-"""Model checking of the core: every order of events of a small cluster. `raft.explore.search` says how.
+"""A model checker for the core, which tries every order of events in a small cluster; see `raft.explore.search`.
 
 >>> from splitbrain.raft.explore import Bounds, explore
 >>> report = explore(Bounds(nodes=2, term_max=1, writes=1, crashes=0))

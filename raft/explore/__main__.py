@@ -1,4 +1,4 @@
-"""`python -m splitbrain.raft.explore`: every order of events of three nodes, or the shortest way to a broken rule."""
+"""Model-check the Raft core: try every order of events in a small cluster, and print a shortest path to a violation."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from splitbrain.raft.bugs import BUGS
 from splitbrain.raft.explore.bounds import BUG_BOUNDS, DEFAULT, Bounds
 from splitbrain.raft.explore.search import Report, explore
 
+#: The fields of `Bounds` that are flags.
 _COUNTS = (
     "nodes",
     "term_max",
@@ -31,7 +32,7 @@ class _Parser(argparse.ArgumentParser):
 
 
 def main(argv: Sequence[str]) -> int:
-    """0: all there is was searched, and all of it is well; 1: a property is broken; 2: not all was searched."""
+    """Run the search. Return 0 if it is complete and clean, 1 for a violation, 2 if incomplete, 254 for bad usage."""
     args = _parser().parse_args(argv)
     if args.bug is not None and args.bug not in BUG_BOUNDS:
         known = "it is none of the core's" if args.bug in BUGS else "there is none"
@@ -40,9 +41,9 @@ def main(argv: Sequence[str]) -> int:
     bounds = BUG_BOUNDS[args.bug] if args.bug else DEFAULT
     given = {name: getattr(args, name) for name in _COUNTS if getattr(args, name) is not None}
     bounds = replace(bounds, **given, seconds_max=args.seconds_max)
-    sys.stdout.write(f"{_told(bounds)}\n")
+    sys.stdout.write(f"{_format_bounds(bounds)}\n")
     report = explore(bounds, bug=args.bug, progress=_progress if sys.stderr.isatty() else None)
-    _tell(report)
+    _print_report(report)
     if report.violation is not None:
         return 1
     return 0 if report.complete else 2
@@ -70,8 +71,8 @@ def _count(text: str) -> int:
     return number
 
 
-def _told(bounds: Bounds) -> str:
-    """The bounds in a line."""
+def _format_bounds(bounds: Bounds) -> str:
+    """Format the bounds as one line."""
     shown = [
         f"{field.name} {getattr(bounds, field.name)}" for field in fields(bounds) if field.name in _COUNTS
     ]
@@ -83,18 +84,18 @@ def _progress(depth: int, states: int, seconds: float) -> None:
     sys.stderr.write(f"\rdepth {depth}, {states:,} states, {states / max(seconds, 1e-9):,.0f} a second   ")
 
 
-def _tell(report: Report) -> None:
-    say = sys.stdout.write
-    say(
+def _print_report(report: Report) -> None:
+    write = sys.stdout.write
+    write(
         f"{report.states:,} states, {report.steps:,} steps, depth {report.depth}, {report.seconds:.1f} s, "
         f"{report.states / max(report.seconds, 1e-9):,.0f} states a second; "
     )
-    say("the search is complete\n" if report.complete else "the search is incomplete\n")
+    write("the search is complete\n" if report.complete else "the search is incomplete\n")
     for sight, count in sorted(report.sights.items()):
-        say(f"  {count:,} with {sight}\n")
+        write(f"  {count:,} with {sight}\n")
     if report.violation is not None:
-        wrong, steps = report.violation
-        say(f"{wrong}, after {len(steps)} steps:\n" + "".join(f"  {step}\n" for step in steps))
+        message, steps = report.violation
+        write(f"{message}, after {len(steps)} steps:\n" + "".join(f"  {step}\n" for step in steps))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""How far a search goes, and how far it has to go for each seeded bug of the core."""
+"""The bounds of a search, and for each seeded bug of the core, small bounds that expose it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from types import MappingProxyType
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Bounds:
-    """What may happen at most, and where it begins."""
+    """The limits on the events of a search, and its initial state."""
 
     nodes: int = 3
     term_max: int = 2
@@ -17,12 +17,12 @@ class Bounds:
     crashes: int = 1
     reads: int = 0
     changes: tuple[str, ...] = ()  # memberships that leaders may propose, in this order: "a", "ab", ...
-    kept_per_link: int = 1  # messages under way on each link in each direction
+    kept_per_link: int = 1  # messages in flight on each link in each direction
     pre_vote: bool = False
-    heartbeats: int = 0  # without them leaders send only what they have news to send
-    logs: tuple[tuple[int, ...], ...] = ()  # terms of the entries that the nodes' logs begin with
-    passes: int = 0  # how often time passes; without, it stands still, and nothing rests on clocks
-    slow_ticks: int = 1  # by how many ticks the slowest clock moves on while the others do by two
+    heartbeats: int = 0  # without them, a leader sends only when it has something new
+    logs: tuple[tuple[int, ...], ...] = ()  # for each node, the terms of its initial entries
+    passes: int = 0  # how often time advances; with 0, clocks and leases are not modelled
+    slow_ticks: int = 1  # how far the slowest clock advances while the others advance by two ticks
     states_max: int = 20_000_000
     seconds_max: float = 3_600.0
 
@@ -34,9 +34,9 @@ _READ = Bounds(writes=1, crashes=0, reads=1)
 _WRITE = Bounds(writes=1, crashes=0)
 LEASE = Bounds(writes=0, crashes=0, reads=1, passes=3)
 
-# Each bug breaks something within its bounds. Bugs of the core that are not here need more than a search can visit, or
-# what it leaves out: snapshots, transfers, entries that fill a window. Where three nodes and two terms do not show a
-# bug, or show it only after many steps, there are more nodes, or the logs begin as some earlier leaders left them.
+# Each bug violates a property within its bounds. The core's other bugs need more states than a search can visit, or
+# features that the model omits: snapshots, transfers, full windows. If three nodes and two terms expose a bug late or
+# never, its bounds have more nodes, or initial logs that earlier leaders could have left.
 BUG_BOUNDS: Mapping[str, Bounds] = MappingProxyType(
     {
         "stale-read": _READ,

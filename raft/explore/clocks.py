@@ -1,14 +1,14 @@
-"""Nodes with clocks: time passes in steps, at a different rate for one of them, and leases are in use.
+"""The model of a node with a clock, for checking leader leases under clock drift.
 
 Theory of operation
-    Of a clock nothing matters but differences, so a node's state has ages instead of times, and now is always the
-    same moment. Ages beyond an election timeout are one. When time passes, all clocks move on: by `FAST` ticks, and
-    one of them, which may be another one each time, by fewer. With half as many ticks the clocks differ by just as much
-    as `lease_drift_max` allows here; a leader whose clock is the slow one keeps its lease for the longest time, and
-    voters with fast ones forget their promise the soonest, so no other distribution of rates is worse.
+    Only differences of times matter, so a node's state holds ages instead of times, and "now" is a constant. All ages
+    beyond an election timeout are equivalent. When time passes, all clocks advance by `FAST_TICKS`, except one, which
+    advances less and may be a different one each time. With half as many ticks, the drift is exactly the
+    `lease_drift_max` of this model. That is the worst case: a leader with the slow clock keeps its lease longest, and
+    voters with fast clocks are free to vote soonest.
 
-    A node may campaign as soon as it has not heard of a leader for the shortest election timeout, and a leader that
-    nobody answers does not step down: both are more than the core does, so what holds here holds there.
+    A node may campaign as soon as it has not heard from a leader for the shortest election timeout, and a leader
+    without contact never steps down. Both allow more behaviour than the core has, so the results hold for the core.
 """
 
 from __future__ import annotations
@@ -34,12 +34,12 @@ OPTIONS = Options(
 
 
 class ClockedAutomaton(Automaton):
-    """The core with its clock, asked."""
+    """An `Automaton` whose states include the node's `Ages`, and which has an event for the passing of time."""
 
     now_us = _NOW_US
 
     def initial(self, at: int, terms: Sequence[int]) -> int:
-        """A node that has heard of nobody for so long that it may vote for anybody."""
+        """Return an initial state whose last contact with a leader is so old that it may vote for any candidate."""
         entries = tuple(Entry(index, term, EntryKind.COMMAND) for index, term in enumerate(terms, 1))
         durable = (HardState(terms[-1] if terms else 0), entries)
         core = self._core(self.names[at], durable)
@@ -52,12 +52,12 @@ class ClockedAutomaton(Automaton):
         return state.role != "leader" and state.clock.heard >= ELECTION_TICKS
 
     def later(self, at: int, node: int, ticks: int) -> int:
-        """The node once its clock has moved on by so many ticks."""
+        """Return a node's state after its clock has advanced by `ticks`."""
         outcome = self.react(at, node, ("pass", ticks))
         assert not outcome.sent, "by itself, time changes ages only"
         return outcome.node
 
-    def _happen(self, core: Core, event: object) -> None:
+    def _apply_event(self, core: Core, event: object) -> None:
         match event:
             case ("pass", int(ticks)):
                 core.heard_us -= ticks
@@ -66,10 +66,10 @@ class ClockedAutomaton(Automaton):
                     role.lease_us -= ticks
                     role.sent_us = deque((seq, at_us - ticks) for seq, at_us in role.sent_us)
             case _:
-                super()._happen(core, event)
+                super()._apply_event(core, event)
 
-    def _revive(self, state: NodeState, name: str) -> Core:
-        core, ages = super()._revive(state, name), state.clock
+    def _rebuild(self, state: NodeState, name: str) -> Core:
+        core, ages = super()._rebuild(state, name), state.clock
         assert ages is not None
         core.heard_us = _NOW_US - ages.heard
         if isinstance(core.role, Leader):

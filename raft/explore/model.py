@@ -1,15 +1,16 @@
-"""One node as a finite automaton: the real core, asked once for each of its states and each event.
+"""One node as a finite automaton, whose transitions the real core computes once and a table then caches.
 
 Theory of operation
-    A core is a function of its inputs, so what it does is a table: (state, event) -> (state, messages, ...).
-    `Automaton` fills the table on demand. A state is rebuilt from the few values that matter, the event happens,
-    the disk finishes, and what came of it is kept. The states of a whole cluster are then tuples of small
-    numbers, and of millions of them most cost a look into the table.
+    The core is deterministic, so its behaviour is a table: (state, event) -> (state, messages, ...). `Automaton` fills
+    the table on demand: it rebuilds a core from a `NodeState`, applies the event, lets the disk finish, and stores the
+    `Outcome`. States and messages are *interned* as small integers (`Table`). So the state of a cluster is a tuple of
+    integers, and most transitions cost one lookup. In this package, `at` is a node's position in the cluster, and
+    `node` is its interned state.
 
-    Clocks are left out: time stands still, and a timeout is an event like others. So CheckQuorum, stickiness and
-    leases, which rest on clocks, are switched off; `raft.explore.clocks` is the automaton that has them.
+    Clocks are left out: time stands still, and a timeout is an ordinary event. So CheckQuorum, stickiness and leases,
+    which depend on clocks, are off; `raft.explore.clocks` adds them.
 
-    A crash may come before the disk has finished: then only what does not wait for the disk was sent.
+    A node may crash before its disk has finished. Then only the messages that do not wait for the disk were sent.
 """
 
 from __future__ import annotations
@@ -39,20 +40,20 @@ from splitbrain.raft.core.records import Record, SaveEntries, SaveHardState
 from splitbrain.raft.core.roles import ReadRound
 
 _ROLES: dict[str, type[Any]] = {"candidate": Candidate, "pre-candidate": PreCandidate}
-NOTHING = -1  # stands for a message where there is none
+NOTHING = -1  # an empty slot for a message
 Durable = tuple[HardState, tuple[Entry, ...]]
 
 
 class Ages(NamedTuple):
-    """What a node's clock has to do with, as differences to now."""
+    """The clock-dependent state of a node, relative to the current time."""
 
-    heard: int  # since the leader was last heard of, as far as it matters
-    lease: int  # how long a leader's still lasts
-    sent: tuple[tuple[int, int], ...]  # of a leader's rounds that are not confirmed: seq, since when
+    heard: int  # time since the last message from a leader, capped at the election timeout
+    lease: int  # the remaining time of a leader's lease
+    sent: tuple[tuple[int, int], ...]  # the number and age of each unconfirmed round of a leader
 
 
 class NodeState(NamedTuple):
-    """All of a node that decides what it may do."""
+    """The part of a node's state that determines its behaviour."""
 
     role: str
     term: int
@@ -66,11 +67,11 @@ class NodeState(NamedTuple):
     read_seq: int = 0
     read_rounds: tuple[ReadRound, ...] = ()
     waiting_reads: tuple[int, ...] = ()
-    clock: Ages | None = None  # where there are clocks
+    clock: Ages | None = None  # only in the model with clocks
 
 
 class Crashed(NamedTuple):
-    """What an event did to a node that crashed before its disk had finished, and to the world."""
+    """The outcome of an event if the node crashes and restarts before its disk has finished."""
 
     node: int
     sent: tuple[int, ...]
@@ -78,37 +79,37 @@ class Crashed(NamedTuple):
 
 
 class Outcome(NamedTuple):
-    """What an event did to a node. Numbers are those of the automaton's tables."""
+    """The result of an event at a node. `node` and `sent` are interned."""
 
     node: int
     sent: tuple[int, ...]
     committed: tuple[Entry, ...] = ()
-    reads: tuple[tuple[int, int], ...] = ()  # what a read had to see, and what it saw
-    crashed: Crashed | None = None
-    wrong: str | None = None  # a property of one node alone that does not hold
-    nothing: bool = False  # it left everything as it was
+    reads: tuple[tuple[int, int], ...] = ()  # for each read, the index that it had to see and the one it saw
+    crashed: Crashed | None = None  # the alternative outcome, if the event wrote to the disk
+    wrong: str | None = None  # the message of a violated single-node property
+    nothing: bool = False  # the event had no effect
 
 
 class Table:
-    """Values by number and numbers by value."""
+    """An interning table: it numbers values, and `values` maps the numbers back."""
 
     def __init__(self) -> None:
         self.values: list[Any] = []
         self._numbers: dict[Any, int] = {}
 
     def number(self, value: Any) -> int:
-        """The number of a value, which is a new one if the value is."""
-        found = self._numbers.get(value)
-        if found is None:
-            found = self._numbers[value] = len(self.values)
+        """Return the number of a value, assigning the next one if the value is new."""
+        number = self._numbers.get(value)
+        if number is None:
+            number = self._numbers[value] = len(self.values)
             self.values.append(value)
-        return found
+        return number
 
 
 class Automaton:
-    """The core, asked."""
+    """The transition table of a core class, computed on demand."""
 
-    now_us = 0  # always
+    now_us = 0  # time stands still
 
     def __init__(self, core_class: type[Core], names: Sequence[str], options: Options) -> None:
         self.core_class = core_class
@@ -116,47 +117,49 @@ class Automaton:
         self.options = options
         self.nodes = Table()
         self.messages = Table()
-        self.dst: list[int] = []  # of each message, as a position
-        self.link: list[int] = []  # and its link's
+        self.dst: list[int] = []  # by message: the position of its recipient
+        self.link: list[int] = []  # by message: the position of its link
         self._links = list(permutations(names, 2))
         self._outcomes: dict[tuple[int, int, Any], Outcome] = {}
 
     def initial(self, at: int, terms: Sequence[int]) -> int:
-        """The node at a position, with a log that begins with entries of these terms."""
+        """Return the initial state of the node at a position, whose log has entries of these terms."""
         entries = tuple(Entry(at, term, EntryKind.COMMAND) for at, term in enumerate(terms, 1))
         durable = (HardState(terms[-1] if terms else 0), entries)
         return self._freeze(self._core(self.names[at], durable), durable)
 
     def react(self, at: int, node: int, event: Any) -> Outcome:
-        """What comes of an event: the number of a message, or a word, or a word and its argument."""
+        """Return the cached outcome of an event: an interned message, a name, or a pair of a name and an argument."""
         key = (at, node, event)
-        found = self._outcomes.get(key)
-        if found is None:
-            found = self._ask(at, node, event)
-            nothing = found.node == node and not (found.sent or found.committed or found.reads or found.wrong)
-            found = self._outcomes[key] = found._replace(nothing=nothing)
-        return found
+        outcome = self._outcomes.get(key)
+        if outcome is None:
+            outcome = self._compute(at, node, event)
+            nothing = outcome.node == node and not (
+                outcome.sent or outcome.committed or outcome.reads or outcome.wrong
+            )
+            outcome = self._outcomes[key] = outcome._replace(nothing=nothing)
+        return outcome
 
-    # -- one question ------------------------------------------------------------------------------
+    # -- one transition ----------------------------------------------------------------------------
 
-    def _ask(self, at: int, node: int, event: Any) -> Outcome:
+    def _compute(self, at: int, node: int, event: Any) -> Outcome:
         name, before = self.names[at], self.nodes.values[node]
         if event == "crash":
             return Outcome(self._freeze(self._core(name, before.durable), before.durable), ())
-        core = self._revive(before, name)
+        core = self._rebuild(before, name)
         try:
-            self._happen(core, event)
+            self._apply_event(core, event)
             return self._settle(core, before)
         except AssertionError as error:
             return Outcome(node, (), wrong=f"the core stopped: {error}")
 
-    def _happen(self, core: Core, event: Any) -> None:
+    def _apply_event(self, core: Core, event: Any) -> None:
         match event:
             case int():
                 core.step(self.messages.values[event], self.now_us)
             case "campaign":
                 core.now_us = core.election_us
-                core._on_election_timeout()  # noqa: SLF001 - the explorer is the core's twin
+                core._on_election_timeout()  # noqa: SLF001 - the model drives the core's internals
                 core.now_us = self.now_us
             case "heartbeat":
                 core._send_heartbeats()  # noqa: SLF001
@@ -168,43 +171,45 @@ class Automaton:
                 core.change_config(voters, now_us=self.now_us)
 
     def _settle(self, core: Core, before: NodeState) -> Outcome:
-        """Lets the disk finish, and what waits for it happen; keeps what had happened before it did."""
+        """Carry out the core's output with an instant disk, and also derive the outcome of a crash before the sync."""
         sent: list[Message] = []
         records: list[Record] = []
         committed: list[Entry] = []
         reads: list[tuple[int, int]] = []
-        early: tuple[list[Message], list[Entry]] | None = None  # set once something has waited for the disk
+        before_sync: tuple[list[Message], list[Entry]] | None = (
+            None  # set once something has waited for the disk
+        )
         while (ready := core.ready()) is not None:
             records += ready.records
             committed += ready.committed
             reads += ready.reads
             for message in ready.messages:
-                _pass_on(core, message, sent)
-            if records and ready.held and early is None:
-                early = (list(sent), list(committed))
+                _route(core, message, sent)
+            if records and ready.held and before_sync is None:
+                before_sync = (list(sent), list(committed))
             for message in ready.held:
-                _pass_on(core, message, sent)
-        durable = _after(before.durable, records)
+                _route(core, message, sent)
+        durable = _apply_records(before.durable, records)
         after = self._freeze(core, durable)
         crashed = None
         if records:
-            again = self._freeze(self._core(core.name, before.durable), before.durable)
-            messages, entries = early or (sent, committed)
-            crashed = Crashed(again, self._numbers(messages), tuple(entries))
+            restarted = self._freeze(self._core(core.name, before.durable), before.durable)
+            messages, entries = before_sync or (sent, committed)
+            crashed = Crashed(restarted, self._numbers(messages), tuple(entries))
         return Outcome(
             after,
             self._numbers(sent),
             tuple(committed),
             tuple(reads),
             crashed,
-            _wrong(before, self.nodes.values[after]),
+            _step_violation(before, self.nodes.values[after]),
         )
 
     def _numbers(self, messages: Sequence[Message]) -> tuple[int, ...]:
         return tuple(dict.fromkeys(map(self.number, messages)))
 
     def number(self, message: Message) -> int:
-        """The number of a message."""
+        """Intern a message, and record its recipient and link."""
         number = self.messages.number(message)
         if number == len(self.dst):
             self.dst.append(self.names.index(message.dst))
@@ -213,7 +218,7 @@ class Automaton:
 
     @property
     def reactions(self) -> int:
-        """How many questions the core was asked."""
+        """The number of transitions that the core has computed."""
         return len(self._outcomes)
 
     # -- cores and their states --------------------------------------------------------------------
@@ -224,8 +229,8 @@ class Automaton:
             name, self.names, saved, random=lambda: 0.0, now_us=self.now_us, options=self.options
         )
 
-    def _revive(self, state: NodeState, name: str) -> Core:
-        """A core in this state; what is left out (timers, who leads) decides nothing that could go wrong."""
+    def _rebuild(self, state: NodeState, name: str) -> Core:
+        """Rebuild a core in this state. The omitted state (timers, the known leader) does not affect safety."""
         core = self._core(name, (HardState(state.term, state.voted_for), state.entries))
         core.term, core.voted_for = state.term, state.voted_for
         core.commit_index = core._committed_out = state.commit_index  # noqa: SLF001
@@ -242,6 +247,7 @@ class Automaton:
         return core
 
     def _freeze(self, core: Core, durable: Durable) -> int:
+        """Extract a core's `NodeState`, and intern it."""
         role = core.role
         state = NodeState(
             role.name,
@@ -256,8 +262,8 @@ class Automaton:
         if isinstance(role, Leader):
             state = state._replace(
                 progress=tuple(
-                    (name, one.match_index, one.next_index, one.probing, one.read_seq)
-                    for name, one in sorted(role.progress.items())
+                    (name, progress.match_index, progress.next_index, progress.probing, progress.read_seq)
+                    for name, progress in sorted(role.progress.items())
                 ),
                 read_seq=role.read_seq,
                 read_rounds=tuple(role.read_rounds),
@@ -266,7 +272,7 @@ class Automaton:
         return self.nodes.number(state._replace(clock=self._ages(core)))
 
     def _ages(self, core: Core) -> Ages | None:
-        """Nothing here rests on clocks."""
+        """Return None, since this model has no clocks."""
         del core
         return None
 
@@ -275,7 +281,7 @@ class Automaton:
         return state.role != "leader"
 
 
-def _pass_on(core: Core, message: Message, sent: list[Message]) -> None:
+def _route(core: Core, message: Message, sent: list[Message]) -> None:
     if message.dst == core.name:
         core.step(message, core.now_us)
     else:
@@ -288,7 +294,7 @@ def _progress(match_index: int, next_index: int, probing: bool, read_seq: int) -
     return progress
 
 
-def _after(durable: Durable, records: Sequence[Record]) -> Durable:
+def _apply_records(durable: Durable, records: Sequence[Record]) -> Durable:
     if not records:
         return durable
     hard_state, entries = durable
@@ -297,8 +303,8 @@ def _after(durable: Durable, records: Sequence[Record]) -> Durable:
     return (saved.hard_state, saved.entries)
 
 
-def _wrong(before: NodeState, after: NodeState) -> str | None:
-    """What one step of one node may not do, whatever the others do."""
+def _step_violation(before: NodeState, after: NodeState) -> str | None:
+    """Return the message of the first single-node property that a step violates, or None."""
     same_term = after.term == before.term
     leads_on = before.role == after.role == "leader" and same_term
     changes = sum(entry.kind is EntryKind.CONFIG for entry in after.entries)
@@ -326,10 +332,10 @@ def _wrong(before: NodeState, after: NodeState) -> str | None:
 
 
 def describe(message: Message) -> str:
-    """A message in few words."""
-    what = type(message).__name__
+    """Describe a message in a few words."""
+    text = type(message).__name__
     if isinstance(message, AppendEntries):
-        what += f" of {len(message.entries)} after {message.prev_index}, commit {message.commit_index},"
+        text += f" of {len(message.entries)} after {message.prev_index}, commit {message.commit_index},"
     elif isinstance(message, RequestVote):
-        what += f" with {message.last_index} entries"
-    return f"{what} {message.src}->{message.dst} (term {message.term})"
+        text += f" with {message.last_index} entries"
+    return f"{text} {message.src}->{message.dst} (term {message.term})"

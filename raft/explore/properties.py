@@ -14,7 +14,7 @@ from splitbrain.raft.explore.model import NodeState, Table
 
 
 class Committed(NamedTuple):
-    """An entry, and the first term in which a node took it for committed."""
+    """An entry, and the first term in which a node committed it."""
 
     entry: Entry
     term: int
@@ -34,59 +34,60 @@ class World(NamedTuple):
 
 
 class Properties:
-    """Checks the properties of interned states, and caches the results."""
+    """A checker of interned states, which caches its results."""
 
     def __init__(self, nodes: Table, worlds: Table) -> None:
         self._nodes = nodes.values
         self._worlds = worlds.values
-        self._alone: dict[int, str | None] = {}
-        self._within: dict[tuple[int, int], str | None] = {}
-        self._pairs: dict[tuple[int, int], str | None] = {}
+        # Cached results: by world, by node and world, and by pair of nodes.
+        self._by_world: dict[int, str | None] = {}
+        self._by_node_and_world: dict[tuple[int, int], str | None] = {}
+        self._by_pair: dict[tuple[int, int], str | None] = {}
 
     def violation(self, nodes: tuple[int, ...], world: int) -> str | None:
         """Return a message about a violated property, or None."""
-        if world not in self._alone:
-            self._alone[world] = _wrong_world(self._worlds[world])
-        wrong = self._alone[world]
+        if world not in self._by_world:
+            self._by_world[world] = _check_world(self._worlds[world])
+        message = self._by_world[world]
         for node in nodes:
             key = (node, world)
-            if key not in self._within:
-                self._within[key] = _wrong_leader(self._nodes[node], self._worlds[world])
-            wrong = wrong or self._within[key]
+            if key not in self._by_node_and_world:
+                self._by_node_and_world[key] = _check_leader(self._nodes[node], self._worlds[world])
+            message = message or self._by_node_and_world[key]
         for pair in combinations(nodes, 2):
-            if pair not in self._pairs:
-                self._pairs[pair] = _wrong_logs(*(self._nodes[node] for node in pair))
-            wrong = wrong or self._pairs[pair]
-        return wrong
+            if pair not in self._by_pair:
+                self._by_pair[pair] = _check_logs(*(self._nodes[node] for node in pair))
+            message = message or self._by_pair[pair]
+        return message
 
 
 def with_committed(
     known: tuple[Committed, ...], entries: Iterable[Entry], term: int
 ) -> tuple[Committed, ...]:
     """Merge entries that were committed in `term` into the known ones, in log order."""
-    terms = {one.entry: one.term for one in known}
+    terms = {item.entry: item.term for item in known}
     for entry in entries:
         terms[entry] = min(term, terms.get(entry, term))
-    return tuple(sorted((Committed(*one) for one in terms.items()), key=_place))
+    return tuple(sorted((Committed(*item) for item in terms.items()), key=_log_order))
 
 
-def _place(one: Committed) -> tuple[int, int]:
-    return one.entry.index, one.entry.term
+def _log_order(committed: Committed) -> tuple[int, int]:
+    return committed.entry.index, committed.entry.term
 
 
-def _wrong_world(world: World) -> str | None:
-    """Election Safety (5.2), State Machine Safety (5.4.3)."""
-    for (term, one), (also, other) in zip(world.led, world.led[1:], strict=False):
-        if term == also:
-            return f"Election Safety: {one} and {other} both lead term {term}"
+def _check_world(world: World) -> str | None:
+    """Check Election Safety (5.2) and State Machine Safety (5.4.3)."""
+    for (term, leader), (other_term, other) in zip(world.led, world.led[1:], strict=False):
+        if term == other_term:
+            return f"Election Safety: {leader} and {other} both lead term {term}"
     for before, after in zip(world.committed, world.committed[1:], strict=False):
         if before.entry.index == after.entry.index:
             return f"State Machine Safety: two different entries were committed at index {before.entry.index}"
     return None
 
 
-def _wrong_leader(node: NodeState, world: World) -> str | None:
-    """Leader Completeness (5.4): of the term in which an entry was committed, which may be later than its own."""
+def _check_leader(node: NodeState, world: World) -> str | None:
+    """Check Leader Completeness (5.4), from the term in which an entry was committed, which may be after its own."""
     if node.role == "leader":
         for entry, term in world.committed:
             if term < node.term and entry not in node.entries:
@@ -94,8 +95,8 @@ def _wrong_leader(node: NodeState, world: World) -> str | None:
     return None
 
 
-def _wrong_logs(one: NodeState, other: NodeState) -> str | None:
-    """Log Matching (5.3): an entry of the same index and term has the same content and the same past."""
+def _check_logs(one: NodeState, other: NodeState) -> str | None:
+    """Check Log Matching (5.3): entries with the same index and term have the same content and predecessors."""
     agree = True
     for a, b in zip(one.entries, other.entries, strict=False):
         if a.term == b.term and (a != b or not agree):

@@ -13,9 +13,9 @@ Theory of operation
 
     Bounds on terms, writes, crashes and messages make the search finite. Within them it is complete.
 
-    Nodes are interchangeable but for their names: of the states that differ by a renaming only one is searched.
-    States that were seen are remembered by 64-bit hashes: among ten million, the chance that two share one, and a
-    state is missed, is about three in a million.
+    Nodes differ only in their names, so of the states that differ by a renaming, only one is searched. Visited states
+    are stored as 64-bit hashes. Among ten million, the chance that two collide, and a state is missed, is about three
+    in a million.
 """
 
 from __future__ import annotations
@@ -34,12 +34,11 @@ from splitbrain.raft.explore.model import NOTHING, Automaton, NodeState, Outcome
 from splitbrain.raft.explore.properties import Properties, World, sights, with_committed
 from splitbrain.raft.explore.symmetry import Renaming
 
-_PACE = 1 << 12  # states between two checks of the limits
+_STATES_PER_LIMIT_CHECK = 1 << 12  # states between two checks of the limits
 
-State: TypeAlias = tuple[
-    tuple[int, ...], tuple[int, ...], int
-]  # interned nodes, messages in flight, and world
-Trail: TypeAlias = "tuple[_Step, Trail] | None"
+#: The interned nodes, messages in flight, and world (`raft.explore.properties.World`).
+State: TypeAlias = tuple[tuple[int, ...], tuple[int, ...], int]
+Trail: TypeAlias = "tuple[_Step, Trail] | None"  # the path to a state, as a linked list from its last step
 
 
 class _Step(NamedTuple):
@@ -64,8 +63,8 @@ class Report:
     sights: dict[str, int] = field(default_factory=dict)  # coverage: the number of states in each situation
 
 
-class _Found(Exception):
-    """Ends the search at a violation, and carries the path to it."""
+class _ViolationFound(Exception):
+    """The exception that ends the search at a violation, with the path to it."""
 
     def __init__(self, wrong: str, step: _Step, trail: Trail) -> None:
         super().__init__(wrong)
@@ -115,7 +114,7 @@ class Search:
                 if progress is not None:
                     progress(report.depth, len(seen), time.monotonic() - began)
             report.complete = not frontier
-        except _Found as found:
+        except _ViolationFound as found:
             report.violation = (found.wrong, tuple(self._unwind(found.trail)))
         report.states = len(seen)
         report.seconds = time.monotonic() - began
@@ -126,26 +125,26 @@ class Search:
         self, frontier: list[tuple[State, Trail]], seen: set[int], report: Report, began: float
     ) -> list[tuple[State, Trail]]:
         """Return the next level; if a limit is reached, return the unexpanded rest of this one."""
-        following: list[tuple[State, Trail]] = []
-        met: set[State] = set()  # exact duplicates on this level are common, and can skip the renamings
+        next_level: list[tuple[State, Trail]] = []
+        generated: set[State] = set()  # exact duplicates on this level are common, and can skip the renamings
         for count, (state, trail) in enumerate(frontier):
-            if not count % _PACE and self._is_over_limit(seen, began):
+            if not count % _STATES_PER_LIMIT_CHECK and self._is_over_limit(seen, began):
                 return frontier[count:]
-            for step, after in chain(self._steps(state, trail), self._passes(state)):
+            for step, after in chain(self._steps(state, trail), self._time_steps(state)):
                 report.steps += 1
-                if after in met:
+                if after in generated:
                     continue
-                met.add(after)
+                generated.add(after)
                 key = self._fingerprint(after)
                 if key in seen:
                     continue
                 seen.add(key)
-                wrong = self.properties.violation(after[0], after[2])
-                if wrong is not None:
-                    raise _Found(wrong, step, trail)
+                violation = self.properties.violation(after[0], after[2])
+                if violation is not None:
+                    raise _ViolationFound(violation, step, trail)
                 self._note_sights(report.sights, after)
-                following.append((after, (step, trail)))
-        return following
+                next_level.append((after, (step, trail)))
+        return next_level
 
     def _is_over_limit(self, seen: set[int], began: float) -> bool:
         bounds = self.bounds
@@ -171,7 +170,7 @@ class Search:
                 at = automaton.dst[message]
                 outcome = automaton.react(at, nodes[at], message)
                 if not outcome.nothing:
-                    yield from self._after(state, world, _Step(at, message), outcome, trail)
+                    yield from self._successors(state, world, _Step(at, message), outcome, trail)
         for at, node in enumerate(nodes):
             key = (node, world)
             events = self._events.get(key)
@@ -185,9 +184,9 @@ class Search:
             for event, changed in events:
                 outcome = automaton.react(at, node, event)
                 if not outcome.nothing:
-                    yield from self._after(state, changed, _Step(at, event), outcome, trail)
+                    yield from self._successors(state, changed, _Step(at, event), outcome, trail)
 
-    def _passes(self, state: State) -> Iterator[tuple[_Step, State]]:
+    def _time_steps(self, state: State) -> Iterator[tuple[_Step, State]]:
         """Yield the steps in which time passes, with each node in turn having the slow clock."""
         nodes, in_flight, world = state
         value = self.worlds.values[world]
@@ -208,7 +207,7 @@ class Search:
             if world.writes < bounds.writes:
                 yield ("write", b"w%d" % world.writes), world._replace(writes=world.writes + 1)
             if world.reads < bounds.reads:
-                required = max((one.entry.index for one in world.committed), default=0)
+                required = max((item.entry.index for item in world.committed), default=0)
                 yield ("read", required), world._replace(reads=world.reads + 1)
             if world.changes < len(bounds.changes):
                 voters = bounds.changes[world.changes]
@@ -218,15 +217,15 @@ class Search:
         if world.crashes < bounds.crashes and node.term:
             yield "crash", world._replace(crashes=world.crashes + 1)
 
-    def _after(
+    def _successors(
         self, state: State, world: int, step: _Step, outcome: Outcome, trail: Trail
     ) -> Iterator[tuple[_Step, State]]:
-        """The state after an event at a node, and the one where the node crashes before its disk has finished."""
+        """Yield the state after an event at a node, and the one in which the node crashes before its sync."""
         nodes, in_flight, _ = state
         at = step.at
-        wrong = outcome.wrong or _wrong_reads(outcome)
-        if wrong is not None:
-            raise _Found(wrong, step, trail)
+        violation = outcome.wrong or _check_reads(outcome)
+        if violation is not None:
+            raise _ViolationFound(violation, step, trail)
         after = self._remember(world, at, outcome.node, outcome.committed)
         yield (
             step,
@@ -257,8 +256,8 @@ class Search:
     def _remember(self, world: int, at: int, node: int, committed: tuple[Entry, ...]) -> int:
         """Record a node's leadership and newly committed entries in the world, and return its number."""
         key = (world, at, node, committed)
-        found = self._remembered.get(key)
-        if found is None:
+        number = self._remembered.get(key)
+        if number is None:
             value: World = self.worlds.values[world]
             state: NodeState = self.automaton.nodes.values[node]
             if committed:
@@ -266,8 +265,8 @@ class Search:
             led = (state.term, self.names[at])
             if state.role == "leader" and led not in value.led:
                 value = value._replace(led=tuple(sorted((*value.led, led))))
-            found = self._remembered[key] = self.worlds.number(value)
-        return found
+            number = self._remembered[key] = self.worlds.number(value)
+        return number
 
     # -- fingerprints and reports ------------------------------------------------------------------
 
@@ -287,11 +286,11 @@ class Search:
     def _note_sights(self, counts: dict[str, int], state: State) -> None:
         nodes, _, world = state
         key = (*nodes, world)
-        found = self._sights.get(key)
-        if found is None:
+        situations = self._sights.get(key)
+        if situations is None:
             values = [self.automaton.nodes.values[node] for node in nodes]
-            found = self._sights[key] = tuple(sights(values, self.worlds.values[world]))
-        for sight in found:
+            situations = self._sights[key] = tuple(sights(values, self.worlds.values[world]))
+        for sight in situations:
             counts[sight] = counts.get(sight, 0) + 1
 
     def _unwind(self, trail: Trail) -> list[str]:
@@ -323,7 +322,7 @@ class Search:
         return f"{text}; {name} crashes before its disk has finished" if step.crashes else text
 
 
-def _wrong_reads(outcome: Outcome) -> str | None:
+def _check_reads(outcome: Outcome) -> str | None:
     for required, index in outcome.reads:
         if index < required:
             return (

@@ -23,14 +23,16 @@ class Renaming:
         self._order = order
         self._names = {automaton.names[old]: automaton.names[new] for new, old in enumerate(order)}
         links = list(permutations(range(len(order)), 2))
-        places = [links.index((order[src], order[dst])) for src, dst in links]
-        self._slots = [place * kept_per_link + at for place in places for at in range(kept_per_link)]
+        link_positions = [links.index((order[src], order[dst])) for src, dst in links]
+        self._slots = [
+            link * kept_per_link + offset for link in link_positions for offset in range(kept_per_link)
+        ]
         self._nodes: dict[int, int] = {}
         self._messages: dict[int, int] = {NOTHING: NOTHING}
         self._worlds: dict[int, int] = {}
 
     def nodes(self, nodes: tuple[int, ...]) -> list[int]:
-        """The nodes, in the order of their new names."""
+        """Return the renamed nodes, in the order of their new names."""
         table = self._nodes
         try:
             return [table[nodes[old]] for old in self._order]
@@ -42,7 +44,7 @@ class Renaming:
             return self.nodes(nodes)
 
     def messages(self, in_flight: tuple[int, ...]) -> list[int]:
-        """The messages, in the order of the new links."""
+        """Return the renamed messages, in the order of the new links."""
         table = self._messages
         try:
             return [table[in_flight[slot]] for slot in self._slots]
@@ -56,15 +58,15 @@ class Renaming:
 
     def world(self, world: int) -> int:
         """Return the number of the renamed world."""
-        found = self._worlds.get(world)
-        if found is None:
+        renamed = self._worlds.get(world)
+        if renamed is None:
             value = self._values.values[world]
-            entries = rename_entries(tuple(one.entry for one in value.committed), self._names)
-            terms = [one.term for one in value.committed]
+            entries = rename_entries(tuple(item.entry for item in value.committed), self._names)
+            terms = [item.term for item in value.committed]
             committed = tuple(map(Committed, entries, terms))
             led = tuple(sorted((term, self._names[name]) for term, name in value.led))
-            found = self._worlds[world] = self._values.number(value._replace(committed=committed, led=led))
-        return found
+            renamed = self._worlds[world] = self._values.number(value._replace(committed=committed, led=led))
+        return renamed
 
 
 def _rename_node(state: NodeState, names: dict[str, str]) -> NodeState:

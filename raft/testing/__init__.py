@@ -1,4 +1,4 @@
-"""A cluster in a small world of its own, for tests, scenarios and experiments."""
+"""A small simulator of one Raft cluster, independent of the harness, for tests, scenarios and experiments."""
 
 from splitbrain.raft.api import Get, Put
 from splitbrain.raft.testing.storm import Disturber, Owner, Storm, storm

@@ -1,18 +1,17 @@
-"""Clients that take locks by leases, that watch, and that write in sessions, under faults: do they see what they must?
+"""A randomized test of locks, watches and sessions: clients run under random faults, and check what they see.
 
 Theory of operation
-    A client here is a generator: it yields commands and is sent their answers. Its driver asks again, elsewhere
-    and with the same number, until an answer decides what became of the command.
+    A client is a generator that yields commands and receives their responses. Its `_Driver` retries each command on
+    other nodes, with the same sequence number, until it gets a final response.
 
-    Who holds a lock may believe so until the time to live after it last *asked* for a renewal that was answered.
-    No two of these times may overlap, in the time of the world, which no node knows. Since the key of the lock is
-    created anew each time, the revision that created it is a fencing token: it must grow from holder to holder.
+    A client may assume that it holds a lock for the time to live after it *sent* its last successful renewal. These
+    intervals must not overlap in simulated time. The lock's key is created anew each time, so its creation revision is
+    a fencing token, which must increase from holder to holder.
 
-    Who watches must have seen, when everything is over, exactly the changes that the store has made, in their
-    order, except for those that it was told were forgotten.
+    By the end, a watcher must have seen exactly the store's changes, in order, except those reported as compacted.
 
-    Who appends in a session that has a life time must find each element once that was acknowledged, and none that
-    was refused for certain because the session had ended.
+    A client that appends in an expiring session must find each acknowledged element once, and none that was definitely
+    rejected because the session had expired.
 """
 
 from __future__ import annotations
@@ -49,15 +48,15 @@ from splitbrain.raft.node import DEFAULTS, Node
 from splitbrain.raft.testing.storm import Disturber
 from splitbrain.raft.testing.world import World
 
-_ATTEMPT_US = 400_000
+_ATTEMPT_US = 400_000  # the timeout of one attempt
 _PAUSE_US = 20_000
-_TTL_MS = 700
-Step = Command | tuple[str, Command]  # in the client's own name, or in a session
+_TTL_MS = 700  # of leases and sessions
+Step = Command | tuple[str, Command]  # sent under the client's name, or under the given session
 Steps = Generator[Step, Response, None]
 
 
 class _Driver:
-    """Performs one client's commands, one after another."""
+    """The sender of one client's commands, one at a time and with retries."""
 
     def __init__(self, world: World, name: str, steps: Steps) -> None:
         self.world, self.name, self.steps = world, name, steps
@@ -65,7 +64,7 @@ class _Driver:
         self.target = world.names[0]
         self.seq = self.attempt = self.done = 0
         self.stopped = False
-        self.unsure = False  # whether an attempt at the command under way may have had an effect
+        self.unsure = False  # an attempt at the current command may have taken effect
         world.later(self.random.randrange(100_000), self._next, None)
 
     def _next(self, answer: Response | None) -> None:
@@ -74,46 +73,48 @@ class _Driver:
         command = next(self.steps) if answer is None else self.steps.send(answer)
         self.seq += 1
         self.unsure = False
-        self._ask(command)
+        self._send(command)
 
-    def _ask(self, step: Step) -> None:
+    def _send(self, step: Step) -> None:
         client, command = step if isinstance(step, tuple) else (self.name, step)
         self.attempt += 1
         attempt = self.attempt
 
         def reply(response: Response) -> None:
-            self.world.later(self._hop_us(), once, response)
+            self.world.later(self._hop_us(), on_response, response)
 
-        def once(response: Response) -> None:
+        def on_response(response: Response) -> None:
             if attempt == self.attempt:
                 self.attempt += 1
-                self._answered(step, response)
+                self._on_response(step, response)
 
-        def late() -> None:
+        def on_timeout() -> None:
             if attempt == self.attempt:
                 self.unsure = True
-                self._elsewhere(None)
-                self._ask(step)
+                self._switch_target(None)
+                self._send(step)
 
-        self.world.later(_ATTEMPT_US + (command.wait_ms * 1000 if isinstance(command, Watch) else 0), late)
+        self.world.later(
+            _ATTEMPT_US + (command.wait_ms * 1000 if isinstance(command, Watch) else 0), on_timeout
+        )
         target, request = self.target, Request(client, self.seq, command)
         self.world.later(self._hop_us(), self._arrive, target, request, reply, owner=target)
 
     def _arrive(self, target: str, request: Request, reply: Callable[[Response], None]) -> None:
         self.world.nodes[target].on_request(request, reply)
 
-    def _answered(self, step: Step, response: Response) -> None:
+    def _on_response(self, step: Step, response: Response) -> None:
         if isinstance(response, (NotLeader, Refused, Unknown)):
             self.unsure = self.unsure or isinstance(response, Unknown)
-            self._elsewhere(response.leader if isinstance(response, NotLeader) else None)
-            self.world.later(_PAUSE_US, self._ask, step)
+            self._switch_target(response.leader if isinstance(response, NotLeader) else None)
+            self.world.later(_PAUSE_US, self._send, step)
             return
         self.done += 1
         if isinstance(step, Watch):
-            self._elsewhere(None)  # any node will do, so see many
+            self._switch_target(None)  # every node serves watches, so test many
         self.world.later(1 + self.random.randrange(_PAUSE_US), self._next, response)
 
-    def _elsewhere(self, leader: str | None) -> None:
+    def _switch_target(self, leader: str | None) -> None:
         self.target = leader or self.random.choice(self.world.names)
 
     def _hop_us(self) -> int:
@@ -122,13 +123,13 @@ class _Driver:
 
 @dataclass(slots=True)
 class Coordination:
-    """What a run has shown.
+    """The result of `coordinate`.
 
     Attributes:
-        wrong: what cannot be, in words.
+        wrong: a message for each violation.
         held: how often a lock was held.
-        changes: how many changes watchers have seen, over all of them.
-        appended: how many elements were acknowledged in sessions.
+        changes: the number of events that all watchers saw together.
+        appended: the number of elements that were acknowledged in sessions.
     """
 
     world: World
@@ -139,15 +140,15 @@ class Coordination:
 
 
 class _Lock:
-    """Who holds a lock, by the holders' own account."""
+    """The checker of one lock, to which clients report when they believe that they hold it."""
 
     def __init__(self, result: Coordination, key: str) -> None:
         self.result, self.key = result, key
         self.token = 0
-        self.holder: tuple[str, int] | None = None  # and until when
+        self.holder: tuple[str, int] | None = None  # its name, and the end of its lease
 
     def taken(self, by: str, token: int, until_us: int) -> None:
-        """Somebody was told that the lock is theirs; it may be news from the past."""
+        """Check an acquisition for mutual exclusion and a growing token, unless its lease is already over."""
         now_us = self.result.world.now_us
         if until_us <= now_us:
             return
@@ -159,12 +160,12 @@ class _Lock:
         self.token, self.holder = max(token, self.token), (by, until_us)
 
     def extended(self, by: str, until_us: int) -> None:
-        """The holder's lease was renewed."""
+        """Note a renewal of the holder's lease."""
         if self.holder is not None and self.holder[0] == by:
             self.holder = (by, until_us)
 
     def released(self, by: str) -> None:
-        """The holder is about to let go."""
+        """Note that the holder is about to release the lock."""
         if self.holder is not None and self.holder[0] == by:
             self.holder = None
 
@@ -186,17 +187,19 @@ def _locker(world: World, name: str, lock: _Lock, random: Random) -> Steps:
             if not isinstance((yield KeepAlive(lease)), Done):
                 break
             lock.extended(me, asked_us + _TTL_MS * 1000)
-            yield Get(f"{name}/pause")  # takes a while
-        if random.random() < 0.5:  # or else lets it run out
+            yield Get(f"{name}/pause")  # lets some time pass
+        if random.random() < 0.5:  # otherwise the lease expires
             lock.released(me)
             yield Revoke(lease)
 
 
 class _Watcher:
+    """A client that watches all keys, and records the events."""
+
     def __init__(self) -> None:
         self.after = 0
         self.events: list[Json] = []
-        self.missed: list[tuple[int, int]] = []  # revisions that it was told it would not see
+        self.missed: list[tuple[int, int]] = []  # ranges of revisions that were reported as compacted
 
     def steps(self) -> Steps:
         while True:
@@ -210,12 +213,12 @@ class _Watcher:
 
 
 class _Appender:
-    """Appends numbers to a list of its own, in sessions that it lets run out now and then."""
+    """A client that appends numbers to its own list, and sometimes lets its session expire."""
 
     def __init__(self, world: World, key: str, random: Random) -> None:
         self.key, self.random = key, random
-        self.done: list[int] = []
-        self.never: list[int] = []
+        self.done: list[int] = []  # acknowledged
+        self.never: list[int] = []  # definitely rejected
         self.driver = _Driver(world, key, self._steps())
 
     def _steps(self) -> Steps:
@@ -235,14 +238,14 @@ class _Appender:
                     break
 
     def check(self, found: Any) -> list[str]:
-        """What is wrong with the list as it is in the end."""
-        held: list[int] = found or []
+        """Return a message for each violation in the final list."""
+        elements: list[int] = found or []
         wrong = []
-        if sorted(set(held)) != held:
-            wrong.append(f"{self.key} holds {held}: an element twice, or out of order")
-        if lost := sorted(set(self.done) - set(held)):
+        if sorted(set(elements)) != elements:
+            wrong.append(f"{self.key} holds {elements}: an element twice, or out of order")
+        if lost := sorted(set(self.done) - set(elements)):
             wrong.append(f"{self.key} lacks {lost}, which were acknowledged")
-        if ghosts := sorted(set(self.never) & set(held)):
+        if ghosts := sorted(set(self.never) & set(elements)):
             wrong.append(f"{self.key} holds {ghosts}, which were refused for certain")
         return wrong
 
@@ -253,17 +256,17 @@ def _writer(name: str, random: Random) -> Steps:
         yield Get(name)
 
 
-def _check_watcher(result: Coordination, number: int, watcher: _Watcher, truth: list[Json]) -> None:
+def _check_watcher(result: Coordination, number: int, watcher: _Watcher, all_events: list[Json]) -> None:
     expected = [
         event
-        for event in truth
+        for event in all_events
         if event["mod_revision"] <= watcher.after
         and not any(first < event["mod_revision"] <= last for first, last in watcher.missed)
     ]
     result.changes += len(watcher.events)
     if watcher.events != expected:
         pairs = zip(watcher.events, expected, strict=False)
-        where = next((one["mod_revision"] for one, other in pairs if one != other), "the end")
+        where = next((actual["mod_revision"] for actual, wanted in pairs if actual != wanted), "the end")
         result.wrong.append(
             f"watcher {number} saw {len(watcher.events)} changes up to revision {watcher.after}, not the "
             f"{len(expected)} that there were; they differ from {where} on"
@@ -273,14 +276,14 @@ def _check_watcher(result: Coordination, number: int, watcher: _Watcher, truth: 
 def coordinate(
     node: type[Node], seed: int, *, seconds: int = 20, size: int = 5, options: Options = DEFAULTS
 ) -> Coordination:
-    """Runs a cluster under random faults with lockers, watchers and writers as clients."""
+    """Run a cluster under random faults, with clients that lock, watch, write and append."""
     world = World(size, seed=seed, node=node, options=options)
     result = Coordination(world)
     truth: list[Json] = []
     newest = 0
 
-    def note() -> None:
-        """Keeps the changes, as whichever node applies them first has them."""
+    def record_changes() -> None:
+        """Record new changes from the first node that applies them."""
         nonlocal newest
         for node_ in world.nodes.values():
             keys = node_.machine.keys
@@ -288,7 +291,7 @@ def coordinate(
                 truth.extend(keys.events("", "", newest, 1 << 30)[0])
                 newest = keys.revision
 
-    world.after_event = note
+    world.after_event = record_changes
     locks = [_Lock(result, f"lock{number}") for number in range(2)]
     watchers = [_Watcher() for _ in range(3)]
     scripts: list[tuple[str, Any]] = [

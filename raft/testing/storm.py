@@ -1,4 +1,4 @@
-"""A world with clients that know what they must read, and faults at random: does the cluster hold?"""
+"""A randomized test of a Raft cluster: self-checking clients and the invariant monitor, under random faults."""
 
 from __future__ import annotations
 
@@ -26,10 +26,11 @@ from splitbrain.raft.testing.world import World, _Call
 
 
 class Owner:
-    """A client that alone writes its key, counting up with Cas, and reads everybody's: a sound, cheap oracle.
+    """A client that is the only writer of its key, counts it up with Cas, and reads all keys: a cheap, sound oracle.
 
-    Since nobody else writes the key, a Cas that fails, or a read below what was acknowledged before the read
-    began, shows a lost write, a write applied twice, or a stale read. What is wrong is appended to `found`.
+    A failed Cas, or a read below a value that was acknowledged before the read began, shows a lost write, a write
+    applied twice, or a stale read. `floor`, which all owners share, holds the highest acknowledged value of each key.
+    Violations are appended to `found`.
     """
 
     def __init__(
@@ -37,11 +38,11 @@ class Owner:
     ) -> None:
         self.world, self.name, self.floor, self.found, self.pause_us = world, name, floor, found, pause_us
         self.random = Random(world.random.random())
-        self.value: int | None = None  # what the key holds, as far as answers tell
-        self.tried = 0
+        self.value: int | None = None  # the key's value, according to the responses
+        self.tried = 0  # the latest value that it has tried to write
         self.seq = 0
-        self.attempt = 0
-        self.maybe = False  # an attempt of the request under way may have taken effect
+        self.attempt = 0  # identifies the pending attempt, so that late responses and timeouts are ignored
+        self.maybe = False  # an attempt of the current write may have taken effect
         self.ops = 0
         self.stopped = False
         self.target = world.names[0]
@@ -62,28 +63,28 @@ class Owner:
             return
         self.world.later(self.random.randrange(2 * self.pause_us), self._next)
 
-    def _ask(
+    def _send(
         self, command: Command, answered: Callable[[Response], None], timed_out: Callable[[], None]
     ) -> None:
         self.attempt += 1
         attempt = self.attempt
         timer: list[_Call] = []
 
-        def once(response: Response) -> None:
+        def on_response(response: Response) -> None:
             if attempt == self.attempt:
                 self.attempt += 1
                 timer[0].cancel()
                 answered(response)
 
-        def late() -> None:
+        def on_timeout() -> None:
             if attempt == self.attempt:
                 self.attempt += 1
                 timed_out()
 
         def reply(response: Response) -> None:
-            self.world.later(self._hop_us(), once, response)
+            self.world.later(self._hop_us(), on_response, response)
 
-        timer.append(self.world.later(500_000, late))
+        timer.append(self.world.later(500_000, on_timeout))
         request = Request(self.name, self.seq, command)
         self.world.later(self._hop_us(), self._arrive, self.target, request, reply, owner=self.target)
 
@@ -93,18 +94,18 @@ class Owner:
     def _arrive(self, target: str, request: Request, reply: Callable[[Response], None]) -> None:
         self.world.nodes[target].on_request(request, reply)
 
-    def _elsewhere(self, leader: str | None) -> None:
+    def _switch_target(self, leader: str | None) -> None:
         self.target = leader or self.random.choice(self.world.names)
 
     def _write(self) -> None:
-        self._ask(Cas(self.name, self.value, self.tried), self._written, self._write_timed_out)
+        self._send(Cas(self.name, self.value, self.tried), self._on_write_response, self._write_timed_out)
 
     def _write_timed_out(self) -> None:
         self.maybe = True
-        self._elsewhere(None)
+        self._switch_target(None)
         self._write()
 
-    def _written(self, response: Response) -> None:
+    def _on_write_response(self, response: Response) -> None:
         match response:
             case Done():
                 self.value = self.tried
@@ -120,11 +121,11 @@ class Owner:
             case Unknown():
                 self._write_timed_out()
             case NotLeader(leader):
-                self._elsewhere(leader)
+                self._switch_target(leader)
                 if self.maybe:
                     self.world.later(20_000, self._write)
                 else:
-                    self._finished()  # certainly not: the next write is another one
+                    self._finished()  # a definite failure, so the write is not retried
             case Refused():
                 self.world.later(20_000, self._write)
 
@@ -138,34 +139,34 @@ class Owner:
                         self.found.append(f"{self.name} read {value} of {key} after {floor} was acknowledged")
                     self.floor[key] = max(self.floor[key], value or 0)
                 case NotLeader(leader):
-                    self._elsewhere(leader)
+                    self._switch_target(leader)
                 case _:
                     pass
             self._finished()
 
         def timed_out() -> None:
-            self._elsewhere(None)
+            self._switch_target(None)
             self._finished()
 
-        self._ask(Get(key), answered, timed_out)
+        self._send(Get(key), answered, timed_out)
 
 
 class Disturber:
-    """Partitions, kills, pauses, loss and duplicates at random, for as long as it is not stopped."""
+    """A nemesis that injects random partitions, crashes, pauses, loss, duplication and membership changes."""
 
     def __init__(self, world: World, *, gap_us: tuple[int, int] = (100_000, 1_000_000)) -> None:
         self.world = world
         self.gap_us = gap_us
         self.random = Random(world.random.random())
         self.stopped = False
-        self.ambushes = 0
+        self.ambushes = 0  # how many of the next leaders to isolate
         world.on_event = self._on_event
         self._later(self._next)
 
     def stop(self) -> None:
-        """Heals everything, for good."""
+        """Heal all faults, and inject no more."""
         self.stopped = True
-        self._calm()
+        self._heal()
 
     def _later(self, callback: Callable[..., None], *args: Any) -> None:
         self.world.later(self.random.randint(*self.gap_us), callback, *args)
@@ -173,13 +174,13 @@ class Disturber:
     def _next(self) -> None:
         if self.stopped:
             return
-        actions = (self._calm, self._split, self._split, self._isolate_leader, self._one_way)
-        others = (self._kill_some, self._kill_some, self._pause_leader, self._weather)
-        rare = (self._hand_over, self._change_members, self._ambush)
+        actions = (self._heal, self._split, self._split, self._isolate_leader, self._one_way)
+        others = (self._kill_some, self._kill_some, self._pause_leader, self._degrade_network)
+        rare = (self._transfer_leadership, self._change_members, self._ambush)
         self.random.choice(actions + others + rare)()
         self._later(self._next)
 
-    def _calm(self) -> None:
+    def _heal(self) -> None:
         world = self.world
         world.heal()
         world.delay_us = (500, 2_000)
@@ -196,31 +197,33 @@ class Disturber:
 
     def _isolate_leader(self) -> None:
         leader = self._leader()
-        friends = self.random.sample([n for n in self.world.names if n != leader], self.random.randrange(2))
-        rest = [name for name in self.world.names if name != leader and name not in friends]
-        self.world.partition([leader, *friends], rest)
+        companions = self.random.sample(
+            [n for n in self.world.names if n != leader], self.random.randrange(2)
+        )
+        rest = [name for name in self.world.names if name != leader and name not in companions]
+        self.world.partition([leader, *companions], rest)
 
     def _ambush(self) -> None:
-        """Cuts off each of the next few leaders just after its election, and lets everybody else talk.
+        """Isolate each of the next few leaders just after its election, and keep the others connected.
 
-        This is how Figure 8 comes about: leaders that leave something behind, and come back.
+        This produces Figure 8 of the paper: leaders leave uncommitted entries behind, and later return.
         """
         self.ambushes = self.random.randrange(2, 8)
 
     def _on_event(self, name: str, event: str) -> None:
         if event == "leader" and self.ambushes and not self.stopped:
             self.ambushes -= 1
-            self.world.later(self.random.randrange(10_000), self._cut_off, name)
+            self.world.later(self.random.randrange(10_000), self._isolate, name)
 
-    def _cut_off(self, name: str) -> None:
+    def _isolate(self, name: str) -> None:
         if not self.stopped:
             self.world.partition([other for other in self.world.names if other != name])
 
     def _one_way(self) -> None:
         victim = self.random.choice(self.world.names)
         others = [name for name in self.world.names if name != victim]
-        deaf = self.random.random() < 0.5
-        self.world.blocked |= {(other, victim) if deaf else (victim, other) for other in others}
+        inbound = self.random.random() < 0.5
+        self.world.blocked |= {(other, victim) if inbound else (victim, other) for other in others}
 
     def _kill_some(self) -> None:
         world = self.world
@@ -238,12 +241,12 @@ class Disturber:
         self.world.pause(leader)
         self._later(self.world.resume, leader)
 
-    def _weather(self) -> None:
+    def _degrade_network(self) -> None:
         self.world.loss = self.random.choice((0.0, 0.02, 0.2))
         self.world.duplication = self.random.choice((0.0, 0.02, 0.2))
         self.world.delay_us = self.random.choice(((500, 2_000), (500, 30_000), (5_000, 100_000)))
 
-    def _hand_over(self) -> None:
+    def _transfer_leadership(self) -> None:
         self.world.nodes[self._leader()].transfer(self.random.choice(self.world.names))
 
     def _change_members(self) -> None:
@@ -262,7 +265,7 @@ class Disturber:
 def storm(
     node: type[Node], seed: int, *, seconds: int = 20, size: int = 5, options: Options = DEFAULTS
 ) -> Storm:
-    """Runs a cluster under random faults and owners as clients; checks invariants after every event."""
+    """Run a cluster under random faults with `Owner` clients, and check the invariants after every event."""
     clients = 10
     world = World(size, seed, node=node, options=options)
     invariants = Invariants()
@@ -294,7 +297,7 @@ def storm(
 
 @dataclass(slots=True)
 class Storm:
-    """What a storm has shown: what clients saw that cannot be, and what was wrong inside."""
+    """The result of `storm`: the violations that clients saw, the violated invariants, and the number of operations."""
 
     world: World
     client: list[str]

@@ -1,7 +1,7 @@
-"""A small world for one cluster: virtual time, a network that misbehaves on request, disks that forget.
+"""A small discrete-event simulator of one cluster: virtual time, a faulty network, and disks that lose unsynced data.
 
-It is what the tests, the golden scenarios and the examples of this package run on. Everything happens in one
-heap of events, and all chance comes from one seed.
+The tests, golden scenarios and examples of this package run on it. All events are in one heap, and all randomness comes
+from one seed.
 
 >>> from splitbrain.raft.api import Get, Put
 >>> world = World(3, seed=1)
@@ -30,20 +30,21 @@ from splitbrain.raft.node import DEFAULTS, Node
 
 
 class _Call:
+    """A scheduled callback; a `raft.host.Timer`."""
+
     __slots__ = ("args", "callback", "owner")
 
     def __init__(self, callback: Callable[..., None], args: tuple[Any, ...], owner: str | None) -> None:
         self.callback: Callable[..., None] | None = callback
         self.args = args
-        self.owner = owner  # the node it happens at, which may be paused
+        self.owner = owner  # the node whose pause delays this call
 
     def cancel(self) -> None:
-        """Forgets the call."""
         self.callback = None
 
 
 class Disk:
-    """One node's disk: a sync takes a while, and a crash loses what no finished sync has covered."""
+    """One node's `raft.host.Storage`. A sync takes time, and a crash loses the records that no finished sync covers."""
 
     def __init__(self, world: World, name: str) -> None:
         self.world = world
@@ -53,21 +54,21 @@ class Disk:
         self.crashes = 0
 
     def load(self) -> Saved:
-        """The durable records, folded."""
+        """Replay the durable records."""
         return replay(self.durable)
 
     def write(self, records: Sequence[Record]) -> None:
-        """Queues records."""
+        """Queue records for the next sync."""
         self.pending.extend(records)
 
     def sync(self, done: Callable[[], None]) -> None:
-        """Makes them durable after the world's `sync_us`."""
+        """Make the queued records durable after a delay from the world's `sync_us`, then call `done`."""
         low, high = self.world.sync_us
         delay_us = self.world.random.randint(low, high)
         self.world.later(delay_us, self._synced, len(self.pending), self.crashes, done, owner=self.name)
 
     def crash(self) -> None:
-        """Loses what was not synced."""
+        """Discard the unsynced records, and cancel the sync in flight."""
         self.pending.clear()
         self.crashes += 1
 
@@ -79,7 +80,7 @@ class Disk:
 
 
 class _Host:
-    """One node's view of the world."""
+    """The `raft.host.Host` of one incarnation of a node."""
 
     def __init__(self, world: World, name: str, storage: Disk) -> None:
         self.world = world
@@ -100,7 +101,7 @@ class _Host:
 
 
 class World:
-    """A cluster of nodes `n1`, `n2`, ... and everything between them."""
+    """A cluster of nodes `n1`, `n2`, ... with their network, disks and clock."""
 
     def __init__(
         self,
@@ -139,13 +140,13 @@ class World:
     # -- faults ------------------------------------------------------------------------------------
 
     def add(self, name: str, node: type[Node]) -> Node:
-        """A node that was not there before, of a class of its own; it has to be made a member."""
+        """Start an additional node of the given class. It still has to be made a member."""
         self.disks[name] = Disk(self, name)
         self._classes[name] = node
         return self.start(name)
 
     def start(self, name: str) -> Node:
-        """Starts a node from what its disk holds."""
+        """Start a node from its disk."""
         host = _Host(self, name, self.disks[name])
 
         def observe(event: str, **fields: Any) -> None:
@@ -161,34 +162,34 @@ class World:
         return node
 
     def crash(self, name: str) -> None:
-        """Kills a node; what was not synced is gone."""
+        """Kill a node, which loses its unsynced records."""
         self.nodes[name].stop("crashed")
         self._hosts[name].alive = False
         self.disks[name].crash()
 
     def restart(self, name: str) -> None:
-        """Kills a node, if it runs, and starts it again."""
+        """Kill a node if it is running, and start it again."""
         if not self.nodes[name].stopped:
             self.crash(name)
         self.start(name)
 
     def pause(self, name: str) -> None:
-        """Freezes a node; what comes for it waits."""
+        """Freeze a node. Its events wait until `resume`."""
         self._paused.setdefault(name, [])
 
     def resume(self, name: str) -> None:
-        """Lets a node go on, with all that waited."""
+        """Unfreeze a node, and schedule the events that have waited."""
         for call in self._paused.pop(name, ()):
             self._scheduled += 1
             heapq.heappush(self._heap, (self.now_us, self._scheduled, call))
 
     def partition(self, *groups: Iterable[str]) -> None:
-        """Lets the members of each group talk to each other only; those in no group talk to nobody."""
+        """Allow messages only within each group. A node that is in no group is isolated."""
         joined = {(a, b) for group in map(tuple, groups) for a in group for b in group}
         self.blocked = {(a, b) for a in self.names for b in self.names if (a, b) not in joined}
 
     def heal(self) -> None:
-        """A perfect network again."""
+        """End all partitions, loss and duplication."""
         self.blocked = set()
         self.loss = self.duplication = 0.0
 
@@ -197,14 +198,14 @@ class World:
     def later(
         self, delay_us: int, callback: Callable[..., None], *args: Any, owner: str | None = None
     ) -> _Call:
-        """Calls back after a while; if `owner` is paused then, once it goes on."""
+        """Schedule a callback. If the node `owner` is paused when it is due, it waits for `resume`."""
         call = _Call(callback, args, owner)
         self._scheduled += 1
         heapq.heappush(self._heap, (self.now_us + delay_us, self._scheduled, call))
         return call
 
     def send(self, src: str, dst: str, message: Message) -> None:
-        """Takes a message for delivery, once, twice or never."""
+        """Schedule the delivery of a message, which may be lost or duplicated."""
         random = self.random.random
         if (src, dst) in self.blocked or (self.loss and random() < self.loss):
             return
@@ -217,7 +218,7 @@ class World:
             self.nodes[dst].on_message(message)
 
     def run(self, *, ms: int, until: Callable[[], bool] | None = None) -> None:
-        """Lets time pass, until the condition holds if one is given."""
+        """Simulate for `ms` milliseconds, or until the condition holds."""
         end_us = self.now_us + ms * 1000
         while self._heap and self._heap[0][0] <= end_us:
             self.now_us, _, call = heapq.heappop(self._heap)
@@ -237,17 +238,17 @@ class World:
     # -- use ---------------------------------------------------------------------------------------
 
     def leader(self) -> str:
-        """The running leader of the highest term."""
-        leaders = [node.status() for node in self.nodes.values() if not node.stopped]
-        found = max((s for s in leaders if s.role == "leader"), key=lambda s: s.term, default=None)
-        if found is None:
+        """Return the name of the running leader with the highest term; raise LookupError if there is none."""
+        statuses = [node.status() for node in self.nodes.values() if not node.stopped]
+        newest = max((s for s in statuses if s.role == "leader"), key=lambda s: s.term, default=None)
+        if newest is None:
             raise LookupError("the cluster has no leader now")
-        return found.name
+        return newest.name
 
     def call(
         self, name: str, command: Command, *, client: str = "test", seq: int = 0, ms: int = 5000
     ) -> Response:
-        """Sends a request to a node, and lets time pass until it is answered."""
+        """Send a request to a node, and simulate until it responds; raise TimeoutError after `ms`."""
         self._seq += 1
         answers: list[Response] = []
         self.nodes[name].on_request(Request(client, seq or self._seq, command), answers.append)
