@@ -1,11 +1,11 @@
 """`--cluster ssh --node user@host ...`: nodes are hosts reached over ssh, with passwordless `sudo`.
 
-Rules of this module
-    1. Nothing has to be prepared on a host but Python, tc, iptables, a key of ours, and `sudo` without a password;
-       `site` brings all else and removes it.
-    2. Only what nodes say to each other is disturbed, by address: our own connection and the clients' are not.
-    3. Hosts are one machine each: two nodes on one would want the same ports.
+Clients run on this machine, and connect to the hosts' addresses. The plan, faults and checks are those of all clusters.
 
-Theory of operation
-    Clients dial the hosts' addresses from here. The plan, the faults and the checks are those of all clusters.
+Rules of this module
+    1. A host needs only Python, tc, iptables, the user's key, and `sudo` without a password. `site` copies everything
+       else there, and removes it afterwards.
+    2. Network faults affect only the traffic between nodes, selected by address. The ssh connection and the clients'
+       connections are unaffected.
+    3. Each node has its own host, because all nodes use the same ports.
 """

@@ -1,12 +1,12 @@
-"""Connections to the hosts of a cluster over ssh: one a host, shared by all that is done there.
+"""The ssh connections to a cluster's hosts: one for each host, shared by all commands and file transfers.
 
 Rules of this module
     1. Host keys are checked against known_hosts, and an unknown one is rejected unless the configuration of ssh
        allows it: an impostor would receive the commands for `sudo`.
-    2. At most `CHANNELS_MAX` commands run on a host at a time: sshd refuses more than ten sessions of one connection,
-       four are in use all the while, and two shells wait for the next command (`ssh_shell`).
-    3. A connection that broke is opened again, once, by whoever needs it next.
-    4. Every wait has an end. The library waits in threads, of which there is a bounded number.
+    2. At most `CHANNELS_MAX` commands run on a host at a time. sshd allows ten sessions on one connection; four are
+       permanently in use, and two idle shells wait for the next command (`harness.clusters.ssh.shell`).
+    3. A broken connection is reopened by its next user, with one attempt.
+    4. Every wait has a timeout. paramiko blocks, so it runs in a bounded pool of threads.
 """
 
 from __future__ import annotations
@@ -38,16 +38,16 @@ THREADS_MAX = 64
 
 
 class CommandError(RuntimeError):
-    """A command on a host failed; the message names both, and what was said."""
+    """A command on a host failed. The message gives the command, the host and the error output."""
 
 
 class Pool:
-    """The connections; every method waits, and is called in threads (see `call`).
+    """The connections to all hosts. The methods block, so async code runs them through `call`.
 
     Args:
         hosts: by the name of the node.
-        key: a file with the private key, or None for the agent's and the usual ones.
-        known_hosts: a file beside the user's own, or None.
+        key: a file with the private key, or None to use the agent and the default keys.
+        known_hosts: a file to use in addition to the user's own, or None.
     """
 
     def __init__(self, hosts: Mapping[str, Host], key: str | None, known_hosts: str | None) -> None:
@@ -67,16 +67,16 @@ class Pool:
         )
 
     async def call(self, work: Callable[..., T], *arguments: Any) -> T:
-        """Do something that waits, in one of our threads."""
+        """Run a blocking function in one of the pool's threads."""
         return await asyncio.get_running_loop().run_in_executor(self._threads, work, *arguments)
 
     # -- connections --------------------------------------------------------------------------------------------
 
     def connect(self, node: str) -> Any:
-        """The connection to a host, opened if there is none that works.
+        """Return the paramiko client of a host, and connect first if it has no live connection.
 
         Raises:
-            SetupError: it cannot be had; with the reason and what helps.
+            SetupError: the connection failed; the message gives the reason and a remedy.
         """
         with self._locks[node]:
             client = self._clients.get(node)
@@ -106,7 +106,7 @@ class Pool:
                 channel_timeout=COMMAND_TIMEOUT_S,
             )  # fmt: skip
             client.get_transport().set_keepalive(5)
-        except Exception as error:  # noqa: BLE001 - each with its remedy
+        except Exception as error:  # noqa: BLE001 - `_remedy` explains each kind
             client.close()
             raise SetupError(f"cluster 'ssh': {host.shown}: {self._remedy(error, host)}") from None
         return client
@@ -124,12 +124,14 @@ class Pool:
                 f"its host key is not in known_hosts; verify it, and add it with: ssh-keyscan {port}{host.name} "
                 ">> ~/.ssh/known_hosts"
             )
-        tried = list(getattr(error, "errors", {}).values())  # paramiko's, one of each address
-        said = getattr(tried[0] if tried else error, "strerror", None) or str(error) or type(error).__name__
-        return f"no connection ({said}); check that sshd runs there"
+        errors = list(getattr(error, "errors", {}).values())  # paramiko has one error for each address
+        reason = (
+            getattr(errors[0] if errors else error, "strerror", None) or str(error) or type(error).__name__
+        )
+        return f"no connection ({reason}); check that sshd runs there"
 
     def close(self) -> None:
-        """End all connections."""
+        """Close all connections, and wait for the threads."""
         for client in self._clients.values():
             with contextlib.suppress(Exception):
                 client.close()
@@ -145,7 +147,7 @@ class Pool:
         return channel
 
     def run(self, node: str, command: str, stdin: bytes = b"") -> bytes:
-        """Run a command of the shell to its end and return what it printed.
+        """Run a shell command in a new session, and return its standard output.
 
         Raises:
             CommandError: it failed, or took too long.
@@ -157,8 +159,8 @@ class Pool:
                 if stdin:
                     channel.sendall(stdin)
                 channel.shutdown_write()
-                out = _all_of(channel.recv)
-                error = _all_of(channel.recv_stderr)
+                out = _read_to_end(channel.recv)
+                error = _read_to_end(channel.recv_stderr)
                 code = channel.recv_exit_status()
             except TimeoutError:
                 raise CommandError(
@@ -194,7 +196,7 @@ class Pool:
         return -1, bytes(out), bytes(error)
 
     def ask(self, node: str, command: str, stdin: str = "", *, sudo: str = "") -> bytes:
-        """The same by a shell that stays, which takes one round trip; for text.
+        """Like `run`, but in a persistent shell, which takes only one round trip. The input must be text.
 
         Raises:
             CommandError: it failed, or took too long.
@@ -209,15 +211,15 @@ class Pool:
                 with shells.borrow() as shell:
                     answer = shell.ask(command, stdin)
             except (OSError, EOFError) as error:
-                why = (
+                reason = (
                     f"took more than {COMMAND_TIMEOUT_S:g} s"
                     if isinstance(error, TimeoutError)
                     else str(error)
                 )
-                raise CommandError(f"{command[:80]!r} on {node}: {why}") from None
+                raise CommandError(f"{command[:80]!r} on {node}: {reason}") from None
         if answer.code:
-            said = answer.error.decode(errors="replace").strip()
-            raise CommandError(f"{command[:80]!r} on {node} failed: {said}")
+            stderr = answer.error.decode(errors="replace").strip()
+            raise CommandError(f"{command[:80]!r} on {node} failed: {stderr}")
         return answer.out
 
     # -- files --------------------------------------------------------------------------------------------------
@@ -230,26 +232,29 @@ class Pool:
                 file.write(data)
 
     def change(self, node: str, path: PurePosixPath, old: bytes, new: bytes) -> None:
-        """Write over what differs between two contents: whoever has the file mapped sees it, and keeps the rest."""
-        places = [number for number, pair in enumerate(zip(old, new, strict=True)) if pair[0] != pair[1]]
-        if not places:
+        """Overwrite in place the span in which `old` and `new` differ.
+
+        A process that has the file mapped sees the change, and keeps its own writes to the rest.
+        """
+        offsets = [number for number, pair in enumerate(zip(old, new, strict=True)) if pair[0] != pair[1]]
+        if not offsets:
             return
-        part = "".join(f"\\{byte:03o}" for byte in new[places[0] : places[-1] + 1])
-        write = f"dd of={path} bs=1 seek={places[0]} conv=notrunc"
+        part = "".join(f"\\{byte:03o}" for byte in new[offsets[0] : offsets[-1] + 1])
+        write = f"dd of={path} bs=1 seek={offsets[0]} conv=notrunc"
         self.ask(node, f"printf '{part}' | {write} 2>/dev/null")
 
     def read(self, node: str, path: PurePosixPath) -> bytes:
-        """A small file of a host."""
+        """Return the contents of a small file on a host."""
         return bytes.fromhex(self.ask(node, f"od -An -v -tx1 {path}").decode())
 
     def get(self, node: str, path: PurePosixPath, here: Path) -> None:
-        """Copy a file of a host to here."""
+        """Copy a file from a host to the local path `here`."""
         with self._channels[node], self.connect(node).open_sftp() as sftp:
             sftp.get_channel().settimeout(COMMAND_TIMEOUT_S)
             sftp.get(str(path), str(here))
 
 
-def _all_of(receive: Callable[[int], bytes]) -> bytes:
+def _read_to_end(receive: Callable[[int], bytes]) -> bytes:
     parts = []
     while part := receive(1 << 16):
         parts.append(part)
@@ -257,5 +262,5 @@ def _all_of(receive: Callable[[int], bytes]) -> bytes:
 
 
 def pool_for(nodes: Sequence[str], hosts: Sequence[str], key: str | None, known_hosts: str | None) -> Pool:
-    """A pool for these nodes, by the hosts as the user wrote them."""
+    """Return a pool for these nodes, whose `hosts` are the user's `--node` values."""
     return Pool(dict(zip(nodes, map(parse_host, hosts), strict=True)), key, known_hosts)

@@ -1,6 +1,6 @@
-"""Resolves a `--node` as ssh would: OpenSSH itself evaluates `~/.ssh/config`, with its `Include` and `Match`.
+"""Resolution of a `--node` as by ssh: OpenSSH itself evaluates `~/.ssh/config`, with `Include` and `Match`.
 
-Without an ssh client, paramiko reads the file; it knows no `Include`.
+Without an ssh client, paramiko reads the file, and `Include` is unsupported.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class Host(NamedTuple):
     """One `--node`.
 
     Attributes:
-        address: by which the other nodes reach it; "" for its name.
+        address: the address at which the other nodes reach it; "" to resolve its name.
         keys: the identity files that exist.
         keys_only: `IdentitiesOnly`: the agent's other keys are not offered.
         known_hosts: the files of `UserKnownHostsFile` and `GlobalKnownHostsFile` that exist.
@@ -47,7 +47,7 @@ class Host(NamedTuple):
 
     @property
     def shown(self) -> str:
-        """As a user would write it."""
+        """The host in the form `user@name[:port]`, for messages."""
         return f"{self.user}@{self.name}" + (f":{self.port}" if self.port != PORT else "")
 
 
@@ -103,6 +103,7 @@ def _existing(paths: list[str], host: Host, alias: str) -> tuple[str, ...]:
 
 
 def _by_openssh(alias: str, user: str, port: str) -> Mapping[str, list[str]]:
+    """Return a host's settings as `ssh -G` prints them, by lower-case name."""
     import pwd  # noqa: PLC0415 - Windows has none
 
     command = ["ssh", "-G", *["-l", user] * bool(user), *["-p", port] * bool(port)]
@@ -111,16 +112,16 @@ def _by_openssh(alias: str, user: str, port: str) -> Mapping[str, list[str]]:
     if file.exists() and str(Path.home()) not in homes:  # ssh ignores HOME
         command += ["-F", str(file)]
     try:
-        done = subprocess.run(  # noqa: S603 - it only prints the configuration
+        result = subprocess.run(  # noqa: S603 - it only prints the configuration
             [*command, "--", alias], capture_output=True, text=True, check=False, timeout=RESOLVE_TIMEOUT_S,
             stdin=subprocess.DEVNULL,
         )  # fmt: skip
     except (OSError, subprocess.TimeoutExpired) as error:
         raise ConfigError(f"{SETTINGS} cannot be read: {error}; fix it") from None
-    if done.returncode:
-        raise ConfigError(f"{SETTINGS} cannot be read: {' '.join(done.stderr.split())}; fix it")
+    if result.returncode:
+        raise ConfigError(f"{SETTINGS} cannot be read: {' '.join(result.stderr.split())}; fix it")
     settings: dict[str, list[str]] = {}
-    for line in done.stdout.splitlines():
+    for line in result.stdout.splitlines():
         name, _, value = line.partition(" ")
         settings.setdefault(name, []).append(value)
     return settings
@@ -135,11 +136,11 @@ def _by_paramiko(alias: str) -> Mapping[str, list[str]]:
     except ImportError:  # reported where a connection is made
         return {}
     try:
-        found = ssh.SSHConfig.from_path(str(file)).lookup(alias)
+        settings = ssh.SSHConfig.from_path(str(file)).lookup(alias)
     except (OSError, ValueError, ssh.SSHException) as error:
         raise ConfigError(f"{SETTINGS} cannot be read: {error}; fix it") from None
-    if "include" in found:
+    if "include" in settings:
         raise ConfigError(f"{SETTINGS} uses Include, which needs the program ssh; install an OpenSSH client")
     return {
-        name: value if isinstance(value, list) else [str(value)] for name, value in found.items() if value
+        name: value if isinstance(value, list) else [str(value)] for name, value in settings.items() if value
     }

@@ -1,4 +1,8 @@
-"""The machines of `--cluster ssh`."""
+"""The `Machines` of `--cluster ssh`: node processes, files and faults on remote hosts.
+
+A *shim file* is shared with a node's `LD_PRELOAD` shim: the harness writes fault settings into it, and the shim writes
+its counters. The harness keeps a local copy, and publishes each change to the host.
+"""
 
 from __future__ import annotations
 
@@ -51,9 +55,8 @@ class SshMachines(Machines):
         self._scratch: Path | None = None
         self._balancer: subprocess.Popen[bytes] | None = None
         self._balancer_port = 0
-        self._published: dict[
-            str, bytes
-        ] = {}  # shim files as the hosts have them, but for what is counted there
+        # The shim files as last sent to the hosts, without the counters that the shims have written since.
+        self._published: dict[str, bytes] = {}
 
     async def open(self, launch: Launch) -> None:
         self._scratch = scratch.make(self.plan.config.cluster)
@@ -94,15 +97,15 @@ class SshMachines(Machines):
             )
 
     async def _publish(self, file: Path) -> None:
-        """Only what changed: the node has it mapped, and its library counts in the rest."""
+        """Send only the changed bytes of a shim file, because the shim keeps its counters in the rest."""
         pool, node = self._site.pool, file.name.partition(".")[0]
         if file.name in self._published:
             old, new = self._published[file.name], file.read_bytes()  # noqa: ASYNC240 - some bytes, in memory
             await pool.call(pool.change, node, self._site.directory / file.name, old, new)
             self._published[file.name] = new
 
-    async def _there(self, node: str, kind: str) -> Path | None:
-        """A copy of the file on the host, in which its library notes things; None where there is none."""
+    async def _fetch_shim_file(self, node: str, kind: str) -> Path | None:
+        """Download a node's shim file and return the path of the copy; None if the run has no such shim."""
         file = shims.file_of(node, kind)
         if file not in self._published or self._scratch is None:
             return None
@@ -112,15 +115,15 @@ class SshMachines(Machines):
         return copy
 
     async def clock_file(self, node: str) -> Path:
-        return await self._there(node, "clock") or await super().clock_file(node)
+        return await self._fetch_shim_file(node, "clock") or await super().clock_file(node)
 
     async def disk_counts(self, node: str) -> Mapping[str, int]:
-        """The library's counts are in the file on the host."""
-        there = await self._there(node, "disk")
-        return disk.read_struck(there) if there is not None else {}
+        """Return the disk shim's counts of injected faults, from its file on the host."""
+        copy = await self._fetch_shim_file(node, "disk")
+        return disk.read_struck(copy) if copy is not None else {}
 
     async def close(self) -> None:
-        """Fetch the logs, then end everything."""
+        """Fetch the logs and the files to keep, then clean up the hosts."""
         await asyncio.gather(*(self._fetch_log(node) for node in self._names))
         await asyncio.gather(*(self._fetch_kept(node) for node in self._names))
         await self._site.close()
@@ -128,7 +131,7 @@ class SshMachines(Machines):
     async def _fetch_kept(self, node: str) -> None:
         keep = self.service.keep or ()
         if keep or self.fetches_data:
-            with contextlib.suppress(SetupError, CommandError, OSError):  # as a log
+            with contextlib.suppress(SetupError, CommandError, OSError):  # best effort, like the log
                 script = retention.packing(self._site.directory / "data", keep, with_data=self.fetches_data)
                 archive = await self._site.pool.call(self._site.pool.run, node, script)
                 retention.unpack(archive, self.directory / "nodes" / node)
@@ -157,17 +160,17 @@ class SshMachines(Machines):
     # -- processes ----------------------------------------------------------------------------------------------
 
     async def exit_status(self, node: str) -> str | None:
-        how = await self._site.pool.call(self._site.ended, node)
-        if how is not None:
+        status = await self._site.pool.call(self._site.ended, node)
+        if status is not None:
             await self._fetch_log(node)
-        return how
+        return status
 
     async def kill(self, node: str) -> None:
         await self._site.pool.call(self._site.kill, node)
 
     async def lose_unsynced(self, node: str, *, torn: bool) -> power.Loss:
         synced = Path(self._site.directory / shims.file_of(node, shims.SYNCED))
-        return power.loss_in(await self._beside(node, power.argv(self._data, synced, torn=torn)))
+        return power.loss_in(await self._run_tool(node, power.argv(self._data, synced, torn=torn)))
 
     async def start(self, node: str) -> None:
         site = self._site
@@ -213,13 +216,13 @@ class SshMachines(Machines):
     # -- files ----------------------------------------------------------------------------------------------------
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
-        return (await self._beside(node, damages.argv(self._data, damage))).strip()
+        return (await self._run_tool(node, damages.argv(self._data, damage))).strip()
 
-    async def _beside(self, node: str, argv: Sequence[str]) -> str:
-        """Run something of ours where the node is."""
+    async def _run_tool(self, node: str, argv: Sequence[str]) -> str:
+        """Run one of splitbrain's own tools on a node's host, and return its output."""
         code = {"PYTHONPATH": f"{self._site.directory}/code"}
-        said: str = await self._site.pool.call(self._site.run_beside, node, shlex.join(argv), code)
-        return said
+        output: str = await self._site.pool.call(self._site.run_beside, node, shlex.join(argv), code)
+        return output
 
     async def wipe(self, node: str) -> None:
         await self._site.pool.call(self._site.run_beside, node, f"rm -rf {self._data}", {})

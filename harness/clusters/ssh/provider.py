@@ -1,4 +1,4 @@
-"""Checks, examines and creates `--cluster ssh`; a `harness.clusters.registry.Provider`."""
+"""The `harness.clusters.registry.Provider` of `--cluster ssh`: it probes the hosts, and creates the cluster."""
 
 from __future__ import annotations
 
@@ -42,13 +42,13 @@ async def _probe(site: Site) -> Abilities:
     try:
         await site.open()
         await site.install(())
-        said = await asyncio.gather(*(_probe_host(site, node) for node in site.nodes))
+        results = await asyncio.gather(*(_probe_host(site, node) for node in site.nodes))
         await site.close()
     finally:
         site.drop()
     merged: dict[str, str | None] = {}
-    for node, found in zip(site.nodes, said, strict=True):
-        for name, refusal in found.refusals.items():
+    for node, result in zip(site.nodes, results, strict=True):
+        for name, refusal in result.refusals.items():
             if merged.setdefault(name) is None and refusal is not None:
                 merged[name] = f"{site.pool.hosts[node].shown}: {refusal}"
     return Abilities(merged)
@@ -68,7 +68,7 @@ def check(plan: Plan) -> None:
     """Reject a plan that cannot be performed on these hosts.
 
     Raises:
-        ConfigError: there are no hosts, or a fault has no means.
+        ConfigError: there are no hosts, or no backend supports a fault.
         SetupError: a host cannot be used.
     """
     if not plan.config.hosts:
@@ -85,14 +85,14 @@ def check(plan: Plan) -> None:
 
 
 def _reject_duplicates(hosts: Sequence[str]) -> None:
-    """Two nodes of one machine would want the same ports there."""
+    """Reject a host that is listed twice, because both nodes would use the same ports."""
     seen: dict[tuple[str, int] | str, None] = {}
     for text in hosts:
         host = parse_host(text)
-        for place in ((host.name, host.port), host.address):
-            if place and place in seen:
+        for identity in ((host.name, host.port), host.address):
+            if identity and identity in seen:
                 raise ConfigError(f"node {text!r} is listed twice; give each node its own host")
-            seen[place] = None
+            seen[identity] = None
 
 
 def abilities_for(plan: Plan) -> Collection[str]:

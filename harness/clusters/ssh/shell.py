@@ -1,10 +1,10 @@
-"""A shell on a host that stays, so that a command costs one round trip and not the start of a session.
+"""Persistent shells on a host, so that a command costs one round trip instead of a new ssh session.
 
 Rules of this module
-    1. One command at a time; whoever has a shell has it alone (`Shells.borrow`).
-    2. What a command prints on either stream ends with a line of ours, which is new with each shell. A command that
-       took too long takes its shell with it.
-    3. Input is text, and ends when the command does not read any further.
+    1. A shell runs one command at a time, and has one borrower at a time (`Shells.borrow`).
+    2. A command's output on both streams ends with a marker line, which is unique to the shell. After a timeout, the
+       shell is closed.
+    3. Input is text, passed as a here-document. Any part that the command does not read is discarded.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 
 class Answer(NamedTuple):
-    """How a command ended, and what it printed."""
+    """The exit code, standard output and standard error of a command."""
 
     code: int
     out: bytes
@@ -30,51 +30,51 @@ class Shell:
 
     def __init__(self, channel: Any) -> None:
         self._channel = channel
-        self._end = f"end-{uuid.uuid4().hex}"
-        self._rests = {"out": b"", "error": b""}
+        self._mark = f"end-{uuid.uuid4().hex}"
+        self._leftovers = {"out": b"", "error": b""}  # bytes received after the previous marker
 
     @property
     def is_usable(self) -> bool:
-        """Whether it can be asked."""
+        """Whether the shell is still running."""
         return not self._channel.closed and not self._channel.exit_status_ready()
 
     def ask(self, command: str, stdin: str = "") -> Answer:
-        """Run a command to its end.
+        """Run a command, and wait for its result.
 
         Raises:
             TimeoutError: it took too long.
             EOFError: the shell or the connection ended meanwhile.
             OSError: likewise.
         """
-        here = (
-            f"<<'{self._end}'\n{stdin}{'' if stdin.endswith(chr(10)) or not stdin else chr(10)}{self._end}\n"
+        heredoc = f"<<'{self._mark}'\n{stdin}{'' if stdin.endswith(chr(10)) or not stdin else chr(10)}{self._mark}\n"
+        print_markers = (
+            f"code=$?; printf '\\n%s %s\\n' {self._mark} $code; printf '\\n%s \\n' {self._mark} >&2\n"
         )
-        tell = f"code=$?; printf '\\n%s %s\\n' {self._end} $code; printf '\\n%s \\n' {self._end} >&2\n"
-        self._channel.sendall(f"sh -c {shlex.quote(command)} {here}{tell}".encode())
-        out, said = self._until_end("out", self._channel.recv)
-        error, _ = self._until_end("error", self._channel.recv_stderr)
-        return Answer(int(said), out, error)
+        self._channel.sendall(f"sh -c {shlex.quote(command)} {heredoc}{print_markers}".encode())
+        out, exit_code = self._read_to_marker("out", self._channel.recv)
+        error, _ = self._read_to_marker("error", self._channel.recv_stderr)
+        return Answer(int(exit_code), out, error)
 
-    def _until_end(self, stream: str, receive: Callable[[int], bytes]) -> tuple[bytes, bytes]:
-        mark = f"\n{self._end} ".encode()
-        heard = bytearray(self._rests[stream])
-        at = 0
-        while (found := heard.find(mark, at)) < 0 or b"\n" not in heard[found + 1 :]:
-            at = max(0, len(heard) - len(mark)) if found < 0 else found
+    def _read_to_marker(self, stream: str, receive: Callable[[int], bytes]) -> tuple[bytes, bytes]:
+        """Read a stream up to the marker; return the output before it, and the rest of the marker's line."""
+        marker = f"\n{self._mark} ".encode()
+        received = bytearray(self._leftovers[stream])
+        search_from = 0
+        while (position := received.find(marker, search_from)) < 0 or b"\n" not in received[position + 1 :]:
+            search_from = max(0, len(received) - len(marker)) if position < 0 else position
             if not (part := receive(1 << 16)):
                 raise EOFError("the shell has ended")
-            heard += part
-        line, _, rest = bytes(heard[found + len(mark) :]).partition(b"\n")
-        self._rests[stream] = rest
-        return bytes(heard[:found]), line
+            received += part
+        line, _, rest = bytes(received[position + len(marker) :]).partition(b"\n")
+        self._leftovers[stream] = rest
+        return bytes(received[:position]), line
 
     def close(self) -> None:
-        """End it."""
         self._channel.close()
 
 
 class Shells:
-    """Shells of one host and one user, opened when needed; one that is not in use is kept."""
+    """The shells of one host and one user. They are opened on demand, and one idle shell is kept."""
 
     def __init__(self, open_channel: Callable[[], Any]) -> None:
         self._open_channel = open_channel
@@ -83,7 +83,7 @@ class Shells:
 
     @contextlib.contextmanager
     def borrow(self) -> Iterator[Shell]:
-        """A shell for one command."""
+        """Lend a shell for one command, and close it if that raises."""
         shell = self._swap(None)
         if shell is None or not shell.is_usable:
             shell = Shell(self._open_channel())
@@ -96,7 +96,7 @@ class Shells:
             other.close()
 
     def _swap(self, shell: Shell | None) -> Shell | None:
-        """Keep this one, in the place of that which was kept."""
+        """Replace the idle shell, and return the previous one."""
         with self._lock:
-            kept, self._idle = self._idle, shell
-            return kept
+            previous, self._idle = self._idle, shell
+            return previous

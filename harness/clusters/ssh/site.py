@@ -1,14 +1,14 @@
-"""What a run has on the hosts of an ssh cluster: a directory on each, and whatever is needed to run and break a node.
+"""A run's files and processes on the hosts of an ssh cluster: a directory on each, with the node and the fault tools.
 
 Rules of this module
-    1. All of it lies below one directory of the run, `/tmp/splitbrain-...`; nothing is installed on the host. Where
-       `/tmp` takes no programs (noexec) on one of the hosts, it is another of `PLACES` on all of them.
-    2. It ends with this process, however that ends: a shell on each host waits at the end of our connection, and when
-       that closes kills the node, removes our rules from the network, and the directory. `sudo` starts a root shell,
+    1. All files are below one directory, `/tmp/splitbrain-...`; nothing is installed on the host. If `/tmp` is mounted
+       noexec on any host, all hosts use another of `PLACES`.
+    2. The hosts clean up however this process ends. On each, a *watchdog* shell reads from the ssh connection. When
+       that closes, it kills the node, removes the network rules, and deletes the directory. `sudo` starts a root shell,
        which runs only `tc`, `iptables`, `ip` and the packet queue.
-    3. A connection may end without a word: a cut network, a machine without power. So the shell hears from us every
-       `BEAT_S`, and takes `SILENCE_S` without for the end.
-    4. What a node prints goes to a file there, and is fetched.
+    3. A connection may also die silently, in a network outage or a power loss. So the watchdog gets a heartbeat every
+       `BEAT_S`, and cleans up after `SILENCE_S` without one.
+    4. A node's output goes to a file on its host, and is fetched from there.
 """
 
 from __future__ import annotations
@@ -43,8 +43,9 @@ CLOCK_TRIES = 3
 SILENCE_S = 30.0
 BEAT_S = 5.0
 
-PLACES = ("/tmp", "/var/tmp", "/dev/shm")  # noqa: S108 - the directory in it has a name of our own
+PLACES = ("/tmp", "/var/tmp", "/dev/shm")  # noqa: S108 - the run's directory has a random name
 
+# Prints five lines: user id, architecture, Python version, whether sudo works, and the `PLACES` that allow execution.
 _FACTS = """
 id -u
 uname -m
@@ -57,7 +58,8 @@ done
 echo
 """
 
-_HOLDER = """
+# The watchdog: it creates the directory, waits for the end of its input or of the heartbeats, and cleans up.
+_WATCHDOG = """
 umask 022
 dir={directory}
 mkdir $dir || exit 1
@@ -81,7 +83,7 @@ done
 echo gone
 """
 
-# The shell stays as the node's parent, to know how it ended.
+# A shell remains as the node's parent, and writes its exit status to the file `exit`.
 _START = """
 cd {directory} && rm -f exit pid || exit 1
 setsid sh -c '{command} </dev/null >>log 2>&1 & echo $! >pid.new; mv pid.new pid
@@ -90,7 +92,7 @@ for i in $(seq 500); do [ -s pid ] && exit 0; sleep 0.01; done
 echo "it was not started" >&2; exit 1
 """
 
-# What is appended to the log, until nobody listens any more.
+# Copies the growing log to standard output, until standard input closes.
 _FOLLOW = """
 import select, sys
 with open("log", "rb") as log:
@@ -109,23 +111,26 @@ echo "it did not end" >&2; exit 1
 
 @dataclass(frozen=True, slots=True)
 class HostFacts:
-    """What was found out about a host."""
+    """The properties of a host, as probed at the start."""
 
-    sudo: str  # what goes in front of a command that needs root; "false" where there is no way
-    machine: str
-    python: str
+    sudo: str  # the prefix of a command that needs root; "false" if root is unavailable
+    machine: str  # the architecture
+    python: str  # the version, such as "3.11"
     address: str
-    places: tuple[str, ...]  # directories that take programs
+    places: tuple[str, ...]  # those of `PLACES` that allow execution
 
 
 class Site:
-    """See the module. `open`, then `install`, then the rest; `close` at the end."""
+    """The directories and processes of one run on all hosts. Call `open` and `install` first, and `close` at the end.
+
+    The synchronous methods block; async code runs them through `pool.call`.
+    """
 
     def __init__(self, pool: Pool) -> None:
         self.pool = pool
         self.directory = PurePosixPath(PLACES[0], f"splitbrain-{uuid.uuid4().hex[:8]}")
         self.facts: dict[str, HostFacts] = {}
-        self._holders: dict[str, Any] = {}
+        self._watchdogs: dict[str, Any] = {}
         self._followers: list[tuple[Any, threading.Thread]] = []
         self._is_closing = threading.Event()
 
@@ -136,20 +141,20 @@ class Site:
 
     @property
     def addresses(self) -> dict[str, str]:
-        """By which each node is reached by the others."""
+        """The address at which each node is reached by the others."""
         return {node: facts.address for node, facts in self.facts.items()}
 
     async def open(self) -> None:
-        """Connect to all hosts, look at them, and make the directories.
+        """Connect to all hosts, probe them, and start the watchdogs, which create the directories.
 
         Raises:
             SetupError: a host cannot be reached, or lacks Python.
         """
-        await asyncio.gather(*(self.pool.call(self._look, node) for node in self.nodes))
-        self.directory = PurePosixPath(self._place(), self.directory.name)
+        await asyncio.gather(*(self.pool.call(self._probe_host, node) for node in self.nodes))
+        self.directory = PurePosixPath(self._choose_place(), self.directory.name)
         await asyncio.gather(*(self.pool.call(self._open, node) for node in self.nodes))
 
-    def _place(self) -> str:
+    def _choose_place(self) -> str:
         for place in PLACES:
             if all(place in facts.places for facts in self.facts.values()):
                 return place
@@ -159,10 +164,10 @@ class Site:
             "them there without noexec"
         )
 
-    def _look(self, node: str) -> None:
+    def _probe_host(self, node: str) -> None:
         host = self.pool.hosts[node]
-        said = self.pool.run(node, _FACTS.format(places=" ".join(PLACES))).decode().splitlines()
-        uid, machine, python, may_sudo, places = (*said, "", "", "", "", "")[:5]
+        lines = self.pool.run(node, _FACTS.format(places=" ".join(PLACES))).decode().splitlines()
+        uid, machine, python, may_sudo, places = (*lines, "", "", "", "", "")[:5]
         version = tuple(int(part) for part in python.split(".") if part.isdigit())
         if version < PYTHON_MIN:
             raise SetupError(
@@ -174,28 +179,28 @@ class Site:
     def _open(self, node: str) -> None:
         host, sudo = self.pool.hosts[node], self.facts[node].sudo
         heal = tc.heal_script("$1") + nfqueue.heal_script()
-        script = _HOLDER.format(
+        script = _WATCHDOG.format(
             directory=self.directory, address=self.facts[node].address, sudo=sudo, heal=heal, tree=tree.SHELL,
             silence_s=SILENCE_S,
         )  # fmt: skip
-        holder = self.pool.open_channel(node, script)
-        self._holders[node] = holder
-        if holder.recv(100) != b"ready\n":
+        watchdog = self.pool.open_channel(node, script)
+        self._watchdogs[node] = watchdog
+        if watchdog.recv(100) != b"ready\n":
             raise SetupError(f"cluster 'ssh': {host.shown}: {self.directory} cannot be made there")
-        threading.Thread(target=self._beat, args=(holder,), daemon=True).start()
+        threading.Thread(target=self._send_heartbeats, args=(watchdog,), daemon=True).start()
 
-    def _beat(self, holder: Any) -> None:
-        """Tell the shell on a host that we are there, as long as we are."""
+    def _send_heartbeats(self, watchdog: Any) -> None:
+        """Send heartbeats to a host's watchdog until the site closes."""
         with contextlib.suppress(OSError):  # closed, or the connection is lost
             while not self._is_closing.wait(BEAT_S):
-                holder.sendall(b"\n")
+                watchdog.sendall(b"\n")
 
     async def install(self, kinds: Sequence[str]) -> None:
-        """Bring code, wheels and libraries to all hosts."""
+        """Copy the code, the wheels and the `LD_PRELOAD` shims of these kinds to all hosts."""
         await asyncio.gather(*(self.pool.call(self._install, node, tuple(kinds)) for node in self.nodes))
 
     def _install(self, node: str, kinds: tuple[str, ...]) -> None:
-        packed = _packed(self.facts[node].python, self.facts[node].machine, kinds)
+        packed = _build_bundle(self.facts[node].python, self.facts[node].machine, kinds)
         libraries = " ".join(str(self.library(kind)) for kind in kinds)
         try:
             self.pool.run(node, f"mkdir {self.directory}/code && tar -xzf - -C {self.directory}/code", packed)
@@ -209,52 +214,52 @@ class Site:
             raise SetupError(f"cluster 'ssh': {self.pool.hosts[node].shown}: {error}") from None
 
     def bring(self, node: str, programs: Sequence[Path]) -> None:
-        """Programs of this machine, beside the directory of the node."""
-        there = self.directory / "programs"
-        self.pool.run(node, f"mkdir {there}")
+        """Copy local programs into the subdirectory `programs` on a node's host."""
+        directory = self.directory / "programs"
+        self.pool.run(node, f"mkdir {directory}")
         for program in programs:
-            self.pool.put(node, there / program.name, program.read_bytes())
-        self.pool.run(node, f"chmod -R a+rx {there}")
+            self.pool.put(node, directory / program.name, program.read_bytes())
+        self.pool.run(node, f"chmod -R a+rx {directory}")
 
     def library(self, kind: str) -> PurePosixPath:
-        """Where the library of a kind lies on a host."""
+        """Return the path on the hosts of the shim of this kind."""
         return self.directory / "code" / bundle.SHIMS / f"libsb{kind}.so"
 
     async def close(self) -> None:
-        """Remove all from all hosts, and end the connections."""
+        """Make all watchdogs clean up, wait for them, and close the connections."""
         self._is_closing.set()
         try:
-            await asyncio.gather(*(self.pool.call(self._close, node) for node in self._holders))
+            await asyncio.gather(*(self.pool.call(self._close, node) for node in self._watchdogs))
         finally:
             self.drop()
 
     def _close(self, node: str) -> None:
-        holder = self._holders[node]
+        watchdog = self._watchdogs[node]
         try:
-            holder.shutdown_write()
-            if b"gone" not in holder.recv(100):
+            watchdog.shutdown_write()
+            if b"gone" not in watchdog.recv(100):
                 raise SetupError(f"cluster 'ssh': {self.directory} on {node} was not removed")
         except OSError as error:
             raise SetupError(
                 f"cluster 'ssh': {self.directory} on {node} may not be removed yet ({error})"
             ) from None
         finally:
-            holder.close()
+            watchdog.close()
 
     def drop(self) -> None:
-        """End the connections; the hosts clean up by themselves."""
+        """Close the connections without waiting; the watchdogs clean up by themselves."""
         self._is_closing.set()
         for channel, thread in self._followers:
             channel.close()
             thread.join(COMMAND_TIMEOUT_S)
         self._followers.clear()
         self.pool.close()
-        self._holders.clear()
+        self._watchdogs.clear()
 
     # -- the node's process -------------------------------------------------------------------------------------
 
     def start(self, node: str, argv: Sequence[str], environment: Mapping[str, str]) -> None:
-        """Start it in the background; what it prints is appended to the log."""
+        """Start a node's process in the background, with its output appended to the log."""
         variables = [f"{name}={value}" for name, value in environment.items()]
         command = shlex.join(
             ["env", f"PYTHONPATH={self.directory}/code", "PYTHONUNBUFFERED=1", *variables, *argv]
@@ -264,15 +269,15 @@ class Site:
         self.pool.ask(node, _START.format(directory=self.directory, command=command))
 
     def kill(self, node: str) -> None:
-        """SIGKILL, and wait for the end."""
+        """Send SIGKILL to a node, and wait until it has exited."""
         self.pool.ask(node, _KILL.format(directory=self.directory, tree=tree.SHELL))
 
     def signal(self, node: str, number: signal.Signals) -> None:
-        """Send a signal."""
+        """Send a signal to a node."""
         self.pool.ask(node, f"{tree.SHELL}; signal {int(number)} $(cat {self.directory}/pid)")
 
     def ended(self, node: str) -> str | None:
-        """How it ended; None while it runs."""
+        """Describe how a node's process ended; return None while it runs."""
         code = self.pool.ask(node, f"cat {self.directory}/exit 2>/dev/null || true").decode().strip()
         if not code:
             return None
@@ -282,16 +287,16 @@ class Site:
         )
 
     def stat(self, node: str) -> str:
-        """`/proc/PID/stat` of the node; empty where it is gone."""
+        """Return the node's `/proc/PID/stat`, or "" if the process is gone."""
         return self.pool.ask(node, f"cat /proc/$(cat {self.directory}/pid)/stat 2>/dev/null || true").decode()
 
     def run_beside(self, node: str, script: str, environment: Mapping[str, str]) -> str:
-        """Run a script of the shell in the environment of a node."""
+        """Run a shell script on a node's host with these environment variables, and return its output."""
         variables = [f"{name}={value}" for name, value in environment.items()]
         return self.pool.ask(node, shlex.join(["env", *variables, "sh", "-c", script])).decode()
 
     def ahead_ns(self, node: str) -> int:
-        """How far the host's monotonic clock is ahead of ours; the best of a few tries, to half a round trip."""
+        """Measure how far the host's monotonic clock is ahead of the local one, to within half the best round trip."""
         best = (1 << 62, 0)
         for _ in range(CLOCK_TRIES):
             sent_ns = time.monotonic_ns()
@@ -301,11 +306,11 @@ class Site:
         return best[1]
 
     def log(self, node: str, here: Path) -> None:
-        """Fetch what it printed."""
+        """Copy a node's log to the local file `here`."""
         self.pool.get(node, self.directory / "log", here)
 
     def follow(self, node: str, here: Path) -> None:
-        """Copy what it prints into a file, as it prints it; a thread of its own does it until the connection ends."""
+        """Stream a node's log into the local file `here`, in a thread, until the connection closes."""
         script = f"cd {self.directory} && touch log && exec python3 -Sc {shlex.quote(_FOLLOW)}"
         channel = self.pool.open_channel(node, script)
         channel.settimeout(None)
@@ -323,14 +328,14 @@ class Site:
         return self.pool.ask(node, self._for_root(argv), stdin, sudo=self.facts[node].sudo).decode()
 
     async def run(self, node: str, argv: Sequence[str], stdin: str = "") -> str:
-        """As `nemesis.linux.network.Reach` has it."""
+        """Run a command as root, and return its output; see `nemesis.linux.network.Reach`."""
         try:
             return await self.pool.call(self._ask_root, node, argv, stdin)
         except (CommandError, SetupError, OSError) as error:
             raise NetworkError(str(error)) from None
 
     async def talk(self, node: str, argv: Sequence[str]) -> Conversation:
-        """As `nemesis.linux.network.Reach` has it."""
+        """Start a line-based program as root, and wait until it is ready; see `nemesis.linux.network.Reach`."""
         try:
             script = f"{self.facts[node].sudo} sh -c {shlex.quote(self._for_root(argv))}"
             channel = await self.pool.call(self.pool.open_channel, node, script.strip())
@@ -349,12 +354,12 @@ class Site:
 
 
 class _Conversation:
-    """A program on a host that answers lines."""
+    """A program on a host that replies to each line with a line."""
 
     def __init__(self, pool: Pool, channel: Any) -> None:
         self._pool = pool
         self._channel = channel
-        self._heard = b""
+        self._received = b""
 
     async def ask(self, line: str) -> str:
         try:
@@ -367,19 +372,19 @@ class _Conversation:
         await self._pool.call(self._channel.sendall, b"\n")
 
     async def hear(self) -> str:
-        return await self._pool.call(self._hear)
+        return await self._pool.call(self._read_line)
 
-    def _hear(self) -> str:
+    def _read_line(self) -> str:
         try:
-            while b"\n" not in self._heard:
+            while b"\n" not in self._received:
                 part = self._channel.recv(1 << 16)
                 if not part:
                     error: bytes = self._channel.recv_stderr(1 << 16)
                     return error.decode(errors="replace").strip()
-                self._heard += part
+                self._received += part
         except TimeoutError:
             return f"nothing within {COMMAND_TIMEOUT_S:g} s"
-        line, _, self._heard = self._heard.partition(b"\n")
+        line, _, self._received = self._received.partition(b"\n")
         return line.decode(errors="replace").strip()
 
     async def close(self) -> None:
@@ -388,7 +393,7 @@ class _Conversation:
     def _close(self) -> None:
         try:
             self._channel.shutdown_write()
-            self._channel.status_event.wait(COMMAND_TIMEOUT_S)  # `recv_exit_status` would wait for ever
+            self._channel.status_event.wait(COMMAND_TIMEOUT_S)  # `recv_exit_status` has no timeout
         except OSError:
             pass
         finally:
@@ -414,8 +419,8 @@ def _address(host: Host) -> str:
 
 
 @functools.cache
-def _packed(python: str, machine: str, kinds: tuple[str, ...]) -> bytes:
-    """All that a node is made of, as a compressed archive."""
+def _build_bundle(python: str, machine: str, kinds: tuple[str, ...]) -> bytes:
+    """Build the compressed archive of everything that a node needs, for this Python version and architecture."""
     with scratch.passing("bundle") as name:
         built = bundle.fill(Path(name), python, machine, kinds)
         if missing := [kind for kind in kinds if kind not in built]:
