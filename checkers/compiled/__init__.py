@@ -1,8 +1,8 @@
 """Kernels: the inner loops of readers and checkers, which an installation compiles ahead of time.
 
-A kernel module is ordinary Python and runs as it is. `checkers.compiled.build` translates all of them into one
-extension module, and each ends with a call of `use_compiled`, which swaps in the compiled definitions. The extension
-records a digest of its sources and is used only with exactly those.
+A kernel module is ordinary Python, and also runs interpreted. `checkers.compiled.build` translates all of them with
+Cython into one extension module. Each module ends with a call of `use_compiled`, which swaps in the compiled
+definitions. The extension records a digest of its sources, and is used only if they are unchanged.
 
 Rules for kernels
     1. ``int`` is a signed 64-bit integer, and so is every local variable without an annotation. A product that can
@@ -49,12 +49,12 @@ MODULES = (
     "causality",
     "plume",
 )
-#: Either one keeps an installation from compiling the kernels, and a check from using the compiled ones.
+#: Environment variables. Either one disables compiling the kernels at installation, and using the compiled ones.
 SWITCHES = ("SPLITBRAIN_INTERPRETED", "SPLITBRAIN_NO_NUMBA")
 
 
 def source_digest(folder: Path) -> str:
-    """Identify the sources of the extension; line endings do not count."""
+    """Return a digest of the extension's sources, ignoring line endings."""
     sources = b"".join((folder / f"{name}.py").read_bytes() for name in (*MODULES, "build"))
     sources = sources.replace(b"\r\n", b"\n")
     return f"{zlib.crc32(sources):08x}{zlib.adler32(sources):08x}"

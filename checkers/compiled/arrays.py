@@ -7,9 +7,9 @@ from typing import Any, TypeAlias
 
 from splitbrain.checkers.compiled import use_compiled
 
-#: An array that a kernel indexes. Compiled, it is a typed view of the array.
+#: An array that a kernel indexes. In compiled code it is a typed view of the array.
 Ints: TypeAlias = "array[int]"
-#: An array that a kernel only passes on, as to its caller.
+#: An array that a kernel only passes on, for example to its caller. It stays a Python object in compiled code.
 Column: TypeAlias = "array[int]"
 Bytes: TypeAlias = "bytes | bytearray"
 #: Bytes that a kernel writes.
@@ -18,12 +18,12 @@ Buffer: TypeAlias = bytearray
 HASH_MASK = (1 << 62) - 1
 _MULTIPLIER = 0x1E3779B97F4A7C15
 _GROWTH_MAX = 1 << 14  # items; the array itself over-allocates, which keeps growth linear
-_RUN = 16
+_RUN = 16  # `sort_order` sorts runs of this length by insertion before it merges
 _LOW = (1 << 32) - 1
 
 
 def _handle_signals() -> None:
-    """Let signal handlers run, as those of Ctrl-C and of budgets. The build replaces each call; Python needs none."""
+    """Let signal handlers run (Ctrl-C, budgets). The build turns each call into `PyErr_CheckSignals`."""
 
 
 def full(count: int, value: int) -> Column:
@@ -46,7 +46,7 @@ def mix(seed: int, value: int) -> int:
 
 
 class Vector:
-    """A growing array. Only the first `size` of its `items` count, and a view of them must not outlive a growth."""
+    """A growable array. Only the first `size` of its `items` are valid, and growing invalidates views of them."""
 
     items: Ints
     size: int
@@ -96,11 +96,14 @@ class Vector:
 
 
 class Numbering:
-    """Numbers distinct pairs of integers from 0, in the order of their first occurrence."""
+    """An interning table that numbers distinct pairs of integers from 0, in the order of their first occurrence.
+
+    Pair n is ``(first.items[n], second.items[n])``.
+    """
 
     first: Vector
     second: Vector
-    _slots: Ints  # 0, or 30 bits of the hash above the number plus 1
+    _slots: Ints  # a hash table: 0 if free, else 30 bits of the hash in the high half and the number + 1 in the low
 
     def __init__(self) -> None:
         self.first = Vector()
@@ -119,7 +122,7 @@ class Numbering:
                 number = (self._slots[slot] & _LOW) - 1
                 if self.first.items[number] == first and self.second.items[number] == second:
                     break
-            slot = (slot + 9) & mask  # out of a block of neighbours in one step
+            slot = (slot + 9) & mask  # the step of 9 leaves a block of neighbours at once
         return slot
 
     def find(self, first: int, second: int) -> int:
@@ -160,7 +163,7 @@ def counting(start: int, stop: int) -> Column:
 
 
 def sort_order(keys: Ints) -> Column:
-    """Return the indexes of the keys in their stable order. A merge sort, nearly linear on nearly sorted keys."""
+    """Return the indexes that sort the keys stably (argsort). A merge sort, nearly linear on nearly sorted keys."""
     count = len(keys)
     order: Ints = full(count, 0)
     for n in range(count):
@@ -237,7 +240,7 @@ def take(values: Ints, indexes: Ints) -> Column:
 
 
 def inverse(permutation: Ints) -> Column:
-    """Return the index at which each number stands."""
+    """Return the inverse of a permutation."""
     out: Ints = full(len(permutation), 0)
     for n in range(len(permutation)):
         out[permutation[n]] = n

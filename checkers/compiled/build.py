@@ -1,8 +1,8 @@
-"""The build of the extension: the kernels are translated into Cython's pure-Python mode, and compiled.
+"""Builds the extension: translates the kernels into Cython's pure-Python mode, and compiles them.
 
-The translation only adds types and inlines constants, by the rules in `checkers.compiled`. So the kernels need no
-import of Cython, and pass the type checker as they are. This file runs in a build environment, where splitbrain cannot
-be imported: ``python build.py DIRECTORY [COMPILER FLAG ...]`` leaves the extension in the directory.
+The translation only adds types and inlines constants, by the rules in `checkers.compiled`. So the kernels need not
+import Cython, and pass the type checker unchanged. This file runs in a build environment, where splitbrain cannot be
+imported: ``python build.py DIRECTORY [COMPILER FLAG ...]`` writes the extension to the directory.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ _DIRECTIVES = {
     "auto_pickle": False,
     "binding": False,
 }
-#: The functions of the innermost loops.
+#: The functions of the innermost loops, which are compiled inline.
 _INLINED = {
     *("append", "mix", "_hash", "_slot", "length", "element", "step_kind", "new_list", "outcome", "rank"),
     *(
@@ -63,7 +63,7 @@ def _expression(text: str) -> ast.expr:
 
 
 def _wide(value: int) -> ast.expr:
-    """A 64-bit literal; Cython would make a Python object of a large number."""
+    """Return a 64-bit literal. Without the cast, Cython would turn a large number into a Python object."""
     return _expression(f"cython.cast(cython.longlong, {value})")
 
 
@@ -99,11 +99,11 @@ class _Translator(ast.NodeTransformer):
 
     def visit_ClassDef(self, node: ast.ClassDef) -> ast.stmt:
         self.generic_visit(node)
-        for place, member in enumerate(node.body):
+        for position, member in enumerate(node.body):
             if isinstance(member, ast.AnnAssign):
                 name, c_type = ast.unparse(member.target), ast.unparse(member.annotation)
                 if not name.startswith("_") and "[" not in c_type:
-                    node.body[place] = ast.parse(
+                    node.body[position] = ast.parse(
                         f"{name} = cython.declare({c_type}, visibility='public')"
                     ).body[0]
         node.decorator_list = [_expression("cython.final"), _expression("cython.cclass")]
@@ -111,9 +111,13 @@ class _Translator(ast.NodeTransformer):
 
     def visit_FunctionDef(self, node: ast.FunctionDef) -> ast.stmt:
         declared = {argument.arg for argument in node.args.args}
-        declared |= {ast.unparse(one.target) for one in ast.walk(node) if isinstance(one, ast.AnnAssign)}
+        declared |= {
+            ast.unparse(child.target) for child in ast.walk(node) if isinstance(child, ast.AnnAssign)
+        }
         assigned = {
-            one.id for one in ast.walk(node) if isinstance(one, ast.Name) and isinstance(one.ctx, ast.Store)
+            child.id
+            for child in ast.walk(node)
+            if isinstance(child, ast.Name) and isinstance(child.ctx, ast.Store)
         }
         body = [self.visit(statement) for statement in node.body[ast.get_docstring(node) is not None :]]
         integers = [ast.parse(f"{name}: cython.longlong").body[0] for name in sorted(assigned - declared)]
@@ -124,12 +128,12 @@ class _Translator(ast.NodeTransformer):
         if node.name == "__init__":
             node.returns = None
             return node
-        # An integer reports an exception for the price of a comparison; `void` would need a call.
+        # Return an integer instead of `void`: an exception is then detected by a comparison rather than by a call.
         node.returns = _expression("cython.int") if returns_nothing else self.c_type(node.returns)
         if returns_nothing:
-            for one in ast.walk(node):
-                if isinstance(one, ast.Return):
-                    one.value = ast.Constant(0)
+            for child in ast.walk(node):
+                if isinstance(child, ast.Return):
+                    child.value = ast.Constant(0)
         decorators = ["cython.cfunc" if node.name.startswith("_") else "cython.ccall"]
         if ast.unparse(node.returns) in {"cython.int", "cython.bint"}:
             decorators.append("cython.exceptval(-1, check=False)")
@@ -153,26 +157,30 @@ def translate(folder: Path, modules: Sequence[str]) -> Iterator[str]:
     yield "import cython"
     yield "from cython.cimports.cpython.exc import PyErr_CheckSignals"
     for module in modules:
-        known = constants[f"{_PACKAGE}.{module}"] = {}
+        module_constants = constants[f"{_PACKAGE}.{module}"] = {}
         statements = ast.parse((folder / f"{module}.py").read_text(encoding="utf-8")).body
         classes |= {node.name for node in statements if isinstance(node, ast.ClassDef)}
         for node in statements:
             if isinstance(node, ast.ImportFrom) and node.module in constants:
-                theirs = constants[node.module]
-                known |= {
-                    name.asname or name.name: theirs[name.name] for name in node.names if name.name in theirs
+                imported = constants[node.module]
+                module_constants |= {
+                    name.asname or name.name: imported[name.name]
+                    for name in node.names
+                    if name.name in imported
                 }
             elif isinstance(node, ast.ImportFrom) and node.module not in {_PACKAGE, "__future__", "typing"}:
                 yield ast.unparse(node)
             elif isinstance(node, ast.Assign) and ast.unparse(node.targets[0]).isupper():
-                exec(ast.unparse(node), {}, known)  # noqa: S102 - a constant of our own source
+                exec(ast.unparse(node), {}, module_constants)  # noqa: S102 - a constant of our own source
             elif isinstance(node, ast.FunctionDef | ast.ClassDef) and node.name != "_handle_signals":
                 if node.name in defined:
                     raise ValueError(
                         f"{module}.py defines {node.name}, as another kernel module does: rename it"
                     )
                 defined.add(node.name)
-                yield ast.unparse(ast.fix_missing_locations(_Translator(known, classes).visit(node)))
+                yield ast.unparse(
+                    ast.fix_missing_locations(_Translator(module_constants, classes).visit(node))
+                )
 
 
 def build(target: Path, flags: Sequence[str] = ()) -> None:

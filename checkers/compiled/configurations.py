@@ -1,8 +1,12 @@
-"""The data of `checkers.compiled.level_search`: a problem on integers, and sets of its configurations.
+"""The data structures of `checkers.compiled.level_search`: a problem in integer form, and sets of its configurations.
 
-A configuration is a row of words: the state; the masks of the operations that are linearized, and of those that are
-optional, with 63 slots in a word; the counts of linearized indeterminate operations, four in a word, so that one
-subtraction compares all four; and last its entry in the trail, which is no part of its identity.
+`checkers.linear.search` defines the terms (level, kind, slot, optional) and the reductions R1 to R6. A configuration is
+a *row* of 64-bit words:
+
+    state | mask of linearized operations | mask of optional ones | counts of indeterminate ones | trail entry
+
+A mask has 63 slots in each word. The counts are packed four to a word, so that one subtraction compares all four. The
+state and the masks are the row's *core*. The trail entry is ignored in comparisons.
 """
 
 from __future__ import annotations
@@ -14,13 +18,14 @@ from splitbrain.checkers.compiled.arrays import Ints, Numbering, Vector, full, m
 from splitbrain.checkers.compiled.pairing import CAS, DIFFERS, NEVER, WRITE
 from splitbrain.checkers.compiled.quick_search import SLOTS
 
-#: The form of a kind whose transitions are in the table, and of one for which the model is called on demand.
+#: The code of a kind whose transitions are in the table, and of one for which the model is called on demand.
 BY_TABLE, _BY_MODEL = -1, -2
 _STATES_MAX = 1 << 32
 COUNT_BITS = 15
 COUNT_MAX = (1 << (COUNT_BITS - 1)) - 1
+#: The top bit of each of the four counts in a word, which catches the borrow of a subtraction.
 _SIGNS = (COUNT_MAX + 1) * (1 + (1 << COUNT_BITS) + (1 << 2 * COUNT_BITS) + (1 << 3 * COUNT_BITS))
-#: A configuration is compared by R6 with so many others of its level.
+#: R6 compares a configuration with at most this many others of its level.
 _DOMINANCE_MAX = 256
 
 
@@ -36,23 +41,23 @@ class SearchTask:
     effect: Ints  # by kind
     code: Ints  # by kind: a register's form and its two values, `BY_TABLE`, or `_BY_MODEL`
     table: Ints  # the next state, at kind * states + state; -1 where the kind is illegal
-    states: int  # a bound, if the model is called
+    states: int  # the number of states; only an upper bound if the model is called
     calls_model: bool
     _step: Any
-    _transitions: Numbering  # of a kind and a state, for which the model was called
-    _targets: Vector
+    _transitions: Numbering  # the pairs of a kind and a state for which the model was called
+    _targets: Vector  # the resulting states
     info_kind: Ints  # the kinds that indeterminate operations have
-    info_start: Ints  # where those of each are in `info_operation`
+    info_start: Ints  # where the operations of each of these kinds start in `info_operation`
     info_operation: Ints
     levels: int
-    returning: Ints
-    start: Ints  # where the open operations of each level are in `pending`
+    returning: Ints  # the operation that returns at each level
+    start: Ints  # where the pending operations of each level start in `pending`
     pending: Vector
-    word: Ints
+    word: Ints  # each operation's slot: the word of a mask, and the bit in it
     bit: Ints
-    words: int  # of one mask
-    core: int  # words before the counts
-    width: int  # words before the trail
+    words: int  # the words in one mask
+    core: int  # the words before the counts
+    width: int  # the words before the trail entry
 
     def __init__(self, call: Ints, ret: Ints, kind: Ints, effect: Ints) -> None:
         self.call, self.ret, self.kind, self.effect = call, ret, kind, effect
@@ -94,11 +99,11 @@ class SearchTask:
         self.core = 1 + 2 * self.words
 
     def set_transitions(self, code: Ints, table: Ints, states: int) -> None:
-        """Say what each kind does."""
+        """Set the transitions of the kinds; see the attributes of the same names."""
         self.code, self.table, self.states, self.calls_model = code, table, states, False
 
     def set_model(self, step: Any) -> None:
-        """Have `after` call this function, once for each kind and state that a search meets."""
+        """Make `after` call this function, once for each kind and state that a search meets."""
         self.code, self.states, self.calls_model = full(3 * len(self.effect), _BY_MODEL), _STATES_MAX, True
         self._step, self._transitions, self._targets = step, Numbering(), Vector()
 
@@ -109,7 +114,7 @@ class SearchTask:
         return self._targets.items[number]
 
     def set_indeterminate(self, kinds: Ints, starts: Ints, operations: Ints) -> None:
-        """Name the indeterminate operations, kind by kind."""
+        """Set the indeterminate operations, grouped by kind."""
         self.info_kind, self.info_start, self.info_operation = kinds, starts, operations
         self.width = self.core + (len(kinds) + 3) // 4
 
@@ -128,17 +133,17 @@ class SearchTask:
 
 
 class ConfigurationSet:
-    """Rows one after another. A new row is prepared at `size`, and counts once `insert` or the caller accepts it."""
+    """A flat array of rows. `prepare` writes a candidate at index `size`, and `insert` or the caller accepts it."""
 
     rows: Vector
     size: int
-    stride: int
-    is_dead: Vector  # dominated by a later row
-    flags: Vector
+    stride: int  # the words in a row
+    is_dead: Vector  # whether a later row dominates the row
+    flags: Vector  # for the caller's use, by row
     _words: int
     _core: int
     _next: Vector  # the next row with the same core, or -1
-    _slots: Ints  # the generation above the first row of a chain
+    _slots: Ints  # a hash table by core: the generation in the high half, the first row of a chain in the low
     _generation: int
     _chains: int
 
@@ -159,7 +164,7 @@ class ConfigurationSet:
         return 8 * (len(self.rows.items) + 3 * len(self.flags.items) + len(self._slots))
 
     def prepare(self, source: ConfigurationSet, row: int) -> int:
-        """Make a copy of a row, or zeros for row -1, the new row; return its offset in `rows`."""
+        """Copy a row of `source`, or zeros for row -1, into the candidate row; return its offset in `rows`."""
         at = self.size * self.stride
         if self.size >= len(self.flags.items) or at + self.stride > len(self.rows.items):
             self.rows.reserve(at + self.stride)
@@ -182,7 +187,7 @@ class ConfigurationSet:
         return True
 
     def _chain_slot(self, row: int) -> int:
-        """Return the slot of the rows with the same state and masks, or the free one for them."""
+        """Return the hash slot of the rows with this row's core, or the free slot where they belong."""
         at, h = row * self.stride, 0
         for w in range(self._core):
             h = mix(h, self.rows.items[at + w])
@@ -198,7 +203,7 @@ class ConfigurationSet:
         return slot
 
     def insert(self) -> bool:
-        """R6 for equal masks: accept the new row unless another one dominates it; those that it dominates die."""
+        """R6 for equal cores: accept the candidate unless it is dominated, and mark rows that it dominates as dead."""
         row = self.size
         slot = self._chain_slot(row)
         if self._slots[slot] >> 32 != self._generation:
@@ -231,16 +236,22 @@ class ConfigurationSet:
                 self._slots[self._chain_slot(old[n] & ((1 << 32) - 1))] = old[n]
 
     def is_dominated(self, first: int, pure: Vector, marks: bool) -> bool:
-        """R6 across masks, against the last rows from `first` on; with `marks`, rows that it dominates die."""
+        """R6 across masks: whether one of the last rows, from `first` on, dominates the candidate.
+
+        `pure` is the mask of pure operations. With `marks`, rows that the candidate dominates are marked as dead.
+        """
         at, words = self.size * self.stride, self._words
         for other in range(max(first, self.size - _DOMINANCE_MAX), self.size):
-            there = other * self.stride
-            if self.rows.items[there] != self.rows.items[at] or (marks and self.is_dead.items[other]):
+            other_at = other * self.stride
+            if self.rows.items[other_at] != self.rows.items[at] or (marks and self.is_dead.items[other]):
                 continue
             is_below = is_above = True
             for w in range(1, 1 + words):
                 used, optional = self.rows.items[at + w], self.rows.items[at + words + w]
-                other_used, other_optional = self.rows.items[there + w], self.rows.items[there + words + w]
+                other_used, other_optional = (
+                    self.rows.items[other_at + w],
+                    self.rows.items[other_at + words + w],
+                )
                 differs = (used ^ other_used) | (optional ^ other_optional)
                 is_below = is_below and differs & ~(other_optional | (other_used & pure.items[w - 1])) == 0
                 is_above = is_above and differs & ~(optional | (used & pure.items[w - 1])) == 0

@@ -1,6 +1,8 @@
-"""The dependency graph of transactions for one order of versions, and the places where it may break a model.
+"""Builds the dependency graph of transactions for one order of versions, and finds where it may violate a model.
 
-`checkers.transactions.violations` says how these are used; the columns are those of `checkers.compiled.passes`.
+`checkers.transactions.violations` describes how the results are used, and `checkers.compiled.passes` defines the
+columns. The parameter `extra` selects the orders to add to the dependencies: none (0), process order (1), or real time
+too (2).
 """
 
 from __future__ import annotations
@@ -23,14 +25,14 @@ from splitbrain.checkers.compiled.arrays import (
 )
 from splitbrain.checkers.compiled.passes import OK
 
-#: The dependencies that are drawn. In a split graph, transaction t is the nodes 2t (it begins) and 2t + 1 (it commits).
+#: Which dependencies a graph has. In a `SPLIT` graph, transaction t has the nodes 2t (begin) and 2t + 1 (commit).
 WW_ONLY, WW_AND_WR, ALL_DEPENDENCIES, SPLIT = 0, 1, 2, 3
 #: The anomalies of two transactions that `VersionOrder.suspect_pairs` looks for.
 NO_PAIRS, LOST_UPDATE, FRACTURED_READ, VANISHED_TRANSACTION = -1, 0, 1, 2
 
 
 class Digraph:
-    """A graph whose edges are added first; after `close`, the successors of n are ``out[start[n]:start[n + 1]]``."""
+    """A directed graph. Add the edges, then call `close`; the successors of n are ``out[start[n]:start[n + 1]]``."""
 
     start: Column
     out: Column
@@ -41,7 +43,6 @@ class Digraph:
         self._sources, self._targets = Vector(), Vector()
 
     def add_edge(self, source: int, target: int) -> None:
-        """Add an edge."""
         self._sources.append(source)
         self._targets.append(target)
 
@@ -56,7 +57,7 @@ class Digraph:
         self.out = column_of(out)
 
     def topological_order(self, rank: Ints) -> Column:
-        """Return the topological order that takes the least rank next, without the nodes on and behind cycles."""
+        """Return the topological order that prefers low ranks. Nodes on or reachable from a cycle are omitted."""
         start: Ints = self.start
         out: Ints = self.out
         by_rank: Ints = inverse(rank)
@@ -78,7 +79,7 @@ class Digraph:
         return order.column()
 
     def rank_by_components(self, tie_breaks: Ints) -> Column:
-        """Return each node's place in a topological order of the components; within one, `tie_breaks` decide."""
+        """Return each node's position in a topological order of the components; `tie_breaks` orders within one."""
         nodes = len(self.start) - 1
         component: Ints = full(nodes, 0)
         count = _tarjan(self.start, self.out, component)
@@ -128,68 +129,68 @@ def _pop_least(heap: Vector) -> int:
 
 
 def _tarjan(start: Ints, out: Ints, low: Ints) -> int:
-    """Number the strongly connected components in `low`, and return their count. Histories are too long to recurse."""
+    """Write each node's strongly connected component to `low`, and return their count. It avoids recursion."""
     nodes = len(start) - 1
     number: Ints = full(nodes, 0)
     stack: Ints = full(nodes, 0)
-    work: Ints = full(nodes, 0)
-    at: Ints = full(nodes, 0)
-    found = depth = seen = height = 0
-    done = nodes + 1
+    path: Ints = full(nodes, 0)
+    next_edge: Ints = full(nodes, 0)
+    components = depth = visited = height = 0
+    done = nodes + 1  # a finished node has `done` plus its component in `low`
     for root in range(nodes):
         if number[root] != 0:
             continue
-        seen += 1
-        number[root] = low[root] = seen
+        visited += 1
+        number[root] = low[root] = visited
         stack[height] = root
         height += 1
-        work[0] = root
-        at[root] = start[root]
+        path[0] = root
+        next_edge[root] = start[root]
         depth = 1
         while depth > 0:
-            node = work[depth - 1]
-            if at[node] < start[node + 1]:
-                other = out[at[node]]
-                at[node] += 1
+            node = path[depth - 1]
+            if next_edge[node] < start[node + 1]:
+                other = out[next_edge[node]]
+                next_edge[node] += 1
                 if number[other] == 0:
-                    seen += 1
-                    number[other] = low[other] = seen
+                    visited += 1
+                    number[other] = low[other] = visited
                     stack[height] = other
                     height += 1
-                    work[depth] = other
-                    at[other] = start[other]
+                    path[depth] = other
+                    next_edge[other] = start[other]
                     depth += 1
                 elif low[other] < done and low[other] < low[node]:
                     low[node] = low[other]
                 continue
             depth -= 1
-            if depth > 0 and low[node] < low[work[depth - 1]]:
-                low[work[depth - 1]] = low[node]
+            if depth > 0 and low[node] < low[path[depth - 1]]:
+                low[path[depth - 1]] = low[node]
             if low[node] == number[node]:
                 while True:
                     height -= 1
                     other = stack[height]
-                    low[other] = done + found
+                    low[other] = done + components
                     if other == node:
                         break
-                found += 1
+                components += 1
     for node in range(nodes):
         low[node] -= done
-    return found
+    return components
 
 
 class VersionOrder:
-    """All versions of each key in one order: the initial one, the known row, and the free ones by their writers' rank.
+    """A total order of each key's versions: the initial one, the known ones (the row), then the rest by writer's rank.
 
-    A version's *spot* is its place in the sequence of all versions, key after key.
+    A version's *spot* is its index in `_sequence`, which lists all versions key by key.
     """
 
-    _start: Ints
+    _start: Ints  # where each key starts in `_sequence`
     _sequence: Ints
     _spot: Ints
-    _there: Ints
-    _of: Ints
-    _by: Ints
+    _there: Ints  # whether each transaction took effect
+    _of: Ints  # the key of each version
+    _by: Ints  # the writer of each version; -1 for an initial one
     _read_start: Ints
     _reads: Ints
     _write_start: Ints
@@ -208,7 +209,7 @@ class VersionOrder:
         self._call, self._ret = versions.columns.call, versions.columns.ret
 
     def arrange(self, row_start: Ints, row: Ints, free_start: Ints, free: Ints, rank: Ints) -> Column:
-        """Put the versions in order, which `graph` and `suspect_pairs` need; return the spot of each."""
+        """Order the versions and return the spot of each. Call this before `graph` or `suspect_pairs`."""
         keys = len(row_start) - 1
         self._start, self._spot = full(keys + 1, 0), full(len(self._of), 0)
         self._sequence = full(keys + row_start[keys] + len(free), 0)
@@ -232,14 +233,14 @@ class VersionOrder:
         return column_of(self._spot)
 
     def graph(self, kind: int, extra: int) -> Digraph:
-        """Draw the dependencies of a kind, with process order if `extra` is 1, and also real time if it is 2."""
+        """Build the graph with the dependencies of this kind, and the orders that `extra` selects."""
         graph: Digraph = Digraph()
         size = 2 if kind == SPLIT else 1  # nodes for each transaction; the last one is its commit
         for key in range(len(self._start) - 1):
             for at in range(self._start[key] + 1, self._start[key + 1]):
-                one, other = self._by[self._sequence[at - 1]], self._by[self._sequence[at]]
-                if one >= 0 and one != other:
-                    graph.add_edge(size * one + size - 1, size * other)
+                earlier, other = self._by[self._sequence[at - 1]], self._by[self._sequence[at]]
+                if earlier >= 0 and earlier != other:
+                    graph.add_edge(size * earlier + size - 1, size * other)
         for t in range(len(self._there) if kind != WW_ONLY else 0):
             for n in range(self._read_start[t], self._read_start[t + 1]):
                 version = self._reads[n]
@@ -265,8 +266,8 @@ class VersionOrder:
         Real time is not examined: the answer is False if `extra` is 2.
         """
         for at in range(1, len(self._sequence)):
-            one, other = self._by[self._sequence[at - 1]], self._by[self._sequence[at]]
-            if one >= 0 and other >= 0 and one != other and rank[one] >= rank[other]:
+            earlier, later = self._by[self._sequence[at - 1]], self._by[self._sequence[at]]
+            if earlier >= 0 and later >= 0 and earlier != later and rank[earlier] >= rank[later]:
                 return False
         last_rank: Ints = full(len(self._there), -1)  # of each process
         for t in range(len(self._there)):
@@ -310,9 +311,9 @@ class VersionOrder:
         return ends.size
 
     def guess_times(self, call: Ints, ret: Ints) -> None:
-        """Change the times of a history without real time, so that each transaction ends after those it reads from.
+        """Invent times for a history that has none, so that each transaction ends after those that it reads from.
 
-        Each is invoked as soon as the one before it in its process has ended. Where reads form a cycle, the times stay.
+        Each is invoked as soon as its predecessor in its process has ended. If the reads form a cycle, nothing changes.
         """
         count = len(self._there)
         graph: Digraph = Digraph()
@@ -331,14 +332,14 @@ class VersionOrder:
                 idle_since[self._process[t]] = 2 * n + 2
 
     def rank_by_reads(self, anomaly: int, extra: int) -> Column:
-        """Rank the transactions so that, where possible, each read sees the last write among those that it must see.
+        """Rank the transactions so that, where possible, each read sees the last of the writes that are visible to it.
 
-        These are the writes of the transactions that its own reads from, and if `extra` is 1 of its own process. The
-        constraints are those of Biswas and Enea (OOPSLA 2019); they do not depend on the present order.
+        Visible are the writes of every transaction that the reader reads from, and with `extra` 1 those of its process.
+        The constraints are those of Biswas and Enea (OOPSLA 2019); they do not depend on the current version order.
         """
         graph: Digraph = Digraph()
-        written: Numbering = Numbering()  # processes and keys
-        last_writer: Vector = Vector()  # for each of those
+        written: Numbering = Numbering()  # pairs of a process and a key
+        last_writer: Vector = Vector()  # for each pair
         for t in range(len(self._there)):
             for n in range(self._read_start[t], self._read_start[t + 1]):
                 key, writer = self._of[self._reads[n]], self._by[self._reads[n]]
@@ -373,39 +374,43 @@ class VersionOrder:
         return False
 
     def suspect_pairs(self, anomaly: int, extra: int) -> Column:
-        """Return triples of a reader, a transaction whose write it missed, and the writer of what it read, or -1."""
-        found: Vector = Vector()
+        """Return flat triples: a reader, a transaction whose write it missed, and the writer that it saw (or -1)."""
+        triples: Vector = Vector()
         first_ended: Ints = self._first_ended() if extra == 2 else full(0, 0)
-        written: Numbering = Numbering()  # processes and keys
-        latest: Vector = Vector()  # for each of those, the spot of the last version that the process wrote
+        written: Numbering = Numbering()  # pairs of a process and a key
+        latest: Vector = Vector()  # for each pair, the spot of the last version that the process wrote
         for t in range(len(self._there)):
             for n in range(self._read_start[t], self._read_start[t + 1]):
-                had = self._reads[n]
+                version = self._reads[n]
                 if anomaly == LOST_UPDATE:
-                    other = self._overwritten_writer(t, had)
+                    other = self._overwritten_writer(t, version)
                 else:
                     other = self._missed_writer(
-                        t, had, n if anomaly == VANISHED_TRANSACTION else self._read_start[t + 1]
+                        t, version, n if anomaly == VANISHED_TRANSACTION else self._read_start[t + 1]
                     )
-                    own = written.find(self._process[t], 4 * self._of[had]) if other < 0 and extra > 0 else -1
-                    if own >= 0 and latest.items[own] > self._spot[had]:
+                    own = (
+                        written.find(self._process[t], 4 * self._of[version])
+                        if other < 0 and extra > 0
+                        else -1
+                    )
+                    if own >= 0 and latest.items[own] > self._spot[version]:
                         other = self._by[self._sequence[latest.items[own]]]
-                    first = first_ended[self._spot[had] + 1] if other < 0 and extra == 2 else -1
+                    first = first_ended[self._spot[version] + 1] if other < 0 and extra == 2 else -1
                     if first >= 0 and self._ret[first] < self._call[t]:
                         other = first
                 if other >= 0:
-                    found.append(t)
-                    found.append(other)
-                    found.append(self._by[had])
+                    triples.append(t)
+                    triples.append(other)
+                    triples.append(self._by[version])
             if extra > 0 and self._status[t] == OK:
                 for n in range(self._write_start[t], self._write_start[t + 1]):
                     own = written.number(self._process[t], 4 * self._of[self._writes[n]])
                     latest.reserve(own + 1)
                     latest.items[own] = max(latest.items[own], self._spot[self._writes[n]])
-        return found.column()
+        return triples.column()
 
     def _overwritten_writer(self, t: int, had: int) -> int:
-        """Return another transaction that wrote between the version that `t` read and the last that it wrote, or -1."""
+        """Return another transaction that wrote between `had`, which `t` read, and the last write of `t`; else -1."""
         last = 0
         for n in range(self._write_start[t], self._write_start[t + 1]):
             if self._of[self._writes[n]] == self._of[had]:
@@ -429,7 +434,7 @@ class VersionOrder:
         return -1
 
     def _first_ended(self) -> Column:
-        """For each spot but a key's first, the committed writer there or later in the key that ended first, or -1."""
+        """For each spot, return the first to end of the committed writers at that spot or later in its key, or -1."""
         first: Ints = full(len(self._sequence) + 1, -1)
         for key in range(len(self._start) - 1):
             best = -1

@@ -1,4 +1,7 @@
-"""Questions about the order of events, for `checkers.interpret.order`."""
+"""Tests on the order of a history's events, from which `checkers.interpret.order` infers how the file is sorted.
+
+The arguments are columns of a `checkers.compiled.events.EventTable`.
+"""
 
 from __future__ import annotations
 
@@ -23,34 +26,34 @@ def alternates(order: Ints, process: Ints, label: Ints) -> bool:
 
 
 def split_processes(time: Ints, process: Ints, label: Ints, unused: int) -> Column:
-    """Return the processes, with a new one from `unused` on wherever the times of a client start again."""
+    """Return the process column with a fresh number, from `unused` on, wherever a client's clock restarts."""
     out: Ints = full(len(time), 0)
     clients: Numbering = Numbering()
-    latest: Vector = Vector()  # for each client, 1 + the place of its last event
-    for place in range(len(time)):
-        out[place] = process[place]
-        if label[place] & NOTE != 0:
+    latest: Vector = Vector()  # for each client, 1 + the position of its last event
+    for position in range(len(time)):
+        out[position] = process[position]
+        if label[position] & NOTE != 0:
             continue
-        client = clients.number(process[place], 0)
+        client = clients.number(process[position], 0)
         latest.reserve(client + 1)
         before = latest.items[client] - 1
-        if before >= 0 and time[place] < time[before] and label[place] & TYPE_MASK == INVOKE:
-            out[place] = unused
+        if before >= 0 and time[position] < time[before] and label[position] & TYPE_MASK == INVOKE:
+            out[position] = unused
             unused += 1
         elif before >= 0:
-            out[place] = out[before]
-        latest.items[client] = place + 1
+            out[position] = out[before]
+        latest.items[client] = position + 1
     return column_of(out)
 
 
 def is_grouped(time: Ints, values: Ints, mask: int) -> bool:
-    """Whether each value, under the mask, occurs within only one run of rising times."""
+    """Whether each value, under the mask, occurs within only one run of non-decreasing times."""
     distinct: Numbering = Numbering()
     earlier = 0  # the number of values in the runs before this one
-    for place in range(len(time)):
-        if place > 0 and time[place] < time[place - 1]:
+    for position in range(len(time)):
+        if position > 0 and time[position] < time[position - 1]:
             earlier = distinct.first.size
-        if distinct.number(values[place] & mask & 3, values[place] & mask) < earlier:
+        if distinct.number(values[position] & mask & 3, values[position] & mask) < earlier:
             return False
     return True
 
@@ -66,15 +69,15 @@ def first_fall(values: Ints) -> int:
 def first_tie(time: Ints, process: Ints, label: Ints) -> int:
     """Return the first invocation that follows a completion by another client at the same time, or -1."""
     completion, is_shared = -1, False
-    for place in range(len(time)):
-        if label[place] & NOTE != 0:
+    for position in range(len(time)):
+        if label[position] & NOTE != 0:
             continue
-        is_tied = completion >= 0 and time[completion] == time[place]
-        meets_another = is_tied and (is_shared or process[completion] != process[place])
-        if label[place] & TYPE_MASK != INVOKE:
-            completion, is_shared = place, meets_another
+        is_tied = completion >= 0 and time[completion] == time[position]
+        meets_another = is_tied and (is_shared or process[completion] != process[position])
+        if label[position] & TYPE_MASK != INVOKE:
+            completion, is_shared = position, meets_another
         elif meets_another:
-            return place
+            return position
     return -1
 
 

@@ -1,16 +1,16 @@
 """The events of a history as columns of integers, without a Python object for each.
 
-A value is one integer, its *code*. The two lowest bits say what the rest is:
+A value is one integer, its *code*. The two lowest bits are a tag for the rest:
 
     0   a constant: `NIL`, `FALSE`, `TRUE`, or `OPAQUE` for a value that has no code;
         from `FIRST_MAP` on, the number of a map that a scanner has read;
         below 0, the number of a fraction that a scanner has read, or with the bit 4 that of a huge integer
     1   an integer
-    2   the number of a text
-    3   the offset of a list among the cells: its length, and then the code of each element
+    2   the number of a string in `EventTable.texts`
+    3   the offset of a list in `EventTable.cells`, which holds its length and then the code of each element
 
-Scalars and maps are equal exactly if their codes are. An event's *label* packs its type, its flags, and the numbers of
-the words for its f, error and node.
+Scalars and maps are equal iff their codes are. An event's *label* packs its type, its flags, and the numbers of its f,
+error and node in `EventTable.words`. An event's *place* is its position in the table.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ _SPARE_BYTES_MAX = 1 << 16
 
 INVOKE, OK, FAIL, INFO = 0, 1, 2, 3
 TYPE_MASK = 3
-#: Flags of a label. A note is an event of no client; an `ENCODED` event came from an object, which its owner keeps.
+#: Flags of a label. A `NOTE` belongs to no client. An `ENCODED` event came from an `Op`, which the table's owner keeps.
 FINAL, HAS_REVISION, NOTE, ENCODED = 4, 8, 16, 32
 F_SHIFT, ERROR_SHIFT, NODE_SHIFT = 6, 25, 44
 WORD_MASK = (1 << 19) - 1
@@ -51,7 +51,7 @@ STEP_READ, STEP_WRITE, STEP_APPEND, EMPTY_TEXT = 0, 1, 2, 10
 
 
 class TextTable:
-    """Numbers distinct byte strings. Text n is ``data[starts[n]:starts[n + 1]]``."""
+    """An interning table of byte strings. Text n is ``data[starts[n]:starts[n + 1]]``."""
 
     data: Buffer
     starts: Vector
@@ -126,7 +126,7 @@ class TextTable:
         )
 
     def text(self, number: int) -> str:
-        """Return a text as a string, which is kept for later calls."""
+        """Return a text as a string, and cache it."""
         text: Any = self._decoded.get(number)
         if text is None:
             text = self._decoded[number] = self.decode(number)
@@ -134,7 +134,7 @@ class TextTable:
 
 
 class EventTable:
-    """The columns. `revision` is only as long as its last event with `HAS_REVISION` needs."""
+    """The events as parallel columns. `revision` is shorter: it may end at the last event with `HAS_REVISION`."""
 
     index: Vector
     time: Vector
@@ -151,9 +151,9 @@ class EventTable:
     _text_codes: Any
     _numbers: Any  # the fractions and huge integers
     _number_codes: Any
-    _sequences: Numbering  # of a shorter sequence, or -1 for the empty one, and one more code
-    _map_entries: Vector  # for the sequence of a map, the list of its keys and values as they were first read
-    _maps_end: int  # the cells before it may belong to a map
+    _sequences: Numbering  # interns sequences as pairs of a prefix (-1 if empty) and one more code
+    _map_entries: Vector  # by a map's number, the list of its keys and values as they were first read
+    _maps_end: int  # the cells before this offset may belong to a map
 
     def __init__(self) -> None:
         self.index, self.time, self.process, self.label = Vector(), Vector(), Vector(), Vector()
@@ -167,7 +167,7 @@ class EventTable:
         self._sequences, self._map_entries, self._maps_end = Numbering(), Vector(), 0
 
     def variant(self, label: Column, key: Column, value: Column) -> EventTable:
-        """Return a table with three other columns. It shares everything else, and must not get further maps."""
+        """Return a table with these three columns replaced. It shares the rest, so no maps may be added to it."""
         other: EventTable = EventTable()
         other.index, other.time, other.process, other.revision = (
             self.index,
@@ -183,7 +183,7 @@ class EventTable:
         return other
 
     def reordered(self, order: Column, index: Column, time: Column, process: Column) -> EventTable:
-        """Return a `variant` that has three other columns, and all events in another order."""
+        """Return a `variant` with the columns `index`, `time` and `process` replaced, and its events in this order."""
         other: EventTable = self.variant(
             take(self.label.column(), order), take(self.key.column(), order), take(self.value.column(), order)
         )
@@ -206,7 +206,7 @@ class EventTable:
         self.value.append(value)
 
     def expect(self, count: int) -> None:
-        """Make room for so many events in an empty table."""
+        """Allocate room for this many events in an empty table."""
         self.index.allocate(count)
         self.time.allocate(count)
         self.process.allocate(count)
@@ -215,7 +215,7 @@ class EventTable:
         self.value.allocate(count)
 
     def encode(self, op: Any) -> bool:
-        """Append an `Op`, as far as checks look at it; False if a field does not fit its column."""
+        """Append the fields of an `Op` that the checks use; return False if one does not fit its column."""
         if type(op.index) is not int or type(op.time_ns) is not int or op.type not in self._types:
             return False
         if type(op.f) is not str or (abs(op.index) | abs(op.time_ns)) >> 63:
@@ -236,7 +236,7 @@ class EventTable:
         return True
 
     def code(self, value: Any, depth: int) -> int:
-        """Return the code of a value that lies so deep in lists."""
+        """Return the code of a Python value; `depth` is the number of lists around it."""
         if value is None:
             return NIL
         kind: Any = type(value)
@@ -308,7 +308,7 @@ class EventTable:
         return FIRST_MAP + 4 * number
 
     def identity(self, code: int) -> int:
-        """Return a number that exactly the equal values share: the code itself, except for a list."""
+        """Return a number that two values share iff they are equal: the code itself, except for a list."""
         if code & 3 != LIST:
             return code
         sequence = -1
@@ -393,7 +393,7 @@ class EventTable:
         return places.column()
 
     def _shape(self, code: int) -> int:
-        """Classify a value; of a list the length up to 4, the second element, and whether it is a transaction count."""
+        """Classify a value for `sample_places`; for a list, by its length, second element and micro-operations."""
         length = self.length(code)
         if code & 3 == 0:
             return code | -8 if code < 0 else min(code, FIRST_MAP + 4)

@@ -1,10 +1,10 @@
-"""Whether the checkers run compiled. They are compiled at installation; see `checkers.compiled`."""
+"""Reports whether the checkers run compiled. They are compiled at installation; see `checkers.compiled`."""
 
 from __future__ import annotations
 
 from splitbrain.checkers import compiled
 
-#: Nothing is compiled on demand; this and `prepare` remain for programs that still ask for it.
+#: Empty, because nothing is compiled on demand. This, `prepare`, `warm` and `warm_up` exist for compatibility.
 PARTS: tuple[str, ...] = ()
 
 
@@ -24,11 +24,11 @@ def warm(part: str = "") -> bool:  # noqa: ARG001 - all parts are compiled toget
 
 
 def prepare(part: str) -> None:
-    """Do nothing."""
+    """Do nothing; kept for compatibility."""
 
 
 def slowness() -> str:
-    """Say why checks are slower than they could be, and the remedy; empty if they are not."""
+    """Return a warning with its remedy if the kernels are interpreted, and otherwise ""."""
     if compiled.IS_COMPILED:
         return ""
     remedy = "unset it" if compiled.WHY_INTERPRETED.endswith("is set") else "install splitbrain again"

@@ -1,18 +1,21 @@
-"""Registers whose values repeat: answers that no order can give, found in nearly linear time before any search.
+"""Finds register responses that no order can explain, in nearly linear time, even if values are written repeatedly.
 
-It only refutes: the operations that clash are a proof by themselves, and any other key is left to the search.
+This check only refutes. The conflicting operations are a proof by themselves, and any other key is left to the search.
+The columns f, a, b, call, ret and key are those of `checkers.compiled.pairing.OperationColumns`.
 
 Theory of operation
-    Let r be a read of v, or a compare-and-set that expected v, and w the last operation before it, in some
-    linearization, that wrote a value: w wrote v (the initial value counts as written before everything). Then w was
-    called before r returned. And no operation x that showed another value u (it read, wrote or expected u, for
-    certain) lies wholly between w and r: w returned before x was called and x returned before r was called, so x took
-    effect between the two and u was there; whoever wrote v again after x would come after w.
+    Let r be a read of v, or a compare-and-set that expected v. In a linearization, the last write w before r wrote v
+    (the initial value counts as written before everything). So w was called before r returned. An operation x *shows*
+    a value if it certainly read, wrote or expected it. No x that shows another value u can lie wholly between w and r:
 
-    So r is impossible where every writer of v that was called before r returned had itself returned before the latest
-    call of such an x. For each r that latest call is found by going through returns, with the best two different
-    values for each key; the latest return of v's writers by going through calls. Where nobody writes v, there is no w
-    at all. Info operations may be writers, which never return; they show nothing.
+        |-- w: write v --|   |-- x: shows u --|   |-- r: read v --|
+
+    The register would hold u after w and before r, so another write of v would come after w.
+
+    Hence r is impossible if every write of v that was called before r returned had itself returned before the latest
+    call of such an x, or if there is no such write. `shown_before` finds that latest call by a sweep over the returns,
+    keeping the best two distinct values for each key. `unseen` finds the latest return among the writes of v by a sweep
+    over the calls. Indeterminate operations may be writes that never return, but they show nothing.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from splitbrain.checkers.compiled.arrays import Ints
 from splitbrain.checkers.compiled.pairing import CAS, DIFFERS, NEVER, READ, WRITE
 from splitbrain.checkers.compiled.zones import FITS, VIOLATION
 
-#: For `unseen`: the value was not written so far; nothing showed another value so far. The initial value has -1.
+#: Sentinel times for `unseen`: no write of the value yet, and no other value shown yet. An initial value has time -1.
 UNWRITTEN_SO_FAR, NOTHING = -3, -2
 
 
@@ -30,9 +33,10 @@ def shown_before(
     f: Ints, a: Ints, b: Ints, call: Ints, ret: Ints, key: Ints, by_ret: Ints,
     values: Ints, calls: Ints, places: Ints, other: Ints,
 ) -> int:  # fmt: skip
-    """``other[i]``: of what returned before i was called and showed another value than i asks for, the latest called.
+    """Set ``other[i]`` to the last called of the operations that returned before i's call and showed another value.
 
-    -1 where there is none. ``values``, ``calls`` and ``places`` have two for each key, all -2 at first. Returns 0.
+    ``other[i]`` stays -1 if there is none. `values`, `calls` and `places` are scratch space with two entries for each
+    key, initially -2. Returns 0.
     """
     at = 0
     for i in range(len(f)):
@@ -68,9 +72,10 @@ def unseen(
     f: Ints, a: Ints, b: Ints, call: Ints, ret: Ints, key: Ints, by_ret: Ints, other: Ints,
     latest: Ints, writer: Ints, status: Ints, found: Ints,
 ) -> int:  # fmt: skip
-    """Refutes keys that zones could not decide: ``found[3 * key:]`` is seen, writer, shown. Returns how many.
+    """Refute keys that the zones algorithm left undecided, and return their number.
 
-    ``latest[v]`` is -1 for initial values and `UNWRITTEN_SO_FAR` for all others at first, ``writer`` -1.
+    Each gets the status `VIOLATION`, and ``found[3 * key:]`` gets the fields of a `checkers.linear.intervals.Stale`.
+    Initially ``latest[v]`` must be -1 for initial values and `UNWRITTEN_SO_FAR` for others, and `writer` all -1.
     """
     refuted = 0
     at = 0

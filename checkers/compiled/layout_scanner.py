@@ -1,6 +1,8 @@
-"""The scanner for records of any layout, in JSON or EDN. It knows nothing of what their fields mean.
+"""A scanner for JSON or EDN records with arbitrary fields, whose meaning it does not know.
 
-It fills a `checkers.compiled.layouts.Layouts`, which `checkers.interpret.layouts` interprets.
+It fills a `checkers.compiled.layouts.Layouts`, which defines *layout* and *token*; `checkers.interpret.layouts` then
+interprets each layout once. A *path* is the number of a field name, together with the field that encloses it. A *word*
+is a text that belongs to the layout, such as the name of an operation, as opposed to data.
 """
 
 from __future__ import annotations
@@ -15,13 +17,15 @@ from splitbrain.checkers.compiled.lexer import CLOSE_MAP, CLOSE_VECTOR, NEWLINE,
 from splitbrain.checkers.compiled.span_order import NO_RETURN
 from splitbrain.checkers.compiled.timestamps import TimeLexer
 
-#: Traits of a field, as bits: its token is only a type; a string or number in it is not kept; a map in it holds further
-#: fields; its texts are no data; those of its texts are no data that `is_word` accepts; it holds times.
+#: The traits of a field, as bits:
+#: `IS_DATA`: its token is only its type. `IS_SKIMMED`: a string or number in it is discarded.
+#: `IS_GROUP`: a map in it holds further fields. `HAS_NAMES`: all its texts are words.
+#: `HAS_WORDS`: its texts are words if `is_word` accepts them. `HAS_TIMES`: it holds times.
 IS_DATA, IS_SKIMMED, IS_GROUP, HAS_NAMES, HAS_WORDS, HAS_TIMES = 1, 2, 4, 8, 16, 32
 #: What is known of a text, as bits.
 _IS_TESTED, _IS_WORD, _WAS_DATA = 1, 2, 4
 _NAMES_MAX = 256
-#: The events that a record of a whole operation can have: its invocation, its completion, and that without a return.
+#: A record of a whole operation has three variants of events: an invocation, a completion, and one without a return.
 SPAN_ROWS = 3
 
 
@@ -29,10 +33,10 @@ class LayoutScanner:
     """Collects the records of successive buffers.
 
     Args:
-        lexer: for the file's format.
+        lexer: the lexer for the file's format.
         is_array: whether the records are the elements of a JSON array.
-        traits_of: is called once for each new path, with the path around it or -1, and its name.
-        is_word: is called once for each text in the fields with `HAS_WORDS`.
+        traits_of: returns the traits of a new path, given the enclosing path (or -1) and the name.
+        is_word: tells whether a text in a field with `HAS_WORDS` is a word; it is called once for each text.
 
     Attributes:
         is_closed: whether the last record was followed by the end of the array.
@@ -47,7 +51,7 @@ class LayoutScanner:
     _is_array: bool
     _traits_of: Any
     _is_word: Any
-    _paths: Numbering  # of the path around it, and its name
+    _paths: Numbering  # pairs of the enclosing path and a name
     _traits: Vector
     _text_flags: Vector
     _spellings: TextTable
@@ -104,7 +108,7 @@ class LayoutScanner:
         return True
 
     def _pass_name(self, path: int, parent: int) -> bool:
-        """Move to the value of the next field if that has the expected path, which saves looking up its name."""
+        """Skip to the next field's value if the field has the predicted path, which saves a lookup of its name."""
         if path == self._traits.size or self._paths.first.items[path] != parent:
             return False
         at, spelling = self._lexer.at, self._spelling.items[path]

@@ -1,10 +1,10 @@
-"""Records that are split into a *layout* and the codes of their fields, so that Python code reads each layout once.
+"""Splits records into a *layout* and the codes of their fields, so that Python code interprets each layout only once.
 
 The layout is the sequence of a record's fields, each with a *token*: the identity of its value, or only the value's
-type if the field holds data. A long history has few layouts.
+type if the field holds data. A long history has few layouts. *Codes* are defined in `checkers.compiled.events`.
 
-An *operand* says how to get a value from each record of one layout. It is the code of a constant that is no list,
-``4 * n + LIST`` for the record's n-th field, or the result of `Layouts.composite`.
+An *operand* is a recipe for getting a value from each record of one layout. It is the code of a constant other than a
+list, ``4 * n + LIST`` for the record's n-th field, or the result of `Layouts.composite`.
 """
 
 from __future__ import annotations
@@ -45,12 +45,12 @@ class Layouts:
     """Records and their layouts.
 
     Attributes:
-        prefixes: of layouts. Each is ``PATHS_MAX * shorter + path`` and a token; the empty prefix is -1.
-        whole: of 0 and a prefix that is a whole record. Its numbers are those of the layouts.
-        layout: of each record.
-        first_record: of each layout.
-        values: the codes of all fields.
-        starts: of each record among `values`, and of the record that is being added.
+        prefixes: a trie of layouts. A node is the pair of ``PATHS_MAX * parent + path`` and a token; the root is -1.
+        whole: numbers the layouts, as pairs of 0 and the prefix that spans a whole record.
+        layout: the layout of each record.
+        first_record: the first record of each layout.
+        values: the codes of the fields of all records.
+        starts: where each record starts in `values`, including the one that is being added.
     """
 
     table: EventTable
@@ -73,7 +73,7 @@ class Layouts:
         self._latest.append(-1)
 
     def type_token(self, code: int) -> int:
-        """Return the token of data. Constants, 0 and empty values keep their identity: they may stand for no value."""
+        """Return the token of data. Constants, 0 and empty values keep their identity, since they may mean "absent"."""
         if code & 3 == INTEGER:
             return code if code == INTEGER else ANY_INTEGER
         if code & 3 == TEXT:
@@ -101,7 +101,7 @@ class Layouts:
         self.values.append(code)
 
     def end_record(self) -> None:
-        """Keep the current record."""
+        """Commit the current record."""
         layout = self.whole.number(0, self._prefix)
         if layout == self.first_record.size:
             self.first_record.append(self.layout.size)
@@ -110,7 +110,7 @@ class Layouts:
         self._prefix = -1
 
     def drop_record(self) -> None:
-        """Forget the fields of the current record."""
+        """Discard the fields of the current record."""
         self.values.size, self._prefix = self.starts.items[self.layout.size], -1
 
     def example(self, layout: int) -> Column:
@@ -119,9 +119,9 @@ class Layouts:
         return column_of(self.values.items)[self.starts.items[record] : self.starts.items[record + 1]]
 
     def join(self, calls: Ints, returns: Ints, layout: Column) -> None:
-        """Replace the records with pairs of them, of which the second may be -1. No record can be added afterwards.
+        """Replace the records with pairs of them, whose second may be -1. No record can be added afterwards.
 
-        A pair has the places of both, counted from 1, and then their fields. `layout` numbers the pairs' layouts.
+        A pair holds both records' positions, counted from 1, and then their fields. `layout` has each pair's layout.
         """
         values: Vector = Vector()
         starts: Vector = Vector()
@@ -181,8 +181,8 @@ class OperationLayouts:
     apart from the node, and in which of their fields are equal.
 
     Attributes:
-        operation: of each event; 0 for a note.
-        row: of each event, twice its layout plus 1 for an invocation or 2 for a completion; 0 for a note.
+        operation: the operation of each event; 0 for a note.
+        row: for each event, twice its layout plus 1 for an invocation or 2 for a completion; 0 for a note.
     """
 
     layouts: Layouts
@@ -194,7 +194,10 @@ class OperationLayouts:
     _words: Numbering
 
     def __init__(self, table: EventTable, extras: Ints, is_literal: Ints, words: Ints) -> None:
-        """Take the columns of the extra fields end to end, whether each is no data, and the texts that never are."""
+        """Take the concatenated columns of the extra fields, whether each field is literal, and the literal texts.
+
+        A literal value is part of the layout, rather than data.
+        """
         self.layouts, self._table, self._words = Layouts(table), table, Numbering()
         self._extras, self._is_literal = extras, is_literal
         self.operation, self.row = full(table.label.size, 0), full(table.label.size, 0)
@@ -235,6 +238,7 @@ class OperationLayouts:
             self._add_slot(slot + 2, self._table.element(code, 0), False)
 
     def _add_slot(self, slot: int, code: int, is_literal: bool) -> None:
+        """Add a field whose path encodes both its slot and the first earlier field with an equal value."""
         if code == NIL:
             return
         values: Vector = self.layouts.values
@@ -251,13 +255,13 @@ class OperationLayouts:
 def first_occurrences(table: EventTable, codes: Ints, count_max: int) -> Column:
     """Return the index at which each distinct value occurs first, for at most `count_max` values."""
     distinct: Numbering = Numbering()
-    found: Vector = Vector()
+    indexes: Vector = Vector()
     for n in range(len(codes)):
-        if found.size == count_max:
+        if indexes.size == count_max:
             break
-        if distinct.number(0, table.identity(codes[n])) == found.size:
-            found.append(n)
-    return found.column()
+        if distinct.number(0, table.identity(codes[n])) == indexes.size:
+            indexes.append(n)
+    return indexes.column()
 
 
 def distinct_texts(codes: Ints) -> Column:

@@ -1,8 +1,9 @@
-"""The search of `checkers.linear.search` on rows of machine words, for hard objects.
+"""The compiled form of `checkers.linear.search`, for objects that are hard to search.
 
-That module is the one to read: it argues the reductions R1 to R6, which are only named here. A `LevelSearch` goes
-either depth first or breadth first, and can be resumed with a higher limit. Each linearized operation gets an entry in
-the trail, from which the caller rebuilds the order and verifies it.
+Read that module first: it defines the terms, and justifies the reductions R1 to R6 that are only named here. Each
+configuration is a row of machine words (`checkers.compiled.configurations`). A `LevelSearch` is either depth-first or
+breadth-first, and can be resumed with a higher limit. Each linearized operation gets an entry in the *trail*, a linked
+list from which the caller rebuilds the order and verifies it.
 """
 
 from __future__ import annotations
@@ -20,23 +21,24 @@ from splitbrain.checkers.compiled.quick_search import (
     PURE,
 )
 
-#: The other answers. Only a search that is out of configurations can be resumed.
+#: The results of an undecided search. Only one that is out of configurations can be resumed.
 OUT_OF_CONFIGURATIONS, OUT_OF_BYTES, OUT_OF_SECONDS = -1, -2, -3
+#: The limits of `LevelSearch.recent_states`: the levels, and for breadth-first search the states at each.
 RECENT_LEVELS, RECENT_STATES = 256, 8
 
-#: Flags of a row: an overwrite was linearized, and nothing has observed it; nothing was linearized at this level yet.
+#: Flags of a row. `_UNSEEN`: it ends in an unobserved overwrite. `_ROOT`: nothing was linearized at this level yet.
 _UNSEEN, _ROOT = 1, 2
 #: The powers of two in a word differ modulo this number, so the remainder indexes a slot.
 _MODULUS = 67
 
 
 class LevelSearch:
-    """One order of search over a task.
+    """A depth-first or breadth-first search of one task.
 
     Attributes:
-        configurations: the number that it has expanded.
+        configurations: the number of configurations that it has expanded.
         deepest: the highest level that it has reached.
-        cutoff: the configurations at which it gives up in the middle of a level, and cannot be resumed; 0 for never.
+        cutoff: the number of configurations at which it aborts for good, even within a level; 0 for no limit.
     """
 
     configurations: int
@@ -46,29 +48,28 @@ class LevelSearch:
     _is_depth_first: bool
     _bytes_max: int
     _is_late: Any
-    _failure: int  # 0, or the answer that ended the search in the middle of a level
+    _failure: int  # 0, or the result that aborted the search within a level
     _ticks: int
     _level: int
-    _current: (
-        ConfigurationSet  # breadth first: the rows of the level; depth first: the stack, level after level
-    )
-    _other: ConfigurationSet  # breadth first: the rows of the next level; depth first: all that were visited
-    _nodes: ConfigurationSet  # the rows within a level
-    _first: Ints  # depth first: where the rows of each level start and end on the stack
+    # Breadth-first: the rows of this level, and of the next. Depth-first: the stack, and all visited rows.
+    _current: ConfigurationSet
+    _other: ConfigurationSet
+    _nodes: ConfigurationSet  # the intermediate rows within a level
+    _first: Ints  # depth-first: where the rows of each level start and end on the stack
     _end: Ints
-    _observer: Ints  # the kind of the next returning operation that is no overwrite, by level
-    _recent: Ints  # breadth first: pairs of a level and a state
-    _trail_before: Vector
+    _observer: Ints  # by level, the kind of the next returning operation that is not an overwrite
+    _recent: Ints  # breadth-first: pairs of a level and a state
+    _trail_before: Vector  # for each trail entry, the previous entry
     _trail_choice: Vector
     _last_choice: int
-    # The open operations of the level: masks, and the operation in each slot.
+    # The pending operations of the level: masks of all, pure and overwriting ones, and the operation in each slot.
     _open: Vector
     _pure: Vector
     _overwrites: Vector
     _holder: Ints
-    # The candidates of one row, by kind; an entry counts if it has the current mark.
+    # The candidate moves of one row, by kind; an entry is valid only if it has the current mark.
     _mark: int
-    _best: Ints  # of the operations that are not optional, and of those that are
+    _best: Ints  # the first to return of the non-optional operations, and of the optional ones
     _best_mark: Ints
     _watched_mark: Ints
     _watchers: Vector
@@ -108,7 +109,7 @@ class LevelSearch:
                 self._observer[level] = kind if task.effect[kind] != OVERWRITE else self._observer[level + 1]
 
     def start_anywhere(self, level: int) -> None:
-        """Start a breadth-first search at a later level, in every way that the level could have been reached."""
+        """Start a breadth-first search at a later level, from configurations that cover every way of reaching it."""
         task: SearchTask = self._task
         self._level = self.deepest = level
         self._current.clear()
@@ -176,15 +177,15 @@ class LevelSearch:
         return LINEARIZABLE
 
     def _note_states(self) -> None:
-        base, found = 2 * (self._level % RECENT_LEVELS) * RECENT_STATES, 0
+        base, count = 2 * (self._level % RECENT_LEVELS) * RECENT_STATES, 0
         for row in range(self._current.size):
             state, n = self._current.rows.items[row * self._current.stride], 0
-            while n < found and self._recent[base + 2 * n + 1] != state:
+            while n < count and self._recent[base + 2 * n + 1] != state:
                 n += 1
-            if n == found and found < RECENT_STATES:
+            if n == count and count < RECENT_STATES:
                 self._recent[base + 2 * n], self._recent[base + 2 * n + 1] = self._level, state
-                found += 1
-        for n in range(found, RECENT_STATES):
+                count += 1
+        for n in range(count, RECENT_STATES):
             self._recent[base + 2 * n] = -1
 
     def _depth_first(self, configurations_max: int, levels: int) -> int:
@@ -216,7 +217,7 @@ class LevelSearch:
         return NOT_LINEARIZABLE
 
     def _put_promising_last(self, observer: int, first: int) -> None:
-        """The last row is taken first; it should be one in which the next observer is possible."""
+        """Move a row in which the next observer is legal to the top of the stack, so that it is tried first."""
         for row in range(first, self._current.size if observer >= 0 else first):
             if self._task.after(observer, self._current.rows.items[row * self._current.stride]) >= 0:
                 self._current.swap(row, self._current.size - 1)
@@ -290,15 +291,15 @@ class LevelSearch:
             self._holder[_MODULUS * w + bit % _MODULUS] = x
 
     def _settle(self, at: int) -> bool:
-        """R1 and R4, for the node at an offset; return whether an operation other than an overwrite fits it."""
+        """Apply R1 and R4 to the node at this offset; return whether they applied to a non-overwrite."""
         task: SearchTask = self._task
         rows: Vector = self._nodes.rows
         state, is_observed = rows.items[at], False
         for w in range(task.words):
-            left = self._open.items[w] & ~rows.items[at + 1 + w] & ~rows.items[at + 1 + task.words + w]
-            while left != 0:
-                bit = left & -left
-                left ^= bit
+            remaining = self._open.items[w] & ~rows.items[at + 1 + w] & ~rows.items[at + 1 + task.words + w]
+            while remaining != 0:
+                bit = remaining & -remaining
+                remaining ^= bit
                 if task.after(task.kind[self._holder[_MODULUS * w + bit % _MODULUS]], state) != state:
                     continue
                 if self._pure.items[w] & bit != 0:
@@ -319,16 +320,16 @@ class LevelSearch:
         return x if task.call[x] < task.ret[task.returning[self._level]] else -1
 
     def _find_candidates(self, at: int) -> None:
-        """R2 and R5: find the first operation of each kind, and the kinds that wait to observe a state."""
+        """Find the first operation of each kind (R2), and the kinds that could observe a new state (R5)."""
         task: SearchTask = self._task
         rows: Vector = self._nodes.rows
         self._mark += 1
         self._watchers.size = 0
         for w in range(task.words):
-            left = self._open.items[w] & ~rows.items[at + 1 + w]
-            while left != 0:
-                bit = left & -left
-                left ^= bit
+            remaining = self._open.items[w] & ~rows.items[at + 1 + w]
+            while remaining != 0:
+                bit = remaining & -remaining
+                remaining ^= bit
                 x = self._holder[_MODULUS * w + bit % _MODULUS]
                 kind = task.kind[x]
                 effect = task.effect[kind]
@@ -369,21 +370,21 @@ class LevelSearch:
                     self._add_move(row, x, n)
 
     def _add_move(self, row: int, x: int, info: int) -> None:
-        """Add the node after linearizing `x`, which is of the indeterminate kind number `info`, or -1."""
+        """Add the node that results from linearizing `x`. `info` is its index in `info_kind`, or -1 if it completes."""
         task: SearchTask = self._task
         nodes: ConfigurationSet = self._nodes
         state, kind = nodes.rows.items[row * nodes.stride], task.kind[x]
         overwrites, is_early = task.effect[kind] == OVERWRITE, x != task.returning[self._level]
-        then = task.after(kind, state)
-        if then < 0 or (overwrites and nodes.flags.items[row] == _UNSEEN):
+        next_state = task.after(kind, state)
+        if next_state < 0 or (overwrites and nodes.flags.items[row] == _UNSEEN):
             return
-        if then == state and is_early and not overwrites:  # R4
+        if next_state == state and is_early and not overwrites:  # R4
             return
         must_be_seen = (overwrites and is_early) or info >= 0
-        if must_be_seen and not self._is_wanted(then):
+        if must_be_seen and not self._is_wanted(next_state):
             return
         at = nodes.prepare(nodes, row)
-        nodes.rows.items[at] = then
+        nodes.rows.items[at] = next_state
         if info < 0:
             nodes.rows.items[at + 1 + task.word[x]] |= task.bit[x]
             nodes.rows.items[at + 1 + task.words + task.word[x]] &= ~task.bit[x]
@@ -396,7 +397,7 @@ class LevelSearch:
             )
             nodes.rows.items[w + task.words] |= fresh
             absorbed |= fresh
-        if must_be_seen and then == state and absorbed == 0:
+        if must_be_seen and next_state == state and absorbed == 0:
             return
         is_observed = is_early and self._settle(at)
         nodes.flags.items[nodes.size] = _UNSEEN if overwrites and not is_observed else 0
@@ -406,7 +407,7 @@ class LevelSearch:
             nodes.rows.items[at + task.width] = self._trail_choice.size - 1
 
     def _is_wanted(self, state: int) -> bool:
-        """R5."""
+        """R5: whether a pending non-overwrite is legal in the state."""
         for n in range(self._watchers.size):
             if self._task.after(self._watchers.items[n], state) >= 0:
                 return True

@@ -1,7 +1,7 @@
-"""The names and values of JSON and EDN, read from a buffer as the codes of `checkers.compiled.events`.
+"""A lexer that reads JSON and EDN values from a buffer, as the integer codes of `checkers.compiled.events`.
 
-It reads only the common case: values made of numbers, strings, keywords, constants, lists and small maps. A buffer
-ends with a zero byte, which no rule accepts.
+It handles only the common case: numbers, strings, keywords, constants, lists and small maps. A buffer must end with a
+zero byte, which no rule accepts, so the loops need no test for the end.
 """
 
 from __future__ import annotations
@@ -29,6 +29,7 @@ DIGIT_ZERO, DIGIT_NINE, COLON, _SEMICOLON, BACKSLASH, _LETTER_A, _LETTER_Z = b"0
 _OPEN_LIST, _CLOSE_LIST, OPEN_VECTOR, CLOSE_VECTOR, OPEN_MAP, CLOSE_MAP = b"()[]{}"
 POINT, PLUS, LETTER_E, _CAPITAL_E = b".+eE"
 
+#: Short words are compared as big-endian integers of their bytes.
 _NULL, _NIL, _TRUE, _FALSE = map(int.from_bytes, b"null nil true false".split())
 
 #: Classes of bytes, as bits.
@@ -53,12 +54,12 @@ def _byte_classes(is_edn: bool, is_multiline: bool) -> Any:
 
 
 class Lexer:
-    """A position in a buffer.
+    """A cursor in a buffer: `at` is the offset of the next byte of `data`.
 
     Args:
         table: receives the texts, lists and maps.
-        is_edn: else the text is JSON.
-        is_multiline: whether a newline is a blank.
+        is_edn: whether the text is EDN rather than JSON.
+        is_multiline: whether a newline counts as whitespace.
         parse_string: decodes the literal of a string that has escapes or is not ASCII.
         parse_number: decodes the literal of a decimal or a huge integer.
     """
@@ -98,7 +99,7 @@ class Lexer:
         return self.at
 
     def pass_comma(self) -> bool:
-        """Pass the comma that JSON needs between two elements, and the blanks after it."""
+        """Skip the comma that JSON needs between two elements, and the blanks after it; False if it is missing."""
         if not self.is_edn:
             if self.data[self.at] != COMMA:
                 return False
@@ -107,7 +108,7 @@ class Lexer:
         return True
 
     def to_map(self) -> bool:
-        """Pass Jepsen's tag of an event, if there is one, and return whether a map begins here."""
+        """Skip Jepsen's tag of an event, if there is one, and return whether a map begins here."""
         if self.is_edn and self.data[self.at] == _HASH:
             for n in range(len(self._tag)):
                 if self.data[self.at] != self._tag[n]:
@@ -154,7 +155,7 @@ class Lexer:
         return True
 
     def skim(self) -> bool:
-        """Pass a plain string or a number, without giving it a code; stay before any other value."""
+        """Skip a plain string or a number without encoding it. For any other value, stay put and return False."""
         start = self.at
         if self.text_end() >= 0 if self.data[start] == QUOTE else self._skim_number():
             return True
@@ -185,7 +186,7 @@ class Lexer:
         return start < self.at <= start + count_max
 
     def name(self) -> int:
-        """Read a keyword of EDN or a string of JSON as an integer: 0 if it is too long for that, -1 if it is none."""
+        """Read an EDN keyword or JSON string, packed into an integer; 0 if it exceeds 8 bytes, -1 if it is neither."""
         at = self.at
         if self.data[at] != (COLON if self.is_edn else QUOTE):
             return -1

@@ -1,7 +1,7 @@
-"""Events paired into operations, on columns: the counterpart of `checkers.history.pair`.
+"""Pairs events into operations on columns: the fast counterpart of `checkers.history.pair`.
 
-These kernels do not say what is wrong with a history. They return False for anything unusual, and the checker then
-works on objects, which handles it or reports it.
+These kernels produce no error messages. They return False for anything unusual, and the checker then falls back on
+objects, where the case is handled or reported. Codes, labels and places are defined in `checkers.compiled.events`.
 """
 
 from __future__ import annotations
@@ -31,7 +31,8 @@ from splitbrain.checkers.compiled.events import (
 
 #: The completion of an operation that never returns.
 NEVER = 1 << 62
-#: The forms of operations. `OperationColumns` turns the last two into `WRITE` and `ADD`.
+#: The *forms* (types) of operations; `DIFFERS` is a cas that found another value.
+#: `OperationColumns` turns `DELETE` into `WRITE`, and `SUBTRACT` into `ADD`.
 READ, WRITE, CAS, DIFFERS, ADD, APPEND, DELETE, SUBTRACT = 0, 1, 2, 3, 4, 5, 6, 7
 #: The kinds of objects.
 REGISTERS, COUNTERS, STRINGS = 0, 1, 2
@@ -43,7 +44,7 @@ _AMOUNTS_MAX = 1 << 60
 
 
 def is_scalar(code: int) -> bool:
-    """Whether values are equal exactly if their codes are."""
+    """Whether the code belongs to a value that can be compared by its code alone."""
     return code & 3 != LIST and code != OPAQUE
 
 
@@ -53,7 +54,7 @@ class Pairs:
     invocation: Vector
     completion: Vector
     table: EventTable
-    _ranks: Ints  # empty where they equal the places
+    _ranks: Ints  # the order number of each event; empty if these equal the places
 
     def __init__(self, table: EventTable) -> None:
         self.invocation = Vector()
@@ -62,7 +63,7 @@ class Pairs:
         self._ranks = full(0, 0)
 
     def pair(self, is_timed: bool) -> bool:
-        """Pair all events of clients; False unless times do not fall and the events fit each other."""
+        """Pair all client events; return False if times decrease, or the events do not match up."""
         table: EventTable = self.table
         if is_timed and not is_rising(table.time.column(), 0):
             return False
@@ -95,7 +96,7 @@ class Pairs:
         return True
 
     def _rank_ties(self) -> None:
-        """Among events of one time, invocations come first."""
+        """Assign order numbers so that, among events of one time, invocations come first."""
         times: Ints = self.table.time.column()
         self._ranks = full(len(times), 0)
         first = rank = 0
@@ -126,21 +127,21 @@ class Pairs:
         keys: Numbering = Numbering()
         for n in range(len(codes)):
             keys.number(0, codes[n])
-        found: Vector = Vector()
+        operations: Vector = Vector()
         for operation in range(self.invocation.size):
             if keys.find(0, self.table.key.items[self.invocation.items[operation]]) >= 0:
-                found.append(operation)
-        return found.column()
+                operations.append(operation)
+        return operations.column()
 
     def overlapping(self, start: int, end: int) -> Column:
         """Return the operations that may take effect between two order numbers."""
-        found: Vector = Vector()
+        operations: Vector = Vector()
         for operation in range(self.invocation.size):
             if self.rank(self.invocation.items[operation]) > end:
                 break
             if self.outcome(operation) == INFO or self.rank(self.completion.items[operation]) >= start:
-                found.append(operation)
-        return found.column()
+                operations.append(operation)
+        return operations.column()
 
     def places(self, operations: Ints) -> Column:
         """Return the places of the events of some operations, unsorted."""
@@ -152,7 +153,10 @@ class Pairs:
         return places.column()
 
     def distinct_results(self, f: int, count_max: int) -> Column:
-        """Return the first ``ok`` of this word with each result that is neither null nor the operation's argument."""
+        """For the operation named by word `f`, return the first ``ok`` event with each distinct result.
+
+        Results that are null or equal to the operation's argument are skipped.
+        """
         values: Ints = self.table.value.column()
         results: Numbering = Numbering()
         places: Vector = Vector()
@@ -175,13 +179,15 @@ class Pairs:
 
 
 class OperationColumns:
-    """The operations that count for a model of registers, counters or strings, in the order of their invocations.
+    """The operations that a model of registers, counters or strings constrains, in the order of their invocations.
 
     Attributes:
-        form, call, ret, key: `ret` is `NEVER` for an indeterminate operation. Keys are numbered in `keys`.
-        a: the value that was read (-1 if the read says nothing), written, expected, added or appended. A register's
-            values are numbered together with their key in `values`, a string is the number of its text, and the read of
-            a counter is above `COUNTER_ZERO`.
+        form: `READ`, `WRITE`, `CAS`, `DIFFERS`, `ADD` or `APPEND`.
+        call, ret: the order numbers of its events; `ret` is `NEVER` for an indeterminate operation.
+        key: the number of its key in `keys`.
+        a: the value that was read (-1 if the read constrains nothing), written, expected, added or appended. A
+            register's values are numbered together with their key in `values`, a string is the number of its text, and
+            a value read from a counter is offset by `COUNTER_ZERO`.
         b: the new value of a cas, else -1.
         origin: the operation's number in `Pairs`.
         initial: the initial value of each key.
@@ -199,7 +205,7 @@ class OperationColumns:
     values: Numbering
     _table: EventTable
     _kind: int
-    _total: int  # of all amounts, without their signs
+    _total: int  # the sum of the absolute amounts, to rule out an overflow
 
     def __init__(self, table: EventTable, kind: int) -> None:
         self.form, self.a, self.b, self.call = Vector(), Vector(), Vector(), Vector()
@@ -210,7 +216,7 @@ class OperationColumns:
         self._total = 0
 
     def fill(self, pairs: Pairs, forms: Ints, initial: int, mismatches: int, is_nil_silent: bool) -> bool:
-        """Add all operations; `forms` has the form of each word, -1 if the model does not know it."""
+        """Add all operations, or return False. `forms` maps each word to its form, or to -1 if it is unsupported."""
         table: EventTable = self._table
         # A counter's columns have 0 for nil, which is exact if no update can lead back to 0.
         reads_nil, only_grows = False, initial == NIL
@@ -277,11 +283,11 @@ class OperationColumns:
 
 def operations_on(form: Ints, a: Ints, b: Ints, is_marked: Ints) -> Column:
     """Return the register operations that read, write or swap a marked value."""
-    found: Vector = Vector()
+    operations: Vector = Vector()
     for i in range(len(form)):
         if form[i] != DIFFERS and a[i] >= 0 and (is_marked[a[i]] or (form[i] == CAS and is_marked[b[i]])):
-            found.append(i)
-    return found.column()
+            operations.append(i)
+    return operations.column()
 
 
 def smaller_of_each(one: Ints, other: Ints, count: int) -> Column:

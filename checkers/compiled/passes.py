@@ -1,18 +1,27 @@
-"""Passes over transactions in columns: which versions there were, who had which, and whether a serial order fits.
+"""Passes over transactions in columns, which find the versions that each one read and wrote, and a serial order.
 
-A pass finds that something is wrong and where; the messages are made from the transactions themselves.
+A pass only detects and locates a problem; the messages are built from the transaction objects.
 
-Theory of operation
-    Transactions are numbered in the order of their calls, keys and *versions* in the order in which they occur. A
-    version is what one write left of a key. After the versions stands one for each key that was there before all
-    others. Of each key a *row* of versions is known to come first, in order: with lists those that the longest read
-    shows, with registers none. The others are *free*: they come after the row, in an order that nobody saw.
+Versions
+    Transactions are numbered in the order of their calls, and keys and *versions* in the order of their occurrence. A
+    version is the result of one write to a key. The initial versions, one for each key, are numbered after all others.
+    The *row* of a key is the sequence of versions that are known to come first: for a list, those in its longest read;
+    for a register, none. The other versions are *free*: they follow the row, in an order that no read shows.
 
-    `serial` puts the transactions into an order. Next comes one that had begun before any other one that is left ended,
-    that reads what is there, and that writes over nothing which is still to be read. Where nobody is left of whom that
-    holds, it goes back and tries others. So it finds a strictly serial order if there is one, unless it takes too many
-    steps; then somebody comes next for whom it is not the time. `replay` performs the order. Where all goes well the
-    history is strictly serializable, and no graph need be built.
+Columns (see also `checkers.transactions.columns.Columns` and `checkers.transactions.versions.Versions`)
+    op_*      the micro-operations; those of transaction t are ``op_start[t]`` up to ``op_start[t + 1]``
+    of, by    each version's key and writer
+    last      whether a version is its writer's last write of that key
+    place     a version's position in its row, from 1; `FREE` for a free one; 0 until it is known
+    there     whether a transaction took effect
+    odd       whether a transaction is anomalous by itself
+
+Serial order
+    `serial` builds an order by backtracking. A transaction may come next if it began before any remaining one ended,
+    reads the current versions, and overwrites no version that is still to be read. So the search finds a strictly
+    serial order if there is one, unless it backtracks too much; it then forces a transaction that does not fit, and
+    continues. `replay` executes the order. If that finds no fault, the history is strictly serializable, and no
+    dependency graph is needed.
 """
 
 from __future__ import annotations
@@ -24,11 +33,12 @@ from splitbrain.checkers.compiled.arrays import Ints, full
 
 OK, INFO, FAIL = 0, 1, 2
 READ, WRITE = 0, 1
+#: In place of a version: the initial one, a value that was never written, and no read at all.
 INITIAL, NO_WRITER, ABSENT = -1, -2, -3
 NOBODY = NO_WRITER  # its released name
-NEVER = 1 << 60
+NEVER = 1 << 60  # the completion of an indeterminate transaction
 FREE = 1 << 40
-STUCK_MAX = 4000  # steps taken back before `serial` gives up a place
+STUCK_MAX = 4000  # backtracking steps without progress before `serial` forces a transaction
 
 
 def line_up(
@@ -47,10 +57,10 @@ def line_up(
     row: Ints,
     odd: Ints,
 ) -> int:
-    """The row of each key from its longest read: ``longest`` (-1 each), ``place`` (0), ``row_start`` and ``row``.
+    """Derive each key's row from its longest read, and return the total length of the rows.
 
-    A transaction is ``odd`` whose appends stand next to each other in another order than its own, or without one that
-    came before.
+    This fills `longest` (initially -1), `place` (initially 0), `row_start` and `row`. It marks a transaction as `odd`
+    if two of its appends are adjacent in the wrong order, or if one is in the row although an earlier one is not.
     """
     for t in range(len(status)):
         if status[t] != OK:
@@ -109,33 +119,35 @@ def look_at_lists(
     observed: Ints,
     aside: Ints,
 ) -> int:
-    """What each read of a list had: ``read`` (`ABSENT` each) is the version, the key's first one being the last.
+    """Find the version that each list read saw, and return the number of reads that fit the row.
 
-    A transaction of which a read is not as it must be is ``odd``. A version in a list that does not fit the row is put
-    ``aside``; whoever appended what another one read is ``observed``. ``before`` is room for a number for each
-    operation.
+    ``read[op]`` (initially `ABSENT`) gets the last version by another transaction, or the key's initial version. A
+    transaction with an anomalous read is marked in `odd`, and one whose append another transaction read in `observed`.
+    A version that occurs only in reads that contradict the row is marked in `aside`. `before` is scratch space with an
+    entry for each operation.
     """
     keys, versions = len(row_start) - 1, len(by)
-    mine: Ints = full(keys, -1)  # the last operation of this transaction on the key
+    # The state of transaction `owner[key]` for each key.
+    last_append: Ints = full(keys, -1)  # its last append
     owner: Ints = full(keys, -1)
-    known: Ints = full(keys, -1)  # the length of the list when it was read
-    own: Ints = full(keys, 0)  # how many it has appended since
+    read_length: Ints = full(keys, -1)  # the length of the list at its last read
+    appends: Ints = full(keys, 0)  # the number of its appends since then
     count = 0
     for t in range(len(status)):
         for op in range(op_start[t], op_start[t + 1]):
             key = op_key[op]
             if owner[key] != t:
-                owner[key], mine[key], known[key], own[key] = t, -1, -1, 0
+                owner[key], last_append[key], read_length[key], appends[key] = t, -1, -1, 0
             if op_kind[op] == WRITE:
                 version = op_at[op]
-                before[op] = mine[key]
-                mine[key] = op
-                own[key] += 1
-                # Read before it was appended.
-                if known[key] >= 0 and 0 < place[version] <= known[key]:
+                before[op] = last_append[key]
+                last_append[key] = op
+                appends[key] += 1
+                # The transaction read this element before it appended it.
+                if read_length[key] >= 0 and 0 < place[version] <= read_length[key]:
                     odd[t] = 1
                 continue
-            length, good = 0, True
+            length, fits_row = 0, True
             for at in range(op_at[op], op_at[op] + op_size[op]):
                 version = elements[at]
                 if version < 0 or status[by[version]] == FAIL:
@@ -145,27 +157,27 @@ def look_at_lists(
                     observed[by[version]] = 1
                 length += 1
                 if place[version] != length:
-                    good = False
-            if not good:
+                    fits_row = False
+            if not fits_row:
                 odd[t] = 1
                 for at in range(op_at[op], op_at[op] + op_size[op]):
                     if elements[at] >= 0 and place[elements[at]] == 0:
                         aside[elements[at]] = 1
-                known[key], own[key] = -1, 0
+                read_length[key], appends[key] = -1, 0
                 continue
-            if known[key] >= 0 and known[key] + own[key] != length:
+            if read_length[key] >= 0 and read_length[key] + appends[key] != length:
                 odd[t] = 1
             at = length
-            appended = mine[key]
-            for _ in range(own[key]):
+            appended = last_append[key]
+            for _ in range(appends[key]):
                 if at == 0 or place[op_at[appended]] != at:
                     odd[t] = 1
                     break
                 at -= 1
                 appended = before[appended]
-            if known[key] < 0 or known[key] < length:
-                known[key] = length
-            own[key] = 0
+            if read_length[key] < 0 or read_length[key] < length:
+                read_length[key] = length
+            appends[key] = 0
             start = row_start[key]
             while length > 0 and by[row[start + length - 1]] == t:
                 length -= 1
@@ -192,7 +204,7 @@ def look_at_registers(
     odd: Ints,
     observed: Ints,
 ) -> int:
-    """The same of registers, whose reads have one version; see `look_at_lists`."""
+    """Like `look_at_lists`, for registers, where each read sees a single version."""
     versions = len(by)
     owner: Ints = full(keys, -1)
     wrote: Ints = full(keys, ABSENT)  # by this transaction
@@ -229,7 +241,7 @@ def look_at_registers(
 
 
 def happened(status: Ints, observed: Ints, there: Ints) -> int:
-    """Which transactions happened, as far as anybody can tell."""
+    """Mark in `there` the transactions that took effect: the committed ones, and indeterminate ones that were read."""
     for t in range(len(status)):
         if status[t] == OK or (status[t] == INFO and observed[t] == 1):
             there[t] = 1
@@ -256,14 +268,14 @@ def lay_out(
     free: Ints,
     mine: Ints,
 ) -> Any:
-    """What each transaction read and wrote, the latter by key and place, and the free versions of each key.
+    """List each transaction's reads and writes, and each key's free versions; return the numbers of reads and writes.
 
-    Of what a transaction wrote to a key and nobody's read shows, its last version stands for all. ``mine`` is room for
-    a number for each key, all -1. What comes back is how many reads and writes there are.
+    A transaction's writes are sorted by key and place. Of its writes to one key that are not in the row, only the last
+    is listed. `mine` is scratch space with an entry for each key, initially -1.
     """
     read_count = count = 0
     for t in range(len(there)):
-        begun = count
+        first_write = count
         if there[t] == 1:
             for op in range(op_start[t], op_start[t + 1]):
                 version, key = op_at[op], op_key[op]
@@ -275,20 +287,20 @@ def lay_out(
                     writes[count] = version
                     count += 1
                 elif aside[version] == 0 and (lists == 1 or last[version] == 1):
-                    if mine[key] >= begun:
+                    if mine[key] >= first_write:
                         writes[mine[key]] = version
                     else:
                         mine[key] = count
                         writes[count] = version
                         count += 1
-            for n in range(begun, count):
+            for n in range(first_write, count):
                 if place[writes[n]] == 0:
                     place[writes[n]] = FREE
                     free_start[of[writes[n]] + 1] += 1
-            for n in range(begun, count):
+            for n in range(first_write, count):
                 version = writes[n]
                 m = n
-                while m > begun and (
+                while m > first_write and (
                     of[writes[m - 1]] > of[version]
                     or (of[writes[m - 1]] == of[version] and place[writes[m - 1]] > place[version])
                 ):
@@ -308,7 +320,7 @@ def lay_out(
 
 
 def deadlines(there: Ints, read_start: Ints, reads: Ints, by: Ints, ended: Ints) -> int:
-    """When each transaction must be done: ``ended`` starts as ``ret``, and each writer comes before its readers."""
+    """Tighten `ended`, initially a copy of ``ret``, so that each writer's deadline is no later than its readers'."""
     for t in range(len(there) - 1, -1, -1):
         if there[t] == 1:
             for n in range(read_start[t], read_start[t + 1]):
@@ -331,10 +343,10 @@ def loosen(
     last: Ints,
     begun: Ints,
 ) -> int:
-    """From when on each transaction can come where real time does not count: ``begun`` starts as ``call``.
+    """Move the start of read-only transactions in `begun`, initially a copy of ``call``, when real time is ignored.
 
-    Who only reads may come as soon as what it read was written, and if `extra` is 1 after what its process did before;
-    ``last`` is room for a number for each process, all -1.
+    Such a transaction may start as soon as the writers of what it read, and with `extra` 1 only after its predecessor
+    in its process. `last` is scratch space with an entry for each process, initially -1.
     """
     for t in range(len(there)):
         if there[t] == 0:
@@ -353,7 +365,7 @@ def loosen(
 
 
 def link_sessions(status: Ints, process: Ints, there: Ints, previous: Ints) -> int:
-    """Set ``previous`` to the last committed transaction of the same process, or -1; intervals lose that in a tie."""
+    """Set `previous` to each transaction's last committed predecessor in its process, or -1; ties hide that order."""
     last: Ints = full(len(there), -1)
     for t in range(len(there)):
         previous[t] = last[process[t]]
@@ -386,120 +398,134 @@ def serial(
     farthest: Ints,
     done: Ints,
 ) -> int:
-    """Puts all transactions into an order in which, if possible, each reads what is there; see the module.
+    """Order the transactions so that, if possible, each reads the current versions; see the module docstring.
 
     Args:
         previous: see `link_sessions`.
-        urgent: the transactions by when they must be done.
-        begins, ends: by when they began and ended.
-        there: which of them happened.
-        call, ret, read_start, reads, write_start, writes, of, place, row_start: as elsewhere.
-        current: the version that each key begins with.
-        left: room for a number for each version, all 0: how many reads of it are still to come.
-        room: five numbers for each transaction and four more.
-        before: room for a number for each version: which one it replaced.
-        seen: a power of two of zeros, more than there are transactions: the states that were tried.
-        tried: room for a number for each transaction and one more.
-        farthest: room for a number for each transaction.
-        done: what comes out: the transactions in order.
+        urgent: the transactions, sorted by their `deadlines`.
+        begins, ends: the transactions, sorted by their calls and by their returns.
+        there, call, ret, read_start, reads, write_start, writes, of, place, row_start: see the module docstring.
+        current: the initial version of each key; it is overwritten.
+        left: scratch, zeros: for each version, the number of reads that are still to come.
+        room: scratch, with five entries for each transaction and four more.
+        before: scratch: for each version, the one that it replaced.
+        seen: scratch, zeros: a hash table of visited states. Its size is a power of two above the transaction count.
+        tried: scratch: for each position of the order and one more, the last rank that was tried there.
+        farthest: scratch: the longest order so far.
+        done: the output: the transactions that took effect, in order.
 
     Returns:
-        How many steps were taken back.
+        The number of backtracking steps.
     """
     txns, total, size = len(there), len(done), len(seen)
-    # Parts of `room`: those that are left by their calls, and by their ends, as rings that begin with number `txns`;
-    # and how urgent each is.
+    # The offsets of the parts of `room`: two doubly linked rings of the remaining transactions, by call and by end,
+    # whose head is number `txns`; and the rank of each transaction by urgency.
     next_call, last_call, next_end, last_end, rank = 0, txns + 1, 2 * txns + 2, 3 * txns + 3, 4 * txns + 4
-    one = other = txns
+    call_tail = end_tail = txns
     for n in range(txns):
         room[rank + urgent[n]] = n
         if there[begins[n]] == 1:
-            room[next_call + one] = begins[n]
-            room[last_call + begins[n]] = one
-            one = begins[n]
-            for m in range(read_start[one], read_start[one + 1]):
+            room[next_call + call_tail] = begins[n]
+            room[last_call + begins[n]] = call_tail
+            call_tail = begins[n]
+            for m in range(read_start[call_tail], read_start[call_tail + 1]):
                 left[reads[m]] += 1
         if there[ends[n]] == 1:
-            room[next_end + other] = ends[n]
-            room[last_end + ends[n]] = other
-            other = ends[n]
-    room[next_call + one] = room[next_end + other] = txns
-    room[last_call + txns] = one
-    room[last_end + txns] = other
-    state = height = floor = known = 0
-    back = stuck = 0  # steps taken back, in all and since it went farthest
-    far = same = 0  # how far that was, and up to where the order is still the same
-    goal = -1  # where somebody is put for whom it is not the time, -1 for nowhere
+            room[next_end + end_tail] = ends[n]
+            room[last_end + ends[n]] = end_tail
+            end_tail = ends[n]
+    room[next_call + call_tail] = room[next_end + end_tail] = txns
+    room[last_call + txns] = call_tail
+    room[last_end + txns] = end_tail
+    state = height = floor = seen_count = 0
+    backtracks = stuck = 0  # backtracking steps: in total, and since the longest order so far
+    longest = shared = 0  # the length of that order, and of its common prefix with the current one
+    goal = -1  # the position at which a transaction is to be forced, or -1
     tried[0] = -1
     while height < total:
         best, best_rank, forced = -1, NEVER, False
         soonest = room[next_end + txns]
-        if goal >= 0:
-            if height <= same:
-                same = goal
+        if (
+            goal >= 0
+        ):  # undo back to the longest order, redo it, and then force the transaction that ends first
+            if height <= shared:
+                shared = goal
                 forced = height == goal
                 best = soonest if forced else farthest[height]
                 best_rank = txns
                 if forced:
                     goal = -1
         elif tried[height] < txns:
-            # Who can come next, and is most urgent of those that were not tried here.
+            # Find the most urgent transaction that may come next and was not yet tried at this position.
             end, last = ret[soonest], tried[height]
             t = room[next_call + txns]
             while t != txns and call[t] < end:
-                mine = room[rank + t]
-                if last < mine < best_rank:
-                    own = previous[t]
-                    good = own < 0 or room[next_call + room[last_call + own]] != own  # it has left the ring
+                own_rank = room[rank + t]
+                if last < own_rank < best_rank:
+                    predecessor = previous[t]
+                    fits = (
+                        predecessor < 0 or room[next_call + room[last_call + predecessor]] != predecessor
+                    )  # it has left the ring
                     for n in range(read_start[t], read_start[t + 1]):
                         version = reads[n]
-                        now = current[of[version]]
-                        if now != version and left[version] > 0 and place[version] >= place[now]:
-                            good = False
+                        current_version = current[of[version]]
+                        if (
+                            current_version != version
+                            and left[version] > 0
+                            and place[version] >= place[current_version]
+                        ):
+                            fits = False
                             break
                     for n in range(write_start[t], write_start[t + 1]):
-                        if not good:
+                        if not fits:
                             break
                         version = writes[n]
                         key = of[version]
-                        now = current[key]
+                        current_version = current[key]
                         if n > write_start[t] and of[writes[n - 1]] == key:
-                            now = writes[n - 1]
-                        elif left[now] > 0:
-                            rest = left[now]
+                            current_version = writes[n - 1]
+                        elif left[current_version] > 0:
+                            other_reads = left[current_version]
                             for m in range(read_start[t], read_start[t + 1]):
-                                if reads[m] == now:
-                                    rest -= 1
-                            if rest > 0:
-                                good = False
+                                if reads[m] == current_version:
+                                    other_reads -= 1
+                            if other_reads > 0:
+                                fits = False
                         if place[version] == FREE:
-                            if place[now] != FREE and place[now] != row_start[key + 1] - row_start[key]:
-                                good = False
-                        elif place[version] > place[now] + 1:
-                            good = False
-                    if good:
-                        best, best_rank = t, mine
+                            if (
+                                place[current_version] != FREE
+                                and place[current_version] != row_start[key + 1] - row_start[key]
+                            ):
+                                fits = False
+                        elif place[version] > place[current_version] + 1:
+                            fits = False
+                    if fits:
+                        best, best_rank = t, own_rank
                         if write_start[t] == write_start[t + 1]:
-                            best_rank = txns  # who only reads is in nobody's way: nothing else need be tried
+                            best_rank = txns  # a read-only transaction blocks nothing: skip the alternatives
                             break
                 t = room[next_call + t]
-        if best < 0 and goal < 0 and (height == floor or stuck > STUCK_MAX or back > 10 * txns + 100_000):
-            goal = far
-            if height <= same:
+        if (
+            best < 0
+            and goal < 0
+            and (height == floor or stuck > STUCK_MAX or backtracks > 10 * txns + 100_000)
+        ):
+            goal = longest
+            if height <= shared:
                 continue
         if best >= 0:
             tried[height] = best_rank
         else:
             height -= 1
-            same = min(same, height)
-            back += 1
+            shared = min(shared, height)
+            backtracks += 1
             stuck += 1
             best = done[height]
-        # A state is the set of those that are done, since what was written and is still read must be there.
+        # The search state is a hash of the set of ordered transactions, which determines all versions still to be read.
         mixed = ((best + 1) * 0x1E3779B97F4A7C15) & 0x3FFFFFFFFFFFFFFF
         mixed = ((mixed ^ (mixed >> 29)) * 0x3F58476D1CE4E5B9) & 0x3FFFFFFFFFFFFFFF
         mixed ^= mixed >> 32
-        if best_rank == NEVER:
+        if best_rank == NEVER:  # backtrack: undo `best`
             state ^= mixed
             for n in range(write_start[best + 1] - 1, write_start[best] - 1, -1):
                 current[of[writes[n]]] = before[writes[n]]
@@ -510,25 +536,25 @@ def serial(
             room[next_end + room[last_end + best]] = room[last_end + room[next_end + best]] = best
             continue
         if best_rank < txns:
-            spot = (state ^ mixed) & (size - 1)
-            while seen[spot] != 0 and seen[spot] != state ^ mixed:
-                spot = (spot + 1) & (size - 1)
-            if seen[spot] != 0:
+            slot = (state ^ mixed) & (size - 1)
+            while seen[slot] != 0 and seen[slot] != state ^ mixed:
+                slot = (slot + 1) & (size - 1)
+            if seen[slot] != 0:
                 continue
-            if 2 * known < size:
-                seen[spot] = state ^ mixed
-                known += 1
+            if 2 * seen_count < size:
+                seen[slot] = state ^ mixed
+                seen_count += 1
         state ^= mixed
         for n in range(read_start[best], read_start[best + 1]):
             if left[reads[n]] > 0:
                 left[reads[n]] -= 1
         for n in range(write_start[best], write_start[best + 1]):
             version = writes[n]
-            now = current[of[version]]
-            before[version] = now
-            if place[version] == FREE or place[version] > place[now]:
-                if left[now] > 0:
-                    left[now] = -1  # who still has to read it comes too late
+            current_version = current[of[version]]
+            before[version] = current_version
+            if place[version] == FREE or place[version] > place[current_version]:
+                if left[current_version] > 0:
+                    left[current_version] = -1  # its remaining readers can no longer be satisfied
                 current[of[version]] = version
         room[next_call + room[last_call + best]] = room[next_call + best]
         room[last_call + room[next_call + best]] = room[last_call + best]
@@ -537,14 +563,14 @@ def serial(
         done[height] = best
         height += 1
         tried[height] = -1
-        if forced or (goal < 0 and height > far):
-            for n in range(same, height):
+        if forced or (goal < 0 and height > longest):
+            for n in range(shared, height):
                 farthest[n] = done[n]
-            same = far = height
+            shared = longest = height
             stuck = 0
             if forced:
                 floor = height
-    return back
+    return backtracks
 
 
 def replay(
@@ -563,11 +589,12 @@ def replay(
     rank: Ints,
     wrong: Ints,
 ) -> Any:
-    """Performs transactions in an order, and counts those that cannot be where they are, and those that are too late.
+    """Execute the transactions in the order `done`, and return the numbers of misplaced and of late ones.
 
-    The former read what is not there, or write what is not next; if there are none the order proves that the history is
-    serializable. The latter had ended before somebody began who stands before them; if there are none of these either,
-    it is strictly serializable. Both are marked in ``wrong``, by their places in the order.
+    A *misplaced* transaction reads a version that is not current, or writes one that is not next. If there is none, the
+    history is serializable. A *late* one ended before an earlier one in the order began, or precedes its `previous`. If
+    there is none of those either, it is strictly serializable. Both are marked in `wrong` by their positions in the
+    order, and `rank` gets each transaction's position.
     """
     misplaced = late = 0
     latest = -1
@@ -579,21 +606,24 @@ def replay(
             late += 1
             wrong[n] = 1
         latest = max(latest, call[t])
-        good = True
+        fits = True
         for m in range(read_start[t], read_start[t + 1]):
             if current[of[reads[m]]] != reads[m]:
-                good = False
+                fits = False
         for m in range(write_start[t], write_start[t + 1]):
             version = writes[m]
             key = of[version]
-            now = current[key]
+            current_version = current[key]
             if place[version] == FREE:
-                if place[now] != FREE and place[now] != row_start[key + 1] - row_start[key]:
-                    good = False
-            elif place[version] != place[now] + 1:
-                good = False
+                if (
+                    place[current_version] != FREE
+                    and place[current_version] != row_start[key + 1] - row_start[key]
+                ):
+                    fits = False
+            elif place[version] != place[current_version] + 1:
+                fits = False
             current[key] = version
-        if not good:
+        if not fits:
             misplaced += 1
             wrong[n] = 1
     return misplaced, late

@@ -1,6 +1,7 @@
-"""Plume's format, read straight into an `EventTable`: the counterpart of `checkers.interpret.plume`.
+"""Scans histories in Plume's format directly into an `EventTable`: the fast counterpart of `checkers.interpret.plume`.
 
-It takes lines without blanks whose numbers have at most 18 digits. A buffer ends with a zero byte.
+Each line is one *step* of a transaction: ``r(key,value,session,transaction)`` or ``w(...)``. The scanner accepts only
+lines without blanks whose numbers have at most 18 digits. A buffer must end with a zero byte.
 """
 
 from __future__ import annotations
@@ -37,19 +38,19 @@ _NEWLINE, _RETURN, _OPEN, _CLOSE, _COMMA, _MINUS, _ZERO, _NINE, _R, _W = b"\n\r(
 _READ, _WRITE = TEXT, 4 * 2 + TEXT
 #: The cells of a step: its length, kind, key and value. The steps are the table's first cells, in the file's order.
 _KIND, _KEY, _VALUE, _STEP = 1, 2, 3, 4
-_ABORTED = -1
+_ABORTED = -1  # the transaction number of aborted steps
 
 
 class PlumeScanner:
     """Collects steps from successive buffers, and then adds their transactions to a table that was empty."""
 
     _table: EventTable
-    _names: Numbering  # of a transaction's session and number
-    _owner: Vector  # the transaction of each run, which is a sequence of lines with the same name
+    _names: Numbering  # the transactions, as pairs of a session and a number
+    _owner: Vector  # the transaction of each run, which is a sequence of lines of one transaction
     _run_start: Vector  # the cell at which each run starts
-    _numbers: Ints  # of the current line
-    _session: Ints
-    _by_session: Ints  # the transactions
+    _numbers: Ints  # the four numbers of the current line
+    _session: Ints  # the session of each transaction
+    _by_session: Ints  # the transactions, sorted by session
     _session_start: Ints
 
     def __init__(self, table: EventTable) -> None:
@@ -149,7 +150,7 @@ class PlumeScanner:
         self._table.add(self._table.label.size, 0, self._names.first.items[t], label, NIL, value)
 
     def _likely_order(self) -> Column:
-        """Return the order of the file, or the sessions side by side if the file lists them one after another."""
+        """Return the order of the file, or interleave the sessions evenly if the file lists them one after another."""
         count, changes = len(self._session), 0
         for t in range(1, count):
             changes += 1 if self._session[t] != self._session[t - 1] else 0

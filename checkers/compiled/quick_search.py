@@ -1,20 +1,19 @@
-"""A depth-first search for easy keys of registers, counters and strings, straight on columns.
+"""A depth-first linearizability search for the easy keys of registers, counters and strings, directly on columns.
 
-It decides the common case and no more. A key with more than `SLOTS` open operations, or one that needs more than its
-limit, is `UNDECIDED` and goes to the searches that have all reductions. The order that proves a key linearizable is a
-claim, which the caller verifies.
+It decides only the common case. A key with more than `SLOTS` pending operations, or one that exceeds its step limit, is
+`UNDECIDED` and goes to the searches that have all reductions. The caller verifies each linearization.
 
-A configuration is a level (see `checkers.linear.search`, which argues R1 to R5), a state, and two words with a bit for
-each slot: the operations that are linearized, and those that are optional. An operation that never returns keeps its
-slot. The values of a register that no operation asks for are one state. Counters and strings have three more
-reductions:
+`checkers.linear.search` defines the terms and justifies the reductions R1 to R5. A configuration here is a level, a
+state, and two words with a bit for each slot: the linearized operations and the optional ones. An operation that never
+returns keeps its slot. The values of a register that no operation reads or expects are merged into one state. Counters
+and strings have three more reductions. A string is `DEAD` if it is a prefix of no read (`checkers.compiled.texts`).
 
-    R9  Additions commute, so one goes before the returning operation only if an open read may see it.
-    R10 A `DEAD` string stays so until it is overwritten, so only the returning operation may make it dead.
-    R11 A dead string has failed if a read must come before the next overwrite.
+    R9  Additions commute, so one precedes the returning operation only if a pending read may see it.
+    R10 A dead string stays dead until it is overwritten, so only the returning operation may make it dead.
+    R11 A configuration with a dead string fails if a read must come before the next overwrite.
 
-A long key is first searched in *segments*, which bounds memory. Each segment keeps the order that it found, except for
-an overlap at its end; the next one starts from the resulting state, with the operations that are left. A kept order
+A long key is first searched in *segments*, which bounds memory. Each segment commits the order that it found, except
+for an overlap at its end; the next starts from the resulting state, with the remaining operations. A committed order
 may be a dead end, so if a segment fails, the key is searched as a whole.
 """
 
@@ -30,26 +29,26 @@ from splitbrain.checkers.compiled.texts import DEAD, StringStates
 NOT_LINEARIZABLE, LINEARIZABLE, UNDECIDED = 0, 1, -1
 PURE, OVERWRITE, GENERAL = 0, 1, 2
 SLOTS = 63
-#: Bytes for each configuration that is remembered: its words, its share of the table, and a frame of the stack.
+#: The memory of a visited configuration: its words, its share of the hash table, and a frame of the stack.
 CONFIGURATION_BYTES = 128
-#: The clock is read once in so many configurations.
+#: The clock is read once in `CLOCK_MASK` + 1 configurations.
 CLOCK_MASK = (1 << 12) - 1
 
 _ILLEGAL = -1
 #: The overlap of segments is one operation more than their length divided by this.
 _OVERLAP_DIVISOR = 16
-#: The words of a frame of the stack.
+#: The offsets of the words in a stack frame; `_FRAME` is its size.
 _LEVEL, _STATE, _FLAGS, _USED, _OPTIONAL, _TURN, _CHOSEN, _FRAME = 0, 1, 2, 3, 4, 5, 6, 7
-#: Flags: nothing was linearized at this level yet; an overwrite was, and nothing has observed it.
+#: Flags. `_ROOT`: nothing was linearized at this level yet. `_UNSEEN`: the last move was an unobserved overwrite.
 _ROOT, _UNSEEN = 1, 2
 
 
 class QuickSearch:
-    """Searches one key after another.
+    """A search that is reused for one key after another.
 
     Attributes:
-        order: the linearizations of all keys that have one, key by key.
-        configurations: the number that the last key took.
+        order: the linearizations of all keys that have one, concatenated.
+        configurations: the number of configurations that the last key took.
     """
 
     order: Vector
@@ -60,32 +59,32 @@ class QuickSearch:
     _all_b: Ints
     _all_call: Ints
     _all_ret: Ints
-    _is_asked: Ints
-    _is_observed: Ints
+    _is_asked: Ints  # by a register's value: whether any operation reads or expects it
+    _is_observed: Ints  # see `checkers.linear.problem`
     _strings: StringStates
-    _grows: bool
+    _grows: bool  # whether the objects are strings
     _is_late: Any
     _segment: int
     # The operations of the current key, or of its current segment.
-    _keeps_all: bool  # also indeterminate operations whose value was never observed
+    _keeps_all: bool  # whether to keep indeterminate operations whose value was never observed
     _count: int
-    _origin: Ints  # -1 once the operation is in `order`
+    _origin: Ints  # each operation's row in the columns; -1 once it is in `order`
     _form: Ints
     _a: Ints
     _b: Ints
     _ret: Ints
     _bit: Ints
     _effect: Ints
-    _twin_before: Ints  # of an indeterminate operation, the last equal one before it (R2)
-    # Its levels.
+    _twin_before: Ints  # for an indeterminate operation, the last equal one before it (R2)
+    # The levels of those operations.
     _levels: int
     _returning: Ints
-    _start: Ints
+    _start: Ints  # where the pending operations of each level start in `_pending`
     _pending: Vector
-    _window: Ints
-    _next_observer: Ints
-    _next_overwrite: Ints  # when the next overwrite that is not yet open is invoked
-    _next_read: Ints  # when the first read that is not yet open returns
+    _window: Ints  # scratch: the operations that are pending while the levels are built
+    _next_observer: Ints  # the next read or cas to return
+    _next_overwrite: Ints  # the call of the next overwrite that is not yet pending
+    _next_read: Ints  # the first return of a read that is not yet pending
     # The search, and its current configuration.
     _stack: Vector
     _visited: Vector
@@ -96,14 +95,14 @@ class QuickSearch:
     _used: int
     _optional: int
     _chosen: int
-    _part: Vector  # the order that it found
+    _part: Vector  # the order that the search found
     # The work space of `_write_order`.
     _is_placed: Ints  # 1 if it is linearized, 2 if it returned as optional
     _is_optional: Ints
     _entries: Vector  # x where it is linearized, and -1 - x where it becomes optional
 
     def __init__(self, columns: Any, a: Ints, segment: int, strings: Any, is_late: Any) -> None:
-        """Prepare for segments of so many operations; `strings` is None for other objects."""
+        """Prepare for segments of `segment` operations; `strings` is None unless the objects are strings."""
         self.order, self._pending, self._stack, self._visited = Vector(), Vector(), Vector(), Vector()
         self._all_form, self._all_a, self._all_b = columns.f, a, columns.b
         self._all_call, self._all_ret = columns.call, columns.ret
@@ -151,7 +150,7 @@ class QuickSearch:
         return True
 
     def _order_part(self, operations: Ints, horizon: int, state: int, limit: int) -> int:
-        """Search through the completions before the horizon; an order that passes them is left in `_part`."""
+        """Search the completions before `horizon`, and on success leave their order in `_part`."""
         if not self._read_operations(operations, horizon):
             return UNDECIDED
         self._look_ahead()
@@ -181,7 +180,7 @@ class QuickSearch:
         self._is_placed, self._is_optional = full(count, 0), full(count, 0)
 
     def _mark_values(self, operations: Ints, initial: int) -> bool:
-        """Mark the values of a register that are asked for or observed; return whether a cas was a mismatch."""
+        """Fill `_is_asked` and `_is_observed`; return whether all indeterminate operations must be kept anyway."""
         self._is_asked[initial] = 1
         has_mismatch = is_growing = False
         for n in range(len(operations)):
@@ -196,9 +195,8 @@ class QuickSearch:
             else:
                 self._is_observed[a] = 1
         rounds = 0
-        while (
-            is_growing and rounds < SLOTS
-        ):  # each round keeps one more indeterminate cas, which takes a slot
+        # Each round keeps at least one more indeterminate cas, which takes a slot.
+        while is_growing and rounds < SLOTS:
             is_growing = False
             rounds += 1
             for n in range(len(operations)):
@@ -212,7 +210,7 @@ class QuickSearch:
 
     def _read_operations(self, operations: Ints, horizon: int) -> bool:
         """Assign slots and levels; False if there are too few slots."""
-        other = len(self._is_asked)
+        merged_value = len(self._is_asked)
         if len(operations) > len(self._origin):
             self._make_room(len(operations))
         self._count = self._levels = self._pending.size = width = taken = 0
@@ -240,8 +238,8 @@ class QuickSearch:
                 return False
             x = self._count
             self._origin[x], self._form[x], self._ret[x] = i, form, self._all_ret[i]
-            self._a[x] = other if other > 0 and form == WRITE and not self._is_asked[a] else a
-            self._b[x] = other if form == CAS and not self._is_asked[b] else b
+            self._a[x] = merged_value if merged_value > 0 and form == WRITE and not self._is_asked[a] else a
+            self._b[x] = merged_value if form == CAS and not self._is_asked[b] else b
             self._effect[x] = PURE if form in (READ, DIFFERS) else OVERWRITE if form == WRITE else GENERAL
             self._bit[x] = ~taken & (taken + 1)
             taken |= self._bit[x]
@@ -381,7 +379,7 @@ class QuickSearch:
         return slot
 
     def _is_new(self) -> bool:
-        """Whether the current configuration was not visited before; from now on it was."""
+        """Mark the current configuration as visited, and return whether it was new."""
         place = 2 * self._level + (self._flags & _ROOT)
         slot = self._table_slot(place, self._state, self._used, self._optional)
         if self._table[slot] != 0:
@@ -399,7 +397,7 @@ class QuickSearch:
         return True
 
     def _has_failed(self) -> bool:
-        """R11, for a dead string."""
+        """R11: whether a read must come before the next overwrite, which a dead string cannot satisfy."""
         first_read = self._next_read[self._level]
         for p in range(self._start[self._level], self._start[self._level + 1]):
             y = self._pending.items[p]
@@ -411,10 +409,10 @@ class QuickSearch:
         return first_read < self._next_overwrite[self._level]
 
     def _take_next_move(self, frame: int) -> bool:
-        """Make the frame's next successor the current configuration; False if it has none left.
+        """Make the frame's next successor the current configuration; return False if it has none left.
 
-        Turns 0 and 1 are for the returning operation: it is linearized, or passes as optional, in the order that suits
-        the next observer. Then come the other open operations: first those after which the returning one is possible.
+        Turns 0 and 1 linearize the returning operation or let it pass as optional, in the order that suits the next
+        observer. Later turns try the other pending operations, first those after which the returning one is legal.
         """
         level = self._level = self._stack.items[frame + _LEVEL]
         state = self._state = self._stack.items[frame + _STATE]
@@ -426,8 +424,10 @@ class QuickSearch:
         for turn in range(self._stack.items[frame + _TURN], 2 + 2 * width):
             self._stack.items[frame + _TURN] = turn + 1
             if turn < 2:
-                x, then = returning, self._after(returning, state)
-                is_seen = observer >= 0 and then != _ILLEGAL and self._after(observer, then) != _ILLEGAL
+                x, next_state = returning, self._after(returning, state)
+                is_seen = (
+                    observer >= 0 and next_state != _ILLEGAL and self._after(observer, next_state) != _ILLEGAL
+                )
                 if may_pass and (turn == 0) != (is_seen != 0):
                     self._optional &= ~self._bit[returning]
                     self._level, self._flags, self._chosen = level + 1, _ROOT, -1
@@ -440,15 +440,17 @@ class QuickSearch:
                     continue
                 if self._twin_before[x] >= 0 and self._used & self._bit[self._twin_before[x]] == 0:
                     continue
-                then = self._after(x, state)
-                if then != _ILLEGAL and (self._after(returning, then) != _ILLEGAL) != (turn - 2 < width):
+                next_state = self._after(x, state)
+                if next_state != _ILLEGAL and (self._after(returning, next_state) != _ILLEGAL) != (
+                    turn - 2 < width
+                ):
                     continue
-            if then != _ILLEGAL and self._linearize(x, then):
+            if next_state != _ILLEGAL and self._linearize(x, next_state):
                 return True
         return False
 
     def _linearize(self, x: int, then: int) -> bool:
-        """Put an operation next, unless a reduction makes that unnecessary."""
+        """Linearize `x`, which leads to the state `then`; return False if a reduction prunes that move."""
         is_early, overwrites = x != self._returning[self._level], self._effect[x] == OVERWRITE
         if (overwrites and self._flags & _UNSEEN != 0) or (is_early and self._grows and then == DEAD):
             return False
@@ -476,7 +478,7 @@ class QuickSearch:
         return True
 
     def _goes_first(self, y: int, x: int) -> bool:
-        """R2, for two open operations of the same kind."""
+        """R2: whether `y` must be tried instead of `x`, a pending operation of the same kind."""
         if self._ret[y] > self._ret[x] or (self._ret[y] == self._ret[x] and y > x):
             return False
         if self._effect[x] == OVERWRITE or self._ret[x] == NEVER:
@@ -486,7 +488,7 @@ class QuickSearch:
     # -- the order -----------------------------------------------------------------------------------------------
 
     def _write_order(self, initial: int) -> bool:
-        """Turn the choices on the stack into an order; an optional operation stands where it became optional."""
+        """Turn the choices on the stack into an order. An optional operation goes where it became optional."""
         is_placed: Ints = self._is_placed
         is_optional: Ints = self._is_optional
         entries: Vector = self._entries

@@ -1,4 +1,7 @@
-"""Rows of CSV as JSON lines, so that one scanner reads both: the counterpart of `checkers.formats.table.value_of`."""
+"""Translates CSV rows into JSON lines, so that the JSON scanner can read them.
+
+Each cell gets the value that `checkers.formats.table.value_of` would give it.
+"""
 
 from __future__ import annotations
 
@@ -28,13 +31,13 @@ _ASCII_MAX, _PACKED_BYTES_MAX = 126, 7
 
 
 class RowTranslator:
-    """Translates successive buffers.
+    """A translator of successive buffers of one CSV file.
 
     Args:
-        labels: for each column, its distinct name in JSON, with the colon.
+        labels: for each column, its distinct name as JSON, including the colon.
         separator: the byte between cells.
-        words: short cells that are no plain text.
-        json_of: translates those, and all other cells that are neither plain text nor plain JSON.
+        words: the short cells that have a special meaning, and so are not plain text.
+        json_of: a function that translates those, and any other cell that is neither plain text nor plain JSON.
     """
 
     _labels: TextTable
@@ -129,9 +132,8 @@ class RowTranslator:
         self._size += 1
 
     def _enlarge(self) -> None:
-        self._buffer = self._buffer + bytes(
-            self._size + 1
-        )  # a bytearray cannot grow while a view of it exists
+        # Allocate a new buffer: a bytearray cannot grow while a view of it exists.
+        self._buffer = self._buffer + bytes(self._size + 1)
         self._out = self._buffer
 
     def _put_cell(self, first: int, end: int) -> None:
@@ -155,7 +157,7 @@ class RowTranslator:
             self._put(text[n])
 
     def _is_decimal(self, first: int, end: int) -> bool:
-        """Whether the cell is a number of JSON without an exponent."""
+        """Whether the cell is a JSON number without an exponent."""
         first += 1 if self._cell[first] == MINUS else 0
         point = end
         for n in range(first, end):

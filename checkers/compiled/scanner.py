@@ -1,8 +1,8 @@
-"""The scanner that reads JSON lines and EDN maps straight into an `EventTable`.
+"""Scans JSON lines and EDN maps directly into an `EventTable`, without creating Python objects.
 
-It reads only the events of clients, with the values that `checkers.compiled.lexer` reads. It stops before any other
-record, and before one that the buffer cuts off; `checkers.interpret.scanning` reads that record with the general
-reader, or fetches more.
+It reads only client events whose values `checkers.compiled.lexer` supports. It stops before any other record, which
+`checkers.interpret.scanning` then passes to the general reader, and before a record that the buffer cuts off. To *skim*
+a field is to validate its value and record its name, without storing the value.
 """
 
 from __future__ import annotations
@@ -47,6 +47,7 @@ _INDEX, _TIME, _TIME_NS, _PROCESS, _TYPE, _F = map(
 _KEY, _VALUE, _ERROR, _NODE, _REVISION = map(int.from_bytes, b"key value error node revision".split())
 _FINAL, _INVOKE, _OK, _FAIL, _INFO = map(int.from_bytes, b"final invoke ok fail info".split())
 
+#: A bit for each field, to detect missing and repeated ones.
 _HAS_INDEX, _HAS_TIME, _HAS_PROCESS, _HAS_TYPE, _HAS_F, _HAS_KEY = 1, 2, 4, 8, 16, 32
 _HAS_VALUE, _HAS_ERROR, _HAS_NODE, _HAS_REVISION, _HAS_FINAL, _HAS_EXTRA = 64, 128, 256, 512, 1024, 2048
 _REQUIRED = _HAS_PROCESS | _HAS_TYPE | _HAS_F
@@ -59,11 +60,11 @@ class Scanner:
     """Appends the events of successive buffers to a table.
 
     Attributes:
-        indexed: the number of events with an index. One without gets its place.
+        indexed: the number of events with an index. An event without one gets its position.
         timed: the number of events with a time.
-        extras: for each other field of an EDN map, the event's place and the codes of the name and the value.
-        skims: whether the values of other fields are only validated.
-        paths: for each distinct skimmed field, the number of the field around it or -1, and the code of its name.
+        extras: for each unknown field of an EDN map, the event's position and the codes of the name and the value.
+        skims: whether unknown fields are skimmed instead.
+        paths: for each distinct skimmed field, the number of the enclosing field or -1, and the code of its name.
         filled: a bit for each of `paths` that had a value other than null or a map.
     """
 
@@ -171,7 +172,7 @@ class Scanner:
         return _HAS_EXTRA
 
     def _skim(self, parent: int, start: int, end: int) -> bool:
-        """Pass the value of the field whose name lies between two offsets, and note its path."""
+        """Skip the value of the field whose name lies between these offsets, and record its path."""
         quote = 0 if self._is_edn else 1
         name = 4 * self._table.texts.number(self._lexer.data, start + quote, end - quote) + TEXT
         path, bit = 0, 1

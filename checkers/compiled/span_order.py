@@ -1,14 +1,16 @@
-"""The processes and the order of operations that are recorded with a client, a call time and a return time.
+"""Turns *spans*, operations recorded as a client, a call time and a return time, into processes and ordered events.
 
-A process promises that each of its operations precedes the next, even at equal times (`checkers.history.ties`). A
-client gets that promise only as far as the file supports it:
+In a history, each operation of a process precedes the next one, even at equal times (`checkers.history.ties`). So a
+client becomes a single process only as far as the file supports that:
 
-1. If its operations overlap, or it has no name, it stands for several threads. Each operation then goes to a process
-   that became free at an earlier time.
-2. An operation that outlasts every call of the file, and several of its client's, is a timeout as Porcupine's users
+1. A client whose operations overlap, or that has no name, stands for several threads. Each of its operations goes to a
+   process that became free at an earlier time.
+2. An operation that outlasts every call in the file, and several of its own client's, is a timeout as Porcupine's users
    record it. It gets a process of its own, and does not count as an overlap.
-3. Operations that begin and end at one time are in the order of the file, or in its reverse if it lists the newest
-   first. If the file lists the client's operations in neither order, they get processes of their own.
+3. Operations that begin and end at the same times keep the order of the file, reversed if it lists the newest first.
+   If the file lists the client's operations in neither order, they get processes of their own.
+
+An operation is identified by its *place*, its position in the file.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ from splitbrain.checkers.compiled.arrays import (
 
 #: The return time of an operation that never returned. It is later than all other times.
 NO_RETURN = (1 << 63) - 1
-#: The kinds of clients. Only the first has a name that can be the number of its process.
+#: The kinds of clients. Only a numbered one can keep its name as its process number.
 NUMBERED_CLIENT, NAMED_CLIENT, NAMELESS_CLIENT = 0, 1, 2
 
 
@@ -38,10 +40,10 @@ class Schedule:
     """The events of operations, which are given as columns in the order of the file.
 
     Attributes:
-        events: in the order of time, twice the place of the operation, plus 1 for its completion.
-        times: of each of `events`.
-        process: of each operation. A `NUMBERED_CLIENT` keeps its index, and further processes follow the last client.
-        process_count: a bound on those numbers.
+        events: the events in time order, each as twice its operation's place, plus 1 for a completion.
+        times: the time of each event.
+        process: the process of each operation. A `NUMBERED_CLIENT` keeps its index; new ones follow the last client.
+        process_count: an upper bound on the process numbers.
     """
 
     events: Column
@@ -158,7 +160,7 @@ class Schedule:
         completion: Ints = full(len(places), 0)
         for n in range(len(places) - 1, -1, -1):
             place = places[n]
-            # The client gave up an indeterminate operation by its next call.
+            # An indeterminate operation completes no later than its process's next call.
             completion[n] = min(self._ret[place], next_call[self._process[place]])
             next_call[self._process[place]] = self._call[place]
         events: Vector = Vector()

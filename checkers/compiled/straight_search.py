@@ -1,9 +1,10 @@
-"""A depth-first search that tries one move at a time, so that an easy history needs few steps of a slow model.
+"""A depth-first linearizability search that evaluates moves lazily, so that an easy history needs few model steps.
 
-It only proposes an order, which the caller verifies. A failure proves nothing: configurations are told apart by a hash
-of their completed operations, and by the number of their indeterminate ones.
+It is meant for models whose steps are slow. It only proposes an order, which the caller verifies. A failure proves
+nothing, because configurations are identified only by their state, a hash of their completed operations, and the number
+of their indeterminate ones.
 
-The moves of a configuration, in the order in which they are tried:
+The moves of a configuration are tried in this order:
 
 1. operations that keep the state, as reads that the model may not have declared;
 2. all completed operations that may come next, the earliest return first;
@@ -18,7 +19,7 @@ from splitbrain.checkers.compiled import use_compiled
 from splitbrain.checkers.compiled.arrays import Ints, Numbering, Vector, counting, full, mix
 from splitbrain.checkers.compiled.pairing import NEVER
 
-#: Trying so many indeterminate operations counts as one configuration.
+#: Trying this many indeterminate operations counts as one configuration.
 _INFOS_PER_CONFIGURATION = 16
 _CONFIGURATIONS_PER_CLOCK_READ = 64
 
@@ -27,8 +28,8 @@ class StraightSearch:
     """The search of one object, whose operations are given in the order of their calls.
 
     Attributes:
-        configurations: how many it has entered.
-        order: the operations that have taken effect.
+        configurations: the number of configurations that it has entered.
+        order: the operations that are linearized so far.
     """
 
     configurations: int
@@ -37,23 +38,21 @@ class StraightSearch:
     _ret: Ints
     _kind: Ints
     _is_pure: Ints
-    _guesses_reads: bool
+    _guesses_reads: bool  # whether the model declares no pure operation, so that any may be a read
     _step: Any
     _following: Ints  # a ring of the remaining completed operations; its head is the number of operations
     _preceding: Ints
-    _infos: Vector
+    _infos: Vector  # the indeterminate operations
     _is_used: Ints
     _ready: Vector
-    _states: Vector  # before each operation of `order`
-    _cursors: Vector  # for each of those, the move to try after it
-    _seen: Numbering  # of `_digest` and a state
-    _least_cost: (
-        Vector  # twice the number of indeterminate operations; one more if it has not been entered yet
-    )
-    _digest: int
-    _cost: int
+    _states: Vector  # the state before each operation of `order`
+    _cursors: Vector  # for each of those, the move to try after undoing it
+    _seen: Numbering  # pairs of a state and a `_digest`
+    _least_cost: Vector  # for each pair, the lowest `_cost`; one more if it is marked but not yet entered
+    _digest: int  # a hash of the set of completed operations in `order`
+    _cost: int  # twice the number of indeterminate operations in `order`
     _state: int
-    _cursor: int
+    _cursor: int  # the next move to try in the current configuration
 
     def __init__(self, call: Ints, ret: Ints, kind: Ints, is_pure: Ints, step: Any) -> None:
         """`is_pure` is by kind. `step` takes a kind and a state, and returns the next state or -1."""
@@ -86,7 +85,7 @@ class StraightSearch:
         return True
 
     def _find_ready(self) -> int:
-        """Sort the completed operations that may come next by their returns, and return the earliest of those."""
+        """Fill `_ready` with the completed operations that may come next, by return; return the earliest return."""
         self._ready.size, horizon, operation = 0, NEVER, self._following[len(self._call)]
         while operation < len(self._call) and self._call[operation] < horizon:
             horizon, at = min(horizon, self._ret[operation]), self._ready.size
@@ -120,7 +119,7 @@ class StraightSearch:
         return self._advance_by_info(horizon, 2 * count)
 
     def _advance_by_info(self, horizon: int, first_cursor: int) -> bool:
-        """The first pass only marks the targets, so that none is entered by a longer chain of such operations."""
+        """Try the indeterminate operations. A first pass marks their targets, so that no longer chain enters one."""
         count = 0
         while count < self._infos.size and self._call[self._infos.items[count]] < horizon:
             count += 1

@@ -1,11 +1,11 @@
-"""The states of strings that grow at their end, as numbers.
+"""Numbers the states of append-only strings, so that the search can work on integers.
 
-A state matters if a read returned it, or if appending leads from it to such a state: it is then a prefix of that read.
-All others are one state, `DEAD`, which only an overwrite leaves. So each text that was read is taken apart from its
-end, as long as it ends in something that was appended. The hashes of all its prefixes, made in one pass, find these.
+A state is *relevant* if a read returned it, or if appends lead from it to such a state; it is then a prefix of that
+read. All other states are merged into `DEAD`, which only an overwrite can leave. To find the relevant states, each text
+that was read is shortened from its end for as long as it ends in a *piece*, a text that was appended. Polynomial hashes
+of all its prefixes, computed in one pass, identify the pieces.
 
-Equal hashes are never taken for equal texts: the bytes are compared. `replay_strings` verifies an order on the bytes
-alone.
+Equal hashes are always confirmed by comparing bytes. `replay_strings` verifies an order on the bytes alone.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ _FACTOR = 0x1851F42D4C957F2D
 
 
 class StringStates:
-    """Numbers the states that matter from 1, and knows what appending makes of them.
+    """The relevant states, numbered from 1, and their transitions under appends.
 
     Attributes:
         is_usable: False if an empty text was appended, or different texts had the same hash.
@@ -40,12 +40,12 @@ class StringStates:
     _starts: Ints
     _prefix: Vector  # the hash of each prefix of the text that `_hash` saw last
     _power: Vector
-    _pieces: Numbering  # of hash and length; what was appended
+    _pieces: Numbering  # the appended texts, as pairs of a hash and a length
     _piece_text: Vector
-    _lengths: Vector  # of pieces, rising
-    _states: Numbering  # of hash and length
-    _state_offset: Vector
-    _moves: Numbering  # of a piece's text and a state
+    _lengths: Vector  # the distinct lengths of pieces, ascending
+    _states: Numbering  # pairs of a hash and a length
+    _state_offset: Vector  # where each state's bytes start in `_data`
+    _moves: Numbering  # pairs of a piece's text and a state
     _move_result: Vector
 
     def __init__(self, texts: TextTable) -> None:
@@ -99,7 +99,7 @@ class StringStates:
         return True
 
     def _prefix_state(self, start: int, size: int, todo: Vector) -> int:
-        """Return the state of a prefix of the text at `start`; a new one is left to do."""
+        """Return the state of a prefix of the text at `start`, and add it to `todo` if it is new."""
         number = self._states.number(self._prefix.items[size], size)
         if number == self._state_offset.size:
             self._state_offset.append(start)
@@ -109,6 +109,7 @@ class StringStates:
         return number + 1
 
     def _take_apart(self, text: int, todo: Vector) -> None:
+        """Add the states and transitions by which appends can lead to this text."""
         start = self._starts[text]
         self._hash(text)
         self._prefix_state(start, self._size(text), todo)
@@ -144,7 +145,7 @@ class StringStates:
         return number + 1
 
     def operands(self, form: Ints, a: Ints) -> Column:
-        """Return `a` with states in the place of the texts that were read or written."""
+        """Return a copy of `a` in which the texts that were read or written are replaced by their states."""
         known: Ints = full(len(self._starts), -1)
         out: Ints = full(len(a), 0)
         for i in range(len(a)):
@@ -162,8 +163,8 @@ class StringStates:
 
 
 def replay_strings(texts: TextTable, order: Ints, form: Ints, a: Ints, key: Ints, initial: int) -> int:
-    """Perform an order, which goes key by key, on the bytes; return 0, or -1 - the operation that does not fit."""
-    held: Vector = Vector()  # the texts that make up the string
+    """Execute an order, grouped by key, on the actual bytes. Return 0, or -1 - i if operation i does not fit."""
+    parts: Vector = Vector()  # the texts that make up the string
     starts: Ints = texts.starts.column()
     current = -1
     for n in range(len(order)):
@@ -171,15 +172,15 @@ def replay_strings(texts: TextTable, order: Ints, form: Ints, a: Ints, key: Ints
         if key[i] < current:
             return -1 - i
         if key[i] > current or form[i] == WRITE:
-            held.size = 0
-            held.append(a[i] if form[i] == WRITE else initial)
+            parts.size = 0
+            parts.append(a[i] if form[i] == WRITE else initial)
             current = key[i]
         if form[i] == APPEND:
-            held.append(a[i])
+            parts.append(a[i])
         elif form[i] == READ:
             at = starts[a[i]]
-            for piece in range(held.size):
-                for other in range(starts[held.items[piece]], starts[held.items[piece] + 1]):
+            for piece in range(parts.size):
+                for other in range(starts[parts.items[piece]], starts[parts.items[piece] + 1]):
                     if at == starts[a[i] + 1] or texts.data[at] != texts.data[other]:
                         return -1 - i
                     at += 1

@@ -1,4 +1,4 @@
-"""Dates of RFC 3339 and decimal times, read as integers: the counterpart of `checkers.interpret.times.moments`."""
+"""Parses RFC 3339 dates and decimal times into integers: the fast counterpart of `checkers.interpret.times.moments`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from splitbrain.checkers.compiled.lexer import (
 )
 from splitbrain.checkers.compiled.span_order import NO_RETURN
 
-#: Tokens of layouts, for a value whose code is that of its billionths, or of its nanoseconds since 1970.
+#: Layout tokens (`checkers.compiled.layouts`). A decimal is encoded in billionths, a date in nanoseconds since 1970.
 DECIMAL_TIME, ZONED_DATE, LOCAL_DATE = -37, -41, -45
 BILLION = 10**9
 _CAPITAL_T, _CAPITAL_Z = b"TZ"
@@ -33,7 +33,7 @@ class TimeLexer:
     value: int
     _lexer: Lexer
     _at: int
-    _is_sound: bool
+    _is_sound: bool  # whether all parts so far were well-formed
     _month_days: Bytes
 
     def __init__(self, lexer: Lexer) -> None:
@@ -41,7 +41,7 @@ class TimeLexer:
         self._month_days = bytes((31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31))
 
     def read(self) -> int:
-        """Pass a time, set `value` and return its token. Stay before any other value, and return 0."""
+        """Read a time into `value`, and return its token. For any other value, stay put and return 0."""
         self._at, self._is_sound = self._lexer.at, True
         token = self._date() if self._passes(QUOTE) else self._decimal()
         if token == 0 or not self._is_sound or not 0 <= self.value <= INTEGER_MAX:
@@ -50,6 +50,7 @@ class TimeLexer:
         return token
 
     def _passes(self, byte: int) -> bool:
+        """Consume the next byte if it is this one, and return whether it was."""
         if self._lexer.data[self._at] != byte:
             return False
         self._at += 1
@@ -70,7 +71,7 @@ class TimeLexer:
         return min(value, value_max)
 
     def _fraction(self) -> int:
-        """Read the digits after a point, and return the first ten."""
+        """Read the digits after a decimal point, and return the fraction in units of 1e-10."""
         start = self._at
         value = self._digits(1, 10)
         for _ in range(10 - (self._at - start)):

@@ -1,7 +1,7 @@
-"""Transactions from paired events to columns: the counterpart of `checkers.transactions.columns.columns_of`.
+"""Converts paired events into transaction columns: the fast counterpart of `checkers.transactions.columns.columns_of`.
 
-It takes keys and values that are integers or strings, each value written once. For anything else it returns False, and
-the checker works on objects, which handles it or reports it.
+It supports keys and values that are integers or strings, with each value written once. For anything else it returns
+False, and the checker falls back on objects, where the case is handled or reported. A *step* is a micro-operation.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class TransactionColumns:
     by: Vector
     last: Vector
     keys: Numbering
-    versions: Numbering  # of a key's number and a value's code
+    versions: Numbering  # pairs of a key's number and a value's code
     _table: EventTable
     _write: int
     _initial: int
@@ -50,7 +50,7 @@ class TransactionColumns:
         self._table, self._write, self._initial = table, write, initial
 
     def fill(self, pairs: Pairs) -> bool:
-        """Add all transactions."""
+        """Add all transactions; return False if one is unsupported."""
         table: EventTable = self._table
         processes: Numbering = Numbering()
         self._allocate(pairs)
@@ -139,6 +139,7 @@ class TransactionColumns:
         return True
 
     def _resolve_read(self, op: int) -> bool:
+        """Replace a read's value by the version or versions that it names; return False if it is unsupported."""
         key, value = self.op_key.items[op], self.op_at.items[op]
         if self._write != STEP_APPEND:
             is_initial = value in (NIL, self._initial)

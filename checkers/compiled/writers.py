@@ -1,4 +1,4 @@
-"""Finds the operations that write given values, on columns; `checkers.verdict.excerpts` says what they are for."""
+"""Finds the operations that wrote given values, on columns, for the excerpts in `checkers.verdict.excerpts`."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from splitbrain.checkers.compiled.arrays import Numbering, Vector
 from splitbrain.checkers.compiled.events import F_SHIFT, FAIL, OPAQUE, STEP_READ, WORD_MASK, EventTable
 from splitbrain.checkers.compiled.pairing import Pairs
 
-#: So many writers of a value are kept of those that failed, and as many of the others.
+#: For each value, this many failed writers are kept, and this many others.
 WRITERS_MAX = 2
 
 
@@ -20,8 +20,8 @@ class WriterSearch:
 
     operations: Vector
     _pairs: Pairs
-    _wanted: Numbering  # of the codes of a key and a value
-    _counts: Vector  # for each of those, the writers that did not fail, and those that did
+    _wanted: Numbering  # pairs of the codes of a key and a value
+    _counts: Vector  # for each pair, the numbers of writers that did not fail, and that did
 
     def __init__(self, pairs: Pairs) -> None:
         self.operations, self._wanted, self._counts = Vector(), Numbering(), Vector()

@@ -1,32 +1,32 @@
-"""Registers whose values are written once: linearizability in nearly linear time, for all keys at once.
+"""Decides linearizability of registers whose values are written once, in nearly linear time, for all keys at once.
 
-Rules of this module
-    1. Input: reads, writes and compare-and-sets, where no two operations of a key write the same value and
-       nobody writes the initial one. A key that does not fit is `NOT_UNIQUE`, for the general search.
-    2. A linearizable key comes with an order that `check_order` verifies, and any other with the values that clash.
-    3. `checkers.linear.registers` runs the steps.
+Contract
+    1. The input is reads, writes and compare-and-sets (f, a, b, call, ret and key of
+       `checkers.compiled.pairing.OperationColumns`). If a key has two writes of one value, or a write of its initial
+       value, it is marked `NOT_UNIQUE` and left to the general search.
+    2. A linearizable key gets an order that `check_order` verifies, and a violating key gets the values that clash.
+    3. `checkers.linear.registers` allocates the columns and calls the steps.
 
-Theory of operation (Gibbons and Korach 1997, with compare-and-set and info operations)
-    1. Info operations whose value nobody saw are dropped (the argument is in `checkers.linear.problem`). The other
-       info operations took effect; they return at infinity.
-    2. A *block* is a write, the reads of its value, the cas from that value, the reads of the new value,
-       and so on. The value is written once, so whoever saw it comes before the next write: in every
-       linearization a block is contiguous, and its inner order is forced but for reads of one value,
-       which go by their calls. Two cas from one value, a cycle of cas, or a value that nobody wrote
-       are violations. The initial value is a write before everything.
-    3. Inside a block let M be the latest call so far; everything later in the block must return after M.
-    4. Block A must come before block B iff something in A returns before something in B is called: iff
-       f_A < s_B with f the first return and s the last call of a block. An order of blocks that respects
-       this exists iff there is no cycle, and a cycle implies one of two blocks: let m have the smallest f
-       on the cycle; every x on it has a predecessor p with f_m <= f_p < s_x, so m comes before all of
-       them, also before its own predecessor.
-    5. f_A < s_B and f_B < s_A for two blocks says: two forward zones [f, s] overlap, or a backward zone
-       [s, f] lies inside a forward one. One sweep by min(f, s) finds either, since forward zones seen so
-       far are disjoint and only the last can reach further. The same order of blocks is a linearization.
-    6. A refused cas ("the value differed from x") is left out above, which can only hide violations.
-       Afterwards each is put into the order found, at the first moment between its call and its return at
-       which the value is another one. If that fails for one, another order might do: `UNPLACED`, for the
-       general search.
+Theory of operation (Gibbons and Korach 1997, extended to compare-and-set and indeterminate operations)
+    1. Indeterminate operations whose value was never observed are dropped (see `checkers.linear.problem`). The others
+       took effect, and return at infinity.
+    2. A *block* is a write, the reads of its value, the cas from that value, the reads of the new value, and so on. Its
+       *root* is the first value. A value is written once, so everything that observed it precedes the next write. Hence
+       a block is contiguous in every linearization, and its inner order is forced, except that the reads of one value
+       are sorted by their calls. Two cas from one value, a cycle of cas, and a value that was never written are
+       violations. The initial value counts as written before everything.
+    3. Within a block, each operation must return after the latest call of those before it.
+    4. Let f be a block's first return and s its last call. Block A must precede block B iff f_A < s_B. An order of
+       blocks that respects this exists iff the relation has no cycle, and any cycle implies one of length two: if m has
+       the smallest f on the cycle, then every x on it has a predecessor p with f_m <= f_p < s_x. So m precedes all of
+       them, including its own predecessor.
+    5. A block's *zone* is [f, s] if f < s (forward), and otherwise [s, f] (backward). A cycle of length two means that
+       two forward zones overlap, or that a backward zone lies inside a forward one. One sweep by min(f, s) finds both,
+       since the forward zones so far are disjoint, and only the last can reach further. Without a violation, that order
+       of blocks is a linearization.
+    6. A failed (*refused*) cas shows that the value differed from x. The steps above ignore it, which can only hide
+       violations. Afterwards it is inserted into the order, at the first point in its interval at which the value is
+       not x. If there is none, another order might still work, so the key is `UNPLACED` and left to the general search.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ from splitbrain.checkers.compiled import use_compiled
 from splitbrain.checkers.compiled.arrays import Ints
 from splitbrain.checkers.compiled.pairing import ADD, CAS, DIFFERS, NEVER, READ, WRITE
 
-#: What is found for a key.
+#: The status of a key; `FITS` means linearizable, or no problem so far.
 FITS, NOT_UNIQUE, VIOLATION, UNPLACED = 0, 1, 2, 3
 
-#: Why a key is a VIOLATION.
+#: The reasons for a `VIOLATION`: steps 2 (`UNWRITTEN`, `TWO_CAS`, `CAS_CYCLE`), 3 (`BEFORE_CALL`) and 5.
 UNWRITTEN, BEFORE_CALL, TWO_CAS, CAS_CYCLE, OVERLAP, INSIDE = 1, 2, 3, 4, 5, 6
 
 
@@ -57,22 +57,25 @@ def gather(
     last_call: Ints,
     observed: Ints,
 ) -> int:
-    """Step 1: writers, readers and observed values; marks keys `NOT_UNIQUE`. Returns 0."""
+    """Step 1: find each value's writer, reads and observers, and mark keys as `NOT_UNIQUE`. Returns 0.
+
+    `reads`, `first_ret` and `last_call` get the number, the first return and the last call of each value's reads.
+    """
     for i in range(len(f)):
-        what = f[i]
-        if what == READ:
+        form = f[i]
+        if form == READ:
             v = a[i]
             if ret[i] < NEVER and v >= 0:
                 reads[v] += 1
                 observed[v] = 1
                 first_ret[v] = min(first_ret[v], ret[i])
                 last_call[v] = max(last_call[v], call[i])
-        elif what != DIFFERS:
-            v = a[i] if what == WRITE else b[i]
+        elif form != DIFFERS:
+            v = a[i] if form == WRITE else b[i]
             if initial[v] or writer[v] >= 0:
                 status[value_key[v]] = NOT_UNIQUE
             writer[v] = i
-            if what == CAS and ret[i] < NEVER:
+            if form == CAS and ret[i] < NEVER:
                 observed[a[i]] = 1
     for i in range(len(f)):
         if f[i] == CAS and ret[i] >= NEVER and observed[b[i]] and status[value_key[b[i]]] == FITS:
@@ -99,9 +102,9 @@ def chain(
     successor: Ints,
     clash: Ints,
 ) -> int:
-    """Step 2: the cas from each value; marks violations in ``clash[3 * key:] = reason, value, value``.
+    """Step 2: set `successor` to the cas from each value, and record violations. Returns 0.
 
-    Returns 0. The second value is -1 where there is only one.
+    ``clash[3 * key:]`` gets the reason and two values; the second is -1 if only one is involved.
     """
     for i in range(len(f)):
         if f[i] != CAS or (ret[i] >= NEVER and not observed[b[i]]):
@@ -144,9 +147,9 @@ def blocks(
     zone_root: Ints,
     clash: Ints,
 ) -> int:
-    """Steps 2 and 3: one zone for each block. Returns their number.
+    """Steps 2 and 3: compute the zone and root of each block, and return the number of blocks.
 
-    ``clash`` of BEFORE_CALL is the value whose group returns too early and the root of its block.
+    For `BEFORE_CALL`, `clash` gets the value whose operation returns too early, and the root of its block.
     """
     count = 0
     for v in range(len(writer)):
@@ -219,9 +222,9 @@ def sweep(
     reach: Ints,
     clash: Ints,
 ) -> int:
-    """Step 5: over the zones of all keys by min(f, s). ``reach[key]`` is the last forward zone or -1.
+    """Step 5: find clashing zones; `order` sorts the zones of all keys by min(f, s). Returns 0.
 
-    ``clash`` is the roots of the two blocks.
+    ``reach[key]`` tracks the last forward zone, and is initially -1. `clash` gets the roots of the two blocks.
     """
     for at in range(len(order)):
         z = order[at]
@@ -251,9 +254,9 @@ def order_blocks(
     read_list: Ints,
     out: Ints,
 ) -> int:
-    """The order of step 5: places of operations, block after block, into ``out``. Returns their number.
+    """Step 5: write the operations to `out`, block by block, and return their number.
 
-    ``read_list[read_start[v]:read_start[v + 1]]`` are the reads of value v by their calls.
+    ``read_list[read_start[v]:read_start[v + 1]]`` are the reads of value v, sorted by their calls.
     """
     n = 0
     for at in range(len(order)):
@@ -289,9 +292,9 @@ def check_order(
     latest: Ints,
     used: Ints,
 ) -> int:
-    """Rule 2: verifies the order from nothing but the operations; 0 if it holds, else -1 - place.
+    """Verify the order `out` against the operations alone. Return 0, or -1 - i if operation i does not fit.
 
-    ``value[key]`` starts as the initial value of the key, ``latest[key]`` as -1, ``used`` as zeros.
+    Initially ``value[key]`` must be the key's initial value, `latest` all -1, and `used` all 0.
     """
     for at in range(len(out)):
         i = out[at]
@@ -319,7 +322,7 @@ def check_order(
 
 
 def index_reads(f: Ints, a: Ints, ret: Ints, at: Ints, read_list: Ints) -> int:
-    """Fills ``read_list`` by values; ``at[v]`` starts as the start of value v's part. Returns 0."""
+    """Fill `read_list`, grouped by value; ``at[v]`` is initially the start of value v's group. Returns 0."""
     for i in range(len(f)):
         if f[i] == READ and a[i] >= 0 and ret[i] < NEVER:
             read_list[at[a[i]]] = i
@@ -328,7 +331,7 @@ def index_reads(f: Ints, a: Ints, ret: Ints, at: Ints, read_list: Ints) -> int:
 
 
 def locate(out: Ints, key: Ints, key_start: Ints, position: Ints) -> int:
-    """Where each operation stands in the order of its key. Returns 0."""
+    """Set `position` to each operation's position within the order of its key. Returns 0."""
     for at in range(len(out)):
         position[out[at]] = at - key_start[key[out[at]]]
     return 0
@@ -344,10 +347,10 @@ def bounds(
     so_far: Ints,
     after: Ints,
 ) -> int:
-    """Step 6: ``after[r]``, how many of its key's operations must come before the r-th refused cas.
+    """Step 6: set ``after[r]`` to the number of its key's ordered operations that must precede the r-th refused cas.
 
-    ``refused`` goes by call, ``by_ret`` by return; ``position[i]`` is the place in the key's order or -1;
-    ``so_far[key]`` starts as 0.
+    `refused` is sorted by call, and `by_ret` by return. `position` is from `locate`, with -1 for operations that are
+    not in the order. `so_far` is scratch space with a zero for each key.
     """
     at = 0
     for r in range(len(refused)):
@@ -370,10 +373,10 @@ def bounds_above(
     so_far: Ints,
     before: Ints,
 ) -> int:
-    """Step 6: ``before[r]``, how many of its key's operations may come before the r-th refused cas.
+    """Step 6: set ``before[r]`` to the number of its key's ordered operations that may precede the r-th refused cas.
 
-    ``refused`` numbers go by return, latest first, and so does ``by_call`` by call; ``so_far[key]`` starts
-    as the number of the key's ordered operations. ``before`` goes like ``refused``.
+    `refused` is sorted by return and `by_call` by call, both latest first. ``so_far[key]`` is initially the number of
+    the key's ordered operations.
     """
     at = 0
     for r in range(len(refused)):
@@ -405,11 +408,11 @@ def place_refused(
     floor: Ints,
     gap: Ints,
 ) -> int:
-    """Step 6: ``gap[r]`` is how many of the key's ordered operations come before the r-th refused cas.
+    """Step 6: set ``gap[r]`` to the number of its key's ordered operations that precede the r-th refused cas.
 
-    ``refused`` goes by call; ``by_ret`` holds its positions by return. A refused cas comes after those that
-    returned before it was called: ``floor[key]``, at first 0, is the latest gap of these.
-    ``out[key_start[k]:key_start[k + 1]]`` is the order of key k.
+    `refused` is sorted by call, and `by_ret` sorts its indexes by return. A refused cas must also follow the refused
+    ones that returned before its call; ``floor[key]``, initially 0, tracks their latest gap. The order of key k is
+    ``out[key_start[k]:key_start[k + 1]]``.
     """
     passed = 0
     for r in range(len(refused)):
