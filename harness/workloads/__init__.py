@@ -1,4 +1,7 @@
-"""Workloads: what clients ask of the system, and what must hold of the answers."""
+"""The registry of workloads, and the validation of their options and checkers.
+
+A workload defines which operations clients perform, and which properties the history must satisfy; see `base`.
+"""
 
 from __future__ import annotations
 
@@ -68,17 +71,17 @@ WORKLOADS: Mapping[str, Workload] = {workload.name: workload for workload in _AL
 
 
 def by_name(name: str) -> Workload:
-    """The workload of that name.
+    """Return a built-in workload, a Maelstrom workload (``maelstrom:NAME``) or a user-defined one (``FILE.py:CLASS``).
 
     Raises:
-        ConfigError: there is none.
+        ConfigError: there is no such workload.
     """
     if name.startswith(MAELSTROM):
         from splitbrain.harness.workloads import maelstrom  # noqa: PLC0415 - few runs need them
 
         return maelstrom.by_name(name)
     if is_place(name):
-        return _own(name)
+        return _load_user_workload(name)
     try:
         return WORKLOADS[name]
     except KeyError:
@@ -88,13 +91,13 @@ def by_name(name: str) -> Workload:
 
 
 @cache
-def _own(place: str) -> Workload:
-    """A user's own."""
-    return VettedWorkload(place, made("--workload", place, MANUAL))
+def _load_user_workload(spec: str) -> Workload:
+    """Load and validate the user-defined workload at an import spec (``FILE.py:CLASS``)."""
+    return VettedWorkload(spec, made("--workload", spec, MANUAL))
 
 
 def contract_of(name: str) -> str:
-    """Whose operations the workload of that name asks for: those of its own name, or of another workload."""
+    """Return the name of the contract that translates the workload's operations; by default, the workload's name."""
     workload = by_name(name)
     return str(getattr(workload, "contract", "")) or workload.name
 
@@ -113,10 +116,10 @@ def has_leases(config: Config) -> bool:
 
 
 def checkers_of(config: Config) -> tuple[CheckerCall, ...]:
-    """What decides about a history of this configuration, beside the workload's model.
+    """Return the checkers to run in addition to the model: the workload's, then those given with ``--checker``.
 
     Raises:
-        ConfigError: nothing would, or there is no such checker.
+        ConfigError: a checker does not exist, or there is neither a model nor a checker.
     """
     workload = by_name(config.workload)
     try:
@@ -134,10 +137,10 @@ def checkers_of(config: Config) -> tuple[CheckerCall, ...]:
 
 
 def settings_of(config: Config) -> dict[str, Any]:
-    """A value for every option of the configuration's workload: what the user set, else the default.
+    """Return a value for every option of the configured workload: the user's value, or else the default.
 
     Raises:
-        ConfigError: an option that the workload does not have, or a value out of its range.
+        ConfigError: an option is unknown, or its value is out of range.
 
     >>> settings_of(Config(workload_options={"keys": 3}))
     Traceback (most recent call last):
@@ -148,18 +151,16 @@ def settings_of(config: Config) -> dict[str, Any]:
     for name, value in config.workload_options.items():
         if name not in settings:
             close = difflib.get_close_matches(name, settings, n=1)
-            known = (
-                f"did you mean {close[0]!r}?" if close else f"its options: {', '.join(settings) or 'none'}"
-            )
-            raise ConfigError(f"the workload {workload.name} has no option {name!r}; {known}")
-        settings[name] = _fitting(name, resolve(name, value, settings[name]), workload.options[name])
+            hint = f"did you mean {close[0]!r}?" if close else f"its options: {', '.join(settings) or 'none'}"
+            raise ConfigError(f"the workload {workload.name} has no option {name!r}; {hint}")
+        settings[name] = _validated_option(name, resolve(name, value, settings[name]), workload.options[name])
     if config.workload_options:
-        _try_checkers(workload, settings)
+        _validate_checker_options(workload, settings)
     return settings
 
 
-def _try_checkers(workload: Workload, settings: Mapping[str, Any]) -> None:
-    """A word that a checker does not know is to be told before the run, and not after it."""
+def _validate_checker_options(workload: Workload, settings: Mapping[str, Any]) -> None:
+    """Run the checkers on an empty history, so that invalid checker options are reported before the run."""
     for call in workload.checkers(settings):
         try:
             run_checker(call, History(()))
@@ -167,8 +168,8 @@ def _try_checkers(workload: Workload, settings: Mapping[str, Any]) -> None:
             raise ConfigError(f"workload {workload.name}: {error}") from None
 
 
-def _fitting(name: str, value: Any, option: Option) -> Any:
-    """The value in the type of the option's default, if it is one of those."""
+def _validated_option(name: str, value: Any, option: Option) -> Any:
+    """Check the type and range of an option's value and return it, converting an int where a float is expected."""
     kind = type(option.default)
     if kind is float and type(value) is int:
         value = float(value)

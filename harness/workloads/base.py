@@ -1,18 +1,17 @@
-"""What a workload is: a plan of operations, how clients perform them, and what must hold of the answers.
+"""The interface of a workload: which operations clients perform, and how the resulting history is checked.
 
-Theory of operation
-    A workload is a bundle of four:
+A workload has these parts:
 
-    plan        which operations are asked for, when and by whom, and which are asked for at the very end, after
-                everything was healed (`Workload.plan`)
-    contract    what each operation means to the system under test. A system has one contract for each workload that
-                it can serve, by the workload's name (`harness.systems.base.Driver.contracts`)
-    model       what histories must be linearizable to, or
-    checkers    what else must hold of them: names of `checkers.judge.catalogue` with their options
-    options     what a user may set with `--option NAME=VALUE` or `[workload_options]`
+    plan        the operations, each with its time and worker, and the final operations, which run after all faults
+                are healed (`Workload.plan`)
+    contract    how each operation translates into requests. The system under test supplies one contract for each
+                workload that it supports, keyed by the workload's name (`harness.systems.base.Driver.contracts`)
+    model       the sequential specification against which histories must be linearizable, if any
+    checkers    other properties to check: names from `checkers.judge.catalogue`, with their options
+    options     the settings that a user can give with `--option NAME=VALUE` or `[workload_options]`
 
-    The history's header names the model or the checkers, so that `splitbrain check` decides about a stored history
-    as the run did.
+The history's header names the model and the checkers, so `splitbrain check` gives a stored history the same verdict as
+the run did.
 """
 
 from __future__ import annotations
@@ -30,18 +29,18 @@ Settings = Mapping[str, Any]
 
 
 def own_key(worker: int) -> str:
-    """The key of a worker, where each has one of its own."""
+    """Return a worker's key, in workloads that give each worker its own."""
     return f"w{worker}"
 
 
 @dataclass(frozen=True, slots=True)
 class Option:
-    """What a user may set of a workload; its type is that of the default.
+    """A workload option. Its type is that of its default.
 
     Attributes:
-        default: the value where the user sets none.
-        help: what it is, with its unit.
-        low, high: the range of a number.
+        default: the value if the user sets none.
+        help: a description, including the unit.
+        low, high: the inclusive range of a numeric option.
     """
 
     default: bool | int | float | str
@@ -51,7 +50,7 @@ class Option:
 
 
 def defaults_of(options: Mapping[str, Option]) -> dict[str, Any]:
-    """The settings where the user sets none.
+    """Return the default value of each option.
 
     >>> defaults_of({"keys": Option(5, "how many")})
     {'keys': 5}
@@ -60,13 +59,13 @@ def defaults_of(options: Mapping[str, Option]) -> dict[str, Any]:
 
 
 class Workload(Protocol):
-    """A workload; see the module.
+    """The interface that every workload implements.
 
     Attributes:
-        name: what `--workload` takes.
-        summary: what it asks and what it finds, in a sentence.
-        model: name of the model that its histories are linearizable to; "" where `checkers` decide alone.
-        faults: kinds of fault that it brings, whatever others are asked for.
+        name: the value of `--workload`.
+        summary: one sentence on the operations and the anomalies that they detect.
+        model: the name of the model for the linearizability check; "" to run only `checkers`.
+        faults: kinds of fault that are always injected, in addition to the requested ones.
     """
 
     name: str
@@ -81,7 +80,7 @@ class Workload(Protocol):
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Operations in order of time, and final operations; `settings` has a value for every option."""
+        """Return the operations in time order, and the final operations. `settings` has a value for every option."""
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """What decides, beside the model."""
+        """Return the checkers to run in addition to the model."""

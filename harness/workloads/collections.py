@@ -1,13 +1,12 @@
-"""Workloads of things that are put in and must be there: ``set``, ``set-full``, ``queue``, ``total-queue``.
+"""Workloads on sets and queues.
 
-Theory of operation
-    Elements are unique in the whole run. Sets and queues are many, each used for `ops_per_key` operations: reads and
-    checks stay short.
+    set          adds only, then one final read of each set: did every acknowledged element survive?
+    set-full     adds mixed with reads: when did each element become visible, and did a later read miss it?
+    queue        enqueues and dequeues: the order must be FIFO, and no element may be dequeued twice
+    total-queue  enqueues and dequeues, then a drain: every enqueued element must be dequeued exactly once
 
-    set          adds only, and one read of each set at the very end: did acknowledged elements survive?
-    set-full     adds and reads mixed: when did each element become visible, was it ever missed again?
-    queue        enqueues and dequeues: first in, first out; nothing comes out twice
-    total-queue  enqueues and dequeues, the queue drained at the end: what went in comes out once
+Elements are unique across the run. Each key is one set or queue, and is retired after `ops_per_key` operations, which
+keeps reads and checks short.
 """
 
 from __future__ import annotations
@@ -30,7 +29,10 @@ _REDELIVERY = Option(
 
 
 class _Collection:
-    """Puts elements in with the operation `put`, and looks or takes with `take`, in the share `puts` of operations."""
+    """A workload that inserts elements with the operation `put`, and reads or removes them with `take`.
+
+    `puts` is the fraction of operations that insert. `final` is performed once on each key at the end; "" for none.
+    """
 
     model = ""
     faults: tuple[str, ...] = ()
@@ -42,7 +44,7 @@ class _Collection:
         self._put, self._take, self._final, self._puts = put, take, final, puts
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """The checker of the workload's name."""
+        """Return the checker that has the same name as the workload."""
         if settings.get("redelivery"):
             return (CheckerCall(self.name, {"redelivery": True}),)
         return (CheckerCall(self.name, {"fifo": True} if self.name == "queue" else {}),)
@@ -50,7 +52,7 @@ class _Collection:
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Puts and takes over the time limit, then one look at every key, or all that is left in it."""
+        """Plan puts and takes until the time limit, then the final operation on every key."""
         del settings
         keys = Keys.of(config, streams)
         rng = streams.stream("workload/kinds")

@@ -1,18 +1,4 @@
-"""Workloads of what clients coordinate by: ``log``, ``lock``, ``lock-set``, ``lease``, ``watch``, ``membership``.
-
-Theory of operation
-    log         messages are sent to logs and polled from them, alone and in transactions; processes are assigned new
-                logs now and then. At the end one process polls all there is.
-    lock        every worker acquires and releases, again and again: a mutex, linearizable
-    lock-set    a lock by lease around a set that is read and written back. The lease may end before its holder is
-                done; with `fencing` the store refuses the write of a holder that is none any more. Without it, the
-                workload shows what such locks are worth (etcd's documentation warns of it; Jepsen's test of etcd 3.4.3
-                has this workload).
-    lease       keys that live as long as a lease; holders renew it, everybody looks
-    watch       writes, and watches that follow them; at the end a watch of everything from the beginning
-    membership  the register workload, while nodes leave and join: it brings the fault `membership`, and partitions
-                that fall into the middle of a change
-"""
+"""Workloads on coordination primitives: logs, locks, leases, watches and cluster membership."""
 
 from __future__ import annotations
 
@@ -30,7 +16,10 @@ from splitbrain.harness.workloads.register import RegisterWorkload
 
 
 class LogWorkload:
-    """See the module."""
+    """Clients send messages to Kafka-like logs and poll them, singly or in transactions.
+
+    Occasionally a process is assigned new logs. At the end each log is polled in full.
+    """
 
     name = "log"
     summary = "clients send to and poll Kafka-like logs; finds lost, repeated, skipped and reordered messages"
@@ -50,24 +39,23 @@ class LogWorkload:
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """Offsets and polls."""
         return (CheckerCall("log", {"whole": True}) if settings["whole"] else CheckerCall("log"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Sends, polls, transactions of both and assignments; then everything is polled once."""
+        """Plan sends, polls, assignments and transactions, then a final assignment and poll of each log."""
         keys = Keys.of(config, streams)
         rng = streams.stream("workload/kinds")
         values = count(1)
 
         def operation() -> Any:
-            kind = rng.random()
-            if kind < 0.35 or (kind >= 0.85 and not settings["txn_length"]):
+            draw = rng.random()
+            if draw < 0.35 or (draw >= 0.85 and not settings["txn_length"]):
                 return ask("send", keys.next(), next(values))
-            if kind < 0.75:
+            if draw < 0.75:
                 return ask("poll", None, keys.some(4))
-            if kind < 0.85:
+            if draw < 0.85:
                 return ask("assign", None, keys.some(4))
             mops = [
                 ["poll"] if rng.random() < 0.4 else ["send", keys.next(), next(values)]
@@ -76,14 +64,14 @@ class LogWorkload:
             return ask("txn", None, mops)
 
         ops = planned(forever(operation), config, streams)
-        last: list[OpTuple] = []
+        final_ops: list[OpTuple] = []
         for _, worker, _, key, _ in finals(keys.used, config):
-            last += [(0, worker, "assign", None, {"keys": [key]}), (0, worker, "poll", None, [key])]
-        return ops, last
+            final_ops += [(0, worker, "assign", None, {"keys": [key]}), (0, worker, "poll", None, [key])]
+        return ops, final_ops
 
 
 class LockWorkload:
-    """See the module."""
+    """Every worker repeatedly acquires and releases a lock. The history must be linearizable as a mutex."""
 
     name = "lock"
     summary = "clients acquire and release locks; finds locks that two clients hold at once"
@@ -92,14 +80,13 @@ class LockWorkload:
     options: Mapping[str, Option] = {}
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """The model decides."""
         del settings
         return ()
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Each thread acquires and releases one lock after the other, all in the same order."""
+        """Plan pairs of acquire and release for each thread. All threads draw from one set of locks."""
         del settings
         keys = Keys(config.keys, max(1, config.ops_per_key // 4), streams, "lock")
 
@@ -111,7 +98,12 @@ class LockWorkload:
 
 
 class LockSetWorkload:
-    """See the module."""
+    """Clients add to a set by read-modify-write, under a lock that is held by a lease.
+
+    The lease may expire before its holder has finished. With `fencing`, the store rejects the former holder's write.
+    Without it, the workload shows that such locks are unsafe. etcd's documentation warns of this, and Jepsen's test of
+    etcd 3.4.3 has the same workload.
+    """
 
     name = "lock-set"
     summary = (
@@ -128,14 +120,13 @@ class LockSetWorkload:
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """Nothing that was added is ever missing."""
         del settings
         return (CheckerCall("set-full"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Three adds for each read, then a read of every set."""
+        """Plan three adds for each read, then a final read of every set."""
         del settings
         keys = Keys.of(config, streams)
         rng = streams.stream("workload/kinds")
@@ -151,7 +142,7 @@ class LockSetWorkload:
 
 
 class LeaseWorkload:
-    """See the module."""
+    """Clients attach keys to leases and renew them. A key must exist for as long as its lease does."""
 
     name = "lease"
     summary = (
@@ -163,30 +154,29 @@ class LeaseWorkload:
     options: Mapping[str, Option] = {"ttl_ms": Option(1000, "how long a lease lasts, in ms", 100, 3_600_000)}
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """Promised times."""
         return (CheckerCall("lease", {"ttl_ms": settings["ttl_ms"]}),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Each worker holds, renews and drops a key of its own; everybody looks at all of them."""
+        """Plan operations in which each worker holds, renews and drops its own key, and reads any worker's key."""
         del settings
         rng = streams.stream("workload/kinds")
 
-        def mine() -> Any:
-            kind = rng.random()
-            # Seldom: a lease must be kept alive for many times its length to be worth looking at.
-            if kind < 0.03:
+        def operation() -> Any:  # "mine" is a placeholder for the key of the worker that gets the operation
+            draw = rng.random()
+            # Holds and drops are rare: a lease is only a useful test if it is renewed for many times its TTL.
+            if draw < 0.03:
                 return ask("hold", "mine")
-            if kind < 0.45:
+            if draw < 0.45:
                 return ask("renew", "mine")
-            if kind < 0.46:
+            if draw < 0.46:
                 return ask("drop", "mine")
             return ask("look", own_key(below(rng, config.concurrency)))
 
         started: set[int] = set()
         ops: list[OpTuple] = []
-        for at_us, worker, f, key, value in planned(forever(mine), config, streams):
+        for at_us, worker, f, key, value in planned(forever(operation), config, streams):
             if worker not in started:
                 started.add(worker)
                 ops.append((at_us, worker, "hold", own_key(worker), None))
@@ -196,7 +186,7 @@ class LeaseWorkload:
 
 
 class WatchWorkload:
-    """See the module."""
+    """Clients write keys and watch them. Watches must deliver every change once, in order."""
 
     name = "watch"
     summary = "clients write keys and watch them; finds changes that a watch misses, repeats or reorders"
@@ -207,14 +197,13 @@ class WatchWorkload:
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """No gaps."""
         del settings
         return (CheckerCall("watch"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """As many writes as watches; then everybody who watches sees all from the beginning."""
+        """Plan equal numbers of writes and watches, then final watches from the start of the history."""
         del settings
         rng = streams.stream("workload/kinds")
         values = count(1)
@@ -229,7 +218,7 @@ class WatchWorkload:
 
 
 class MembershipWorkload(RegisterWorkload):
-    """See the module."""
+    """The register workload, run while nodes join and leave and partitions interrupt those changes."""
 
     name = "membership"
     summary = (

@@ -1,11 +1,4 @@
-"""Workloads of numbers: ``bank``, ``counter``, ``unique-ids``.
-
-Theory of operation
-    bank        transfers between accounts, and reads of all of them: the sum never changes. Several banks, each used
-                for `ops_per_key` operations; an account that was never written has its first balance.
-    counter     additions, some of them negative if `negative` is set, and reads: each must be in its bounds
-    unique-ids  identifiers are asked for by everybody at once, from `keys` sequences: no two of one are the same
-"""
+"""Workloads on numbers: ``bank``, ``counter`` and ``unique-ids``."""
 
 from __future__ import annotations
 
@@ -21,7 +14,11 @@ from splitbrain.harness.workloads.planning import Keys, finals, forever, planned
 
 
 class BankWorkload:
-    """See the module."""
+    """Clients transfer money between accounts and read all balances. The total must never change.
+
+    Each key is a separate bank, retired after `ops_per_key` operations. An account that was never written has its
+    initial balance.
+    """
 
     name = "bank"
     summary = "clients transfer money and read all balances; finds partly applied transfers and lost updates"
@@ -34,14 +31,14 @@ class BankWorkload:
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """The sum of balances, and none below 0."""
+        """Return the checker that tests that the total is constant and no balance is negative."""
         accounts = settings["accounts"]
         return (CheckerCall("bank", {"total": accounts * settings["balance"], "accounts": accounts}),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """As many reads as transfers, then a read of every bank."""
+        """Plan equal numbers of reads and transfers, then a final read of every bank."""
         keys = Keys.of(config, streams, "bank")
         rng = streams.stream("workload/kinds")
 
@@ -58,7 +55,7 @@ class BankWorkload:
 
 
 class CounterWorkload:
-    """See the module."""
+    """Clients add to counters and read them. Each read must lie within the bounds that the additions allow."""
 
     name = "counter"
     summary = "clients add to counters and read them; finds increments that are lost or counted twice"
@@ -69,29 +66,28 @@ class CounterWorkload:
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """Bounds."""
         del settings
         return (CheckerCall("counter"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """As many reads as additions, then a read of every counter."""
+        """Plan equal numbers of reads and additions, then a final read of every counter."""
         keys = Keys.of(config, streams)
         rng = streams.stream("workload/kinds")
 
         def operation() -> Any:
             if rng.random() < 0.5:
                 return ask("read", keys.next())
-            number = 1 + below(rng, 5)
-            return ask("add", keys.next(), -number if settings["negative"] and rng.random() < 0.5 else number)
+            delta = 1 + below(rng, 5)
+            return ask("add", keys.next(), -delta if settings["negative"] and rng.random() < 0.5 else delta)
 
         ops = planned(forever(operation), config, streams)
         return ops, finals(keys.used, config)
 
 
 class UniqueIdsWorkload:
-    """See the module."""
+    """Clients request identifiers concurrently from `config.keys` sequences. No sequence may return a duplicate."""
 
     name = "unique-ids"
     summary = "concurrent requests for identifiers; finds duplicates"
@@ -100,14 +96,13 @@ class UniqueIdsWorkload:
     options: Mapping[str, Option] = {}
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """No two alike."""
         del settings
         return (CheckerCall("unique-ids"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Nothing but `generate`, of sequences that are never retired."""
+        """Plan `generate` operations on a fixed set of keys."""
         del settings
         rng = streams.stream("workload/keys")
         return planned(forever(lambda: ask("generate", f"k{below(rng, config.keys)}")), config, streams), []

@@ -1,12 +1,13 @@
-"""A workload of a user's own: ``--workload FILE.py:CLASS``.
+"""The base class of user-defined workloads (``--workload FILE.py:CLASS``).
 
+For example:
     import splitbrain
     from splitbrain.generators import ask
 
     class Hot(splitbrain.Workload):
-        contract = "register"                  # its operations mean what those of `register` do
-        model = "etcd-register"                # what decides; or `checkers`, or --checker FILE.py:CLASS
-        final = "read"                         # asked once of each key after everything was healed
+        contract = "register"                  # the operations have the same meaning as in `register`
+        model = "etcd-register"                # or define `checkers`, or pass --checker FILE.py:CLASS
+        final = "read"                         # performed once on each key after all faults are healed
 
         def operations(self, settings, random):
             while True:
@@ -15,8 +16,8 @@
                 else:
                     yield ask("write", "x", random.randrange(5))
 
-Without a `contract` the system under test is asked by the names of the operations: `ask("swap", "x", 3)` calls the
-method `swap(connection, "x", 3)` of a `splitbrain.System`.
+Without a `contract`, each operation calls the method of the same name on the `splitbrain.System`: `ask("swap", "x", 3)`
+calls `swap(connection, "x", 3)`.
 """
 
 from __future__ import annotations
@@ -75,10 +76,10 @@ class Workload:
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
         """Return the operations in order of time, and the final operations. By default, expand `operations`."""
-        asked = self.operations(settings, streams.stream("workload/own"))
-        if asked is None:  # who wants none, because a generator drives the run, returns an empty list
+        generator = self.operations(settings, streams.stream("workload/own"))
+        if generator is None:  # a workload whose generator drives the run returns an empty list instead
             raise ConfigError(f"operations of the workload {type(self).__name__} returned None; {_REMEDY}")
-        ops = planned(asked, config, streams)
+        ops = planned(generator, config, streams)
         keys = list(dict.fromkeys(op[3] for op in ops)) if self.final else []
         return ops, finals(keys, config, self.final)
 

@@ -1,16 +1,14 @@
-"""Plans from generators: what a generator would ask of a cluster that does all it is asked.
+"""Helpers that turn a generator of operations into a plan, and choose the keys.
 
-Theory of operation
-    A plan is a value that is saved before the run, so that it can be replayed, and made smaller by leaving
-    operations out. A generator that asks for the same whatever happens becomes one by simulating it against an ideal
-    cluster, in which every operation succeeds within some milliseconds: each operation that it asks for is planned at
-    its time for the thread that would have done it. In the real run a worker that is slower does its operations
-    later, and as many of them as there is time for.
+A plan lists all operations ahead of the run, so that the run can be replayed, and shrunk by removing operations. A
+generator that ignores results becomes a plan by simulation against an ideal cluster, where every operation succeeds
+within a few milliseconds. Each operation is planned at its simulated time, for the thread that performed it. In the
+real run, a slower worker performs its operations late, and only as many as fit in the time limit.
 
-    What depends on the answers in a small way, within one operation (a dequeue looks before it takes), is the
-    business of the contract (`harness.systems.base.Driver.contracts`). What depends on them in the large cannot be
-    planned: a workload with `live` set drives the runner with its generator, and its operations become a plan after
-    the run (`harness.run.by_generator`).
+Logic that depends on responses within one operation, such as a dequeue that reads before it removes, belongs in the
+contract (`harness.systems.base.Driver.contracts`). Dependencies between operations cannot be planned: a workload with
+`live` set drives the runner with its generator, and its operations become a plan afterwards
+(`harness.run.by_generator`).
 """
 
 from __future__ import annotations
@@ -26,23 +24,24 @@ from splitbrain.harness.generators import Context, Event, clients, simulate, sta
 from splitbrain.harness.generators.base import Kind
 from splitbrain.harness.workloads.base import OpTuple
 
-LATENCY_US = 5_000  # of the ideal cluster, at least, and at most three times that
+LATENCY_US = 5_000  # the minimum latency of the ideal cluster; the maximum is three times as long
 
 
-def _ideal(event: Event, context: Context) -> tuple[int, Kind, Any]:
+def _complete_ideally(event: Event, context: Context) -> tuple[int, Kind, Any]:
     return LATENCY_US + context.dice.below(2 * LATENCY_US), "ok", event.value
 
 
 def planned(generator: Any, config: Config, streams: Streams) -> list[OpTuple]:
-    """The operations of a generator, which comes without a rate and without an end, at the configured rate.
+    """Simulate a generator at the configured rate until the time limit, and return its operations.
 
     Args:
-        generator: see `harness.generators.base.lift`; clients do all of it.
-        config: the rate, the time limit, the concurrency.
-        streams: of the seed; `workload/generator` is drawn from.
+        generator: anything that `harness.generators.base.lift` accepts, without a rate or time limit of its own.
+            All its operations go to clients.
+        config: supplies the rate, time limit and concurrency.
+        streams: the run's random streams, of which this uses `workload/generator`.
 
     Raises:
-        GeneratorError: the generator asks for what cannot be done.
+        GeneratorError: the generator emitted an invalid operation.
     """
     paced = stagger(1 / config.rate_hz, clients(generator))
     seed = int(streams.stream("workload/generator").random() * 2**53)
@@ -51,7 +50,7 @@ def planned(generator: Any, config: Config, streams: Streams) -> list[OpTuple]:
         concurrency=config.concurrency,
         seed=seed,
         nemesis=False,
-        complete=_ideal,
+        complete=_complete_ideally,
         until_us=int(config.time_limit_s * 1_000_000),
     )
     return [
@@ -62,15 +61,15 @@ def planned(generator: Any, config: Config, streams: Streams) -> list[OpTuple]:
 
 
 def finals(keys: Sequence[Any], config: Config, f: str = "read") -> list[OpTuple]:
-    """One operation for each key at the end, by one worker after the other."""
+    """Plan one final operation for each key, assigned to the workers round-robin."""
     return [(0, n % config.concurrency, f, key, None) for n, key in enumerate(keys)]
 
 
 class Keys:
-    """Keys in use: one is drawn for each operation, each is retired after its share, and a fresh one takes its place.
+    """A pool of active keys, each replaced by a new one after about `ops_per_key` operations.
 
-    The length of one key's history, and with it the cost of checking it, is bounded so. With a `skew` above 1, each
-    key in use is drawn that many times as often as the next.
+    This bounds the length of a key's history, and so the cost of checking it. With a `skew` above 1, each active key is
+    drawn `skew` times as often as the next. `used` lists the keys drawn so far, in order of first use.
     """
 
     def __init__(
@@ -78,53 +77,54 @@ class Keys:
     ) -> None:
         self._skew = skew
         self._rng = streams.stream("workload/keys")
-        self._share = ops_per_key
+        self._ops_per_key = ops_per_key
         self._prefix = prefix
         self._numbers = count(1)
         self.used: list[str] = []
-        self._live = [self._fresh() for _ in range(in_use)]
+        self._active = [self._new_key() for _ in range(in_use)]
 
     @classmethod
     def of(cls, config: Config, streams: Streams, prefix: str = "k") -> Keys:
-        """Create the keys that a configuration asks for."""
+        """Create the pool from a configuration."""
         return cls(config.keys, config.ops_per_key, streams, prefix, skew=config.key_skew)
 
-    def _place(self) -> int:
-        """Draw the index of a key in use."""
-        count = len(self._live)
+    def _draw_index(self) -> int:
+        """Draw the index of an active key."""
+        count = len(self._active)
         if self._skew == 1:
             return below(self._rng, count)
         # The inverse of a geometric distribution that ends at `count`.
         rest = 1 - self._rng.random() * (1 - self._skew**-count)
         return min(count - 1, int(-math.log(rest, self._skew)))
 
-    def _fresh(self) -> list[Any]:
-        # Within 10 % of the share, so that keys do not all change at once.
+    def _new_key(self) -> list[Any]:
+        """Return [name, operations left, whether it has been drawn] for a new key."""
+        # The lifetime varies by 10%, so that keys do not all retire at once.
         return [
             f"{self._prefix}{next(self._numbers)}",
-            max(1, int(self._share * between(self._rng, 0.9, 1.1))),
+            max(1, int(self._ops_per_key * between(self._rng, 0.9, 1.1))),
             False,
         ]
 
     def next(self) -> str:
-        """The key of the next operation."""
-        place = self._place()
-        name, left, used = self._live[place]
+        """Draw the key for the next operation."""
+        index = self._draw_index()
+        name, left, used = self._active[index]
         if not used:
             self.used.append(name)
-            self._live[place][2] = True
-        self._live[place][1] = left - 1
+            self._active[index][2] = True
+        self._active[index][1] = left - 1
         if left <= 1:
-            self._live[place] = self._fresh()
+            self._active[index] = self._new_key()
         return str(name)
 
     def some(self, most: int) -> list[str]:
-        """Different keys that are in use, at least one, at most so many."""
+        """Draw between one and `most` distinct keys."""
         names = dict.fromkeys(self.next() for _ in range(1 + below(self._rng, most)))
         return list(names)
 
 
 def forever(make: Callable[[], Any]) -> Iterator[Any]:
-    """What the function makes, again and again: a Python generator, which the simulation runs once."""
+    """Yield the results of calling `make`, endlessly."""
     while True:
         yield make()

@@ -1,13 +1,4 @@
-"""Workloads of what readers may see: sessions, causes, forks, and several registers at once.
-
-Theory of operation
-    session         single appends to lists and reads of them; each process is a session
-    causal          reads and writes of unique values, on few keys, so that processes see each other's writes often
-    causal-reverse  groups of members that are written one by one, and reads of whole groups
-    long-fork       the same with small groups, each member written once: of two reads one must see what the other does
-    g2              two inserts for each key, of which each looks first whether the other is there
-    multi-register  transactions that read, or write, several registers of a group at once
-"""
+"""Workloads that test what reads may observe: session guarantees, causality, long fork, G2 and atomic visibility."""
 
 from __future__ import annotations
 
@@ -24,10 +15,10 @@ from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 from splitbrain.harness.workloads.planning import Keys, finals, forever, planned
 
 
-def _reads_and(
+def _plan_reads_and_writes(
     write: str, reads: float, config: Config, streams: Streams
 ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-    """Reads, in this share of all, and writes of values that are new each time; then a read of every key."""
+    """Plan reads (the fraction `reads`) and `write` operations with unique values, then a final read of every key."""
     keys = Keys.of(config, streams)
     rng = streams.stream("workload/kinds")
     values = count(1)
@@ -42,7 +33,7 @@ def _reads_and(
 
 
 class SessionWorkload:
-    """See the module."""
+    """Clients append to lists and read them. Each process is a session, whose guarantees must hold."""
 
     name = "session"
     summary = (
@@ -56,19 +47,18 @@ class SessionWorkload:
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """The four guarantees."""
         return (CheckerCall("session", {"guarantees": settings["guarantees"]}),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Twice as many reads as appends, then a read of every key."""
+        """Plan about two reads for each append, then a final read of every key."""
         del settings
-        return _reads_and("append", 0.65, config, streams)
+        return _plan_reads_and_writes("append", 0.65, config, streams)
 
 
 class CausalWorkload:
-    """See the module."""
+    """Clients read and write unique values on a few keys, so that they often observe each other's writes."""
 
     name = "causal"
     summary = "reads and writes of unique values; finds reads that miss a causally earlier write"
@@ -81,19 +71,21 @@ class CausalWorkload:
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """The bad patterns of causal consistency."""
         return (CheckerCall("causal", {"convergence": settings["convergence"]}),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Twice as many reads as writes, then a read of every key."""
+        """Plan about two reads for each write, then a final read of every key."""
         del settings
-        return _reads_and("write", 0.65, config, streams)
+        return _plan_reads_and_writes("write", 0.65, config, streams)
 
 
 class CausalReverseWorkload:
-    """See the module."""
+    """Clients write the members of a group one by one, and read whole groups.
+
+    A read that observes a write must also observe every write that completed before that write began.
+    """
 
     name = "causal-reverse"
     summary = "clients write keys in sequence and read them all; finds a read that sees a write but not an earlier one"
@@ -102,20 +94,22 @@ class CausalReverseWorkload:
     options: Mapping[str, Option] = {}
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """No effect without what came before it."""
         del settings
         return (CheckerCall("causal-reverse"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """As many reads as writes, then a read of every group."""
+        """Plan equal numbers of reads and writes, then a final read of every group."""
         del settings
-        return _reads_and("write", 0.5, config, streams)
+        return _plan_reads_and_writes("write", 0.5, config, streams)
 
 
 class LongForkWorkload:
-    """See the module."""
+    """Clients write each member of a small group once, and read whole groups.
+
+    Of any two reads of a group, one must observe all the writes that the other does.
+    """
 
     name = "long-fork"
     summary = "clients write single keys and read groups of keys; finds two writes seen in opposite orders"
@@ -124,30 +118,29 @@ class LongForkWorkload:
     options: Mapping[str, Option] = {"group": Option(4, "number of keys in each group", 2, 100)}
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """Reads of a group can be put in a row."""
         del settings
         return (CheckerCall("long-fork"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Groups in which each member is written once, with twice as many reads, some after the last write."""
+        """Plan one write and two reads for each member of a group, shuffled, then a final read of every group."""
         rng = streams.stream("workload/kinds")
         groups: list[str] = []
 
         def operations() -> Iterator[Any]:
-            live: list[tuple[str, list[str]]] = []
+            active: list[tuple[str, list[str]]] = []
             while True:
-                while len(live) < config.keys:
+                while len(active) < config.keys:
                     groups.append(f"g{len(groups) + 1}")
                     writes = ["write"] * settings["group"]
-                    live.append((groups[-1], [*writes, *["read"] * (2 * settings["group"])]))
-                place = below(rng, len(live))
-                group, left = live[place]
-                f = left.pop(below(rng, len(left)))
-                yield ask(f, group, left.count("write") if f == "write" else None)
-                if not left:
-                    live.pop(place)
+                    active.append((groups[-1], [*writes, *["read"] * (2 * settings["group"])]))
+                index = below(rng, len(active))
+                group, remaining = active[index]
+                f = remaining.pop(below(rng, len(remaining)))
+                yield ask(f, group, remaining.count("write") if f == "write" else None)
+                if not remaining:
+                    active.pop(index)
 
         ops = planned(operations(), config, streams)
         used = dict.fromkeys(key for _, _, _, key, _ in ops)
@@ -155,7 +148,7 @@ class LongForkWorkload:
 
 
 class G2Workload:
-    """See the module."""
+    """Two inserts for each key, each conditional on the absence of the other's row. At most one may succeed."""
 
     name = "g2"
     summary = "two clients each insert a row unless the other's row exists; finds cases where both succeed"
@@ -164,21 +157,20 @@ class G2Workload:
     options: Mapping[str, Option] = {}
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """One of two."""
         del settings
         return (CheckerCall("g2"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Two inserts for each key, right after each other."""
+        """Plan two consecutive inserts for each key."""
         del settings
         pairs = (ask("insert", f"k{n}", row) for n in count(1) for row in ("a", "b"))
         return planned(pairs, config, streams), []
 
 
 class MultiRegisterWorkload:
-    """See the module."""
+    """Transactions read or write several registers of one group. Each group must be linearizable."""
 
     name = "multi-register"
     summary = "reads and writes of several registers at once; finds transactions that are only partly visible"
@@ -189,14 +181,13 @@ class MultiRegisterWorkload:
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """Linearizable group by group."""
         del settings
         return (CheckerCall("multi-register"),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """As many reads as writes, then a read of every group."""
+        """Plan equal numbers of read and write transactions, then a final read of every group."""
         keys = Keys.of(config, streams, "g")
         rng = streams.stream("workload/kinds")
         values = count(1)

@@ -1,19 +1,18 @@
-"""The workload ``register``: reads, writes and compare-and-sets on several keys, each a linearizable register.
+"""The workload ``register``: read, write and compare-and-set (cas) on several keys, each a linearizable register.
 
-Theory of operation
-    Operations arrive at the configured rate (gaps uniform in [0, 2/rate), as Jepsen's `stagger` draws them), each
-    for a worker drawn at random and for one of `keys` keys that are in use at a time. A key is retired after about
-    `ops_per_key` operations and a fresh one takes its place: checking costs grow with the length of one key's
-    history and with the operations of unknown outcome in it, so many short histories are cheaper than a long one.
+Operations arrive at the configured rate, with gaps uniform in [0, 2/rate) as in Jepsen's `stagger`. Each goes to a
+random worker and one of `keys` active keys. A key is replaced after about `ops_per_key` operations. The cost of a check
+grows with the length of a key's history and its number of indeterminate operations, so many short histories are cheaper
+than one long one.
 
-    Half of the operations are reads (`reads`); writes and cas share the rest. A cas expects one of the values that were
-    planned last for its key, so that it often finds it. Without `unique_values`, values are drawn from 0 to 19;
-    with it every written value is new: a lost or stale write can then never hide behind an equal value.
+By default half of the operations are reads (`reads`); writes and cas split the rest. A cas expects one of the values
+most recently planned for its key, so it often succeeds. Values range from 0 to 19. With `unique_values` every written
+value is new, so an equal value cannot mask a lost write or a stale read.
 
-    Clients that only read (`readers`) never wait for a write that their node cannot commit. Without them all clients of
-    a deposed leader may do so, and nobody sees what it answers.
+Read-only clients (`readers`) never block on a write that their node cannot commit. Without them, all clients of a
+deposed leader may be blocked, and its stale reads go unobserved.
 
-    After healing, every key is read once more by some worker.
+After the faults are healed, every key is read once more.
 """
 
 from __future__ import annotations
@@ -27,12 +26,12 @@ from splitbrain.harness.config.seeds import Streams, below, between, pick
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 from splitbrain.harness.workloads.planning import Keys, finals
 
-VALUES = 20  # 0 to 19; few enough that values repeat, enough that a wrong one is seldom right by chance
-RECENT = 3  # how far back a cas looks for what it expects
+VALUES = 20  # few enough that values repeat, and enough that a wrong value is rarely right by chance
+RECENT = 3  # a cas expects one of this many most recent values
 
 
 class RegisterWorkload:
-    """See the module."""
+    """Reads, writes and compare-and-sets, checked for linearizability."""
 
     name = "register"
     summary = "read, write and cas on several keys; finds lost writes, stale reads and split brain"
@@ -47,20 +46,19 @@ class RegisterWorkload:
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """The model decides."""
         del settings
         return ()
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Operations over the time limit, then one read of every key."""
+        """Plan operations until the time limit, then a final read of every key."""
         arrivals = streams.stream("workload/arrivals")
         keys = Keys.of(config, streams)
         values = _Values(unique=config.unique_values, rng=streams.stream("workload/values"))
         kinds = streams.stream("workload/kinds")
         ops: list[OpTuple] = []
-        reads = settings["reads"] / 100
+        read_fraction = settings["reads"] / 100
         first_reader = config.concurrency * (100 - settings["readers"]) / 100
         gap_us = 2_000_000.0 / config.rate_hz
         limit_us = config.time_limit_s * 1_000_000
@@ -68,10 +66,10 @@ class RegisterWorkload:
         while at_us < limit_us:
             worker = below(arrivals, config.concurrency)
             key = keys.next()
-            kind = kinds.random()
-            if kind < reads or worker >= first_reader:
+            draw = kinds.random()
+            if draw < read_fraction or worker >= first_reader:
                 ops.append((int(at_us), worker, "read", key, None))
-            elif kind < (1 + reads) / 2 or not settings["cas"]:
+            elif draw < (1 + read_fraction) / 2 or not settings["cas"]:
                 ops.append((int(at_us), worker, "write", key, values.write(key)))
             else:
                 ops.append((int(at_us), worker, "cas", key, values.cas(key)))
@@ -80,7 +78,7 @@ class RegisterWorkload:
 
 
 class _Values:
-    """What is written, and what a cas expects."""
+    """The source of the values that operations write, and of those that a cas expects."""
 
     def __init__(self, *, unique: bool, rng: random.Random) -> None:
         self._unique = unique

@@ -1,12 +1,10 @@
-"""Workloads of transactions: ``append`` and ``wr``, checked by dependency graphs (as Elle does).
+"""The transactional workloads ``append`` and ``wr``, checked with dependency graphs as in Elle.
 
-Theory of operation
-    Each operation is a transaction of one to `txn_length` micro-operations on keys drawn from those in use, half of
-    them reads. Every written or appended value is the next number of its key, so that each is unique, and tells the
-    order in which it was planned. A key takes `ops_per_key` operations, then a fresh one takes its place: lists stay
-    short. Small keys, many at a time: it takes two keys to see a cycle.
+Each operation is a transaction of 1 to `txn_length` micro-operations on the active keys, half of them reads. A written
+or appended value is the next number for its key, so it is unique and shows the planned order. A key is replaced after
+`ops_per_key` operations, which keeps lists short. Several keys are active at a time, since most cycles involve two.
 
-    At the end every key is read once, after everything was healed, so that acknowledged writes that are gone show.
+After the faults are healed, every key is read once, which exposes acknowledged writes that were lost.
 """
 
 from __future__ import annotations
@@ -29,6 +27,8 @@ _OPTIONS: Mapping[str, Option] = {
 
 
 class _Transactions:
+    """A workload of transactions whose write micro-operation is named `write`."""
+
     options = _OPTIONS
     model = ""
     faults: tuple[str, ...] = ()
@@ -40,13 +40,12 @@ class _Transactions:
         self._checker = checker
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """Dependency graphs."""
         return (CheckerCall(self._checker, {"model": settings["model"]}),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Transactions over the time limit, then a read of every key."""
+        """Plan transactions until the time limit, then a final read of every key."""
         keys = Keys.of(config, streams)
         rng = streams.stream("workload/kinds")
         counts: Counter[str] = Counter()

@@ -1,10 +1,10 @@
-"""A user's own workload, with an eye on what is easily wrong in one.
+"""Validation of user-defined workloads.
 
-Rules of this module
-    1. A mistake in a workload ends in one sentence before the run: a `ConfigError` that names its place, the fault and
-       the remedy. So does whatever its methods raise.
-    2. What has one meaning only is taken: one name in the place of a list of names, and the default of an option in the
-       place of an `Option`.
+Any mistake in the workload, and any exception from its methods, becomes a one-line `ConfigError` before the run. The
+message names the workload, the problem and the remedy.
+
+Unambiguous shorthands are accepted: a single name instead of a list of names, and a default value instead of an
+`Option`.
 """
 
 from __future__ import annotations
@@ -28,121 +28,132 @@ from splitbrain.harness.errors import ConfigError, SplitbrainError
 from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 
 MANUAL = "docs/own-workload.md"
-_NEEDED = ("name", "model", "options", "faults", "plan", "checkers")
-_SHOWN = 80
+_REQUIRED_ATTRIBUTES = ("name", "model", "options", "faults", "plan", "checkers")
+_REPR_CHARS_MAX = 80
 
 
 class VettedWorkload:
-    """The workload that stands at a place; see the module."""
+    """A validating wrapper around a user's workload. `place` is its import spec (``FILE.py:CLASS``)."""
 
     def __init__(self, place: str, workload: Any) -> None:
-        self._place = place
+        self._spec = place
         self._workload = workload
-        lacks = next((name for name in _NEEDED if not hasattr(workload, name)), None)
-        if lacks is not None:
-            raise self._wrong(f"it has no {lacks}", "give a subclass of splitbrain.Workload")
+        missing = next((name for name in _REQUIRED_ATTRIBUTES if not hasattr(workload, name)), None)
+        if missing is not None:
+            raise self._error(f"it has no {missing}", "give a subclass of splitbrain.Workload")
         self.name = str(workload.name)
         self.summary = str(getattr(workload, "summary", ""))
         self.contract = str(getattr(workload, "contract", "") or "")
-        self.model = self._model(workload.model or "")
-        self.options: Mapping[str, Option] = self._options(workload.options)
-        self.faults = self._names("faults", workload.faults)
+        self.model = self._validated_model(workload.model or "")
+        self.options: Mapping[str, Option] = self._validated_options(workload.options)
+        self.faults = self._validated_names("faults", workload.faults)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """See `harness.workloads.base.Workload`."""
+        """Return the user's operations and final operations, after checking their shape and that they can be stored."""
         remedy = 'let operations(self, settings, random) yield operations such as ask("read", "x")'
-        with self._told("its operations cannot be planned", remedy):
+        with self._user_errors("its operations cannot be planned", remedy):
             planned = self._workload.plan(config, settings, streams)
         remedy = "return two lists of (at_us, worker, f, key, value): the operations, and those at the end"
         if not isinstance(planned, tuple | list) or len(planned) != 2:
-            raise self._wrong(f"plan returned {_shown(planned)}", remedy)
+            raise self._error(f"plan returned {_short_repr(planned)}", remedy)
         for op in (*planned[0], *planned[1]):
             if not isinstance(op, tuple | list) or not 3 <= len(op) <= 5:
-                raise self._wrong(f"plan has the operation {_shown(op)}", remedy)
+                raise self._error(f"plan has the operation {_short_repr(op)}", remedy)
             if not isinstance(op[2], str):
-                raise self._wrong(f"an operation is called {_shown(op[2])}", "give its name, such as 'read'")
-        with self._told("its operations cannot be stored", "use JSON keys and values"):
+                raise self._error(
+                    f"an operation is called {_short_repr(op[2])}", "give its name, such as 'read'"
+                )
+        with self._user_errors("its operations cannot be stored", "use JSON keys and values"):
             msgspec.to_builtins(planned)
         return planned[0], planned[1]
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """See `harness.workloads.base.Workload`."""
+        """Return the user's checkers, given as an attribute or a method, after checking that they exist."""
         given = self._workload.checkers
         if callable(given):
-            with self._told(
+            with self._user_errors(
                 "its checkers cannot be loaded", "let checkers(self, settings) return their names"
             ):
                 given = given(settings)
         given = [given] if isinstance(given, str | CheckerCall) else given
         if not isinstance(given, list | tuple) or not all(
-            isinstance(one, str | CheckerCall) for one in given
+            isinstance(item, str | CheckerCall) for item in given
         ):
-            raise self._wrong(
-                f"its checkers are {_shown(given)}", "give a list of names, such as 'set' or 'mine.py:Check'"
+            raise self._error(
+                f"its checkers are {_short_repr(given)}",
+                "give a list of names, such as 'set' or 'mine.py:Check'",
             )
         try:
             calls = tuple(map(call_of, given))
             for call in calls:
                 require_checker(call)
         except CheckerCallError as error:
-            raise ConfigError(f"--workload {self._place}: {error}") from None
+            raise ConfigError(f"--workload {self._spec}: {error}") from None
         return calls
 
-    def _model(self, model: Any) -> str:
+    def _validated_model(self, model: Any) -> str:
         if not isinstance(model, str):
-            raise self._wrong(f"its model is {_shown(model)}", "give the name of a model, such as 'register'")
+            raise self._error(
+                f"its model is {_short_repr(model)}", "give the name of a model, such as 'register'"
+            )
         try:
             if model:
                 model_by_name(model)
         except ValueError as error:
-            raise ConfigError(f"--workload {self._place}: {error}") from None
+            raise ConfigError(f"--workload {self._spec}: {error}") from None
         return model
 
-    def _options(self, options: Any) -> dict[str, Option]:
+    def _validated_options(self, options: Any) -> dict[str, Option]:
         if not isinstance(options, Mapping):
-            raise self._wrong(f"its options are {_shown(options)}", 'give their defaults, as {"keys": 3}')
-        found = {}
+            raise self._error(
+                f"its options are {_short_repr(options)}", 'give their defaults, as {"keys": 3}'
+            )
+        validated = {}
         for name, option in options.items():
             if not isinstance(option, Option | bool | int | float | str):
-                raise self._wrong(
-                    f"its option {name} is {_shown(option)}",
+                raise self._error(
+                    f"its option {name} is {_short_repr(option)}",
                     "give its default: a number, a word, True or False",
                 )
-            found[str(name)] = option if isinstance(option, Option) else Option(option, "")
-        return found
+            validated[str(name)] = option if isinstance(option, Option) else Option(option, "")
+        return validated
 
-    def _names(self, what: str, names: Any) -> tuple[str, ...]:
+    def _validated_names(self, attribute: str, names: Any) -> tuple[str, ...]:
         names = [names] if isinstance(names, str) else names
         if not isinstance(names, list | tuple | set | frozenset) or not all(
             isinstance(name, str) for name in names
         ):
-            raise self._wrong(f"its {what} are {_shown(names)}", "give a list of names, such as 'kill'")
+            raise self._error(
+                f"its {attribute} are {_short_repr(names)}", "give a list of names, such as 'kill'"
+            )
         return tuple(sorted(names) if isinstance(names, set | frozenset) else names)
 
-    def _wrong(self, fault: str, remedy: str) -> ConfigError:
-        return ConfigError(f"--workload {self._place}: {fault}; {remedy}, see {MANUAL}")
+    def _error(self, problem: str, remedy: str) -> ConfigError:
+        return ConfigError(f"--workload {self._spec}: {problem}; {remedy}, see {MANUAL}")
 
     @contextmanager
-    def _told(self, fault: str, remedy: str) -> Iterator[None]:
-        """Say in a sentence what the user's code raises, and in which line."""
+    def _user_errors(self, problem: str, remedy: str) -> Iterator[None]:
+        """Convert an exception from the user's code into a `ConfigError` that names the line, if it is known."""
         try:
             yield
         except SplitbrainError:
             raise
         except Exception as error:
-            said = mask(f"{type(error).__name__}: {error}")
-            if place := line_of(error, _files_of(type(self._workload))):
-                raise self._wrong(f"{fault}, since {place} raises {said}", "fix that line") from error
-            raise self._wrong(f"{fault} ({said})", remedy) from error
+            description = mask(f"{type(error).__name__}: {error}")
+            if location := line_of(error, _source_files(type(self._workload))):
+                raise self._error(
+                    f"{problem}, since {location} raises {description}", "fix that line"
+                ) from error
+            raise self._error(f"{problem} ({description})", remedy) from error
 
 
 def require_checker(call: CheckerCall) -> None:
-    """Refuse a checker that there is not, before the run.
+    """Check before the run that a checker exists and accepts its options.
 
     Raises:
-        CheckerCallError: names what there is.
+        CheckerCallError: it does not; the message lists the valid choices.
     """
     if is_own(call.name):
         check_at(call.name)
@@ -150,17 +161,17 @@ def require_checker(call: CheckerCall) -> None:
         run_checker(call, History(()))
 
 
-def _files_of(kind: type) -> set[str]:
-    """The files in which the user has written the class."""
+def _source_files(cls: type) -> set[str]:
+    """Return the source files that define the user's class and its user-defined bases."""
     return {
         function.__code__.co_filename
-        for base in kind.__mro__
+        for base in cls.__mro__
         if not base.__module__.startswith("splitbrain.")
         for function in vars(base).values()
         if isinstance(function, FunctionType)
     }
 
 
-def _shown(value: Any) -> str:
+def _short_repr(value: Any) -> str:
     text = repr(value)
-    return text if len(text) <= _SHOWN else f"{text[:_SHOWN]}..."
+    return text if len(text) <= _REPR_CHARS_MAX else f"{text[:_REPR_CHARS_MAX]}..."

@@ -19,7 +19,7 @@ from splitbrain.harness.sim.isolation.modules import file_of, is_user_module
 from splitbrain.harness.subjects import settings
 
 #: The caches that keep user-defined code for the life of a process.
-USER_CODE_CACHES = (own_code._from_file, systems.by_name, workloads._own, settings.load_test)
+USER_CODE_CACHES = (own_code._from_file, systems.by_name, workloads._load_user_workload, settings.load_test)
 
 
 class CommandResult(NamedTuple):

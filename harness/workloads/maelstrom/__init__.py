@@ -1,4 +1,4 @@
-"""The workloads of Maelstrom, each in a file of its own; `base` is their contract."""
+"""The registry of Maelstrom workloads. `base` defines their interface."""
 
 from __future__ import annotations
 
@@ -34,10 +34,10 @@ WORKLOADS: Mapping[str, Workload] = {workload.name: workload for workload in _AL
 
 
 def by_name(name: str) -> Workload:
-    """The workload of that name, with or without ``maelstrom:`` in front.
+    """Return the workload with this name; the prefix ``maelstrom:`` is optional.
 
     Raises:
-        ConfigError: there is none.
+        ConfigError: there is no such workload.
     """
     short = name.removeprefix(MAELSTROM)
     try:

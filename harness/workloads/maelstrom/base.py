@@ -1,29 +1,28 @@
-"""What a workload of Maelstrom is: what clients ask, what nodes answer, and what must hold of the answers.
+"""The base class of Maelstrom workloads, whose clients exchange JSON messages with the nodes.
 
-Theory of operation
-    A workload is one of ours (`harness.workloads.base`): a plan of operations, a model or checkers, options. To that it
-    adds how an operation is asked of a node. A simple operation is one request:
+Operations
+    A Maelstrom workload is an ordinary one (`harness.workloads.base`) that also defines how to send an operation to a
+    node. For an operation that is a single request, a subclass overrides two methods:
 
-    request     the body that a client sends for an operation
-    value       what the answer says, as it stands in the history
+    request     builds the message body for the operation
+    value       extracts the value for the history from the response
 
-    One that takes several requests, or that remembers what it was told, overrides `invoke`, which awaits as many
-    answers as it needs. An object of the workload serves all clients; what one remembers lies in `Client.memory`.
+    If an operation needs several requests, or state from earlier responses, the subclass overrides `invoke`. One
+    workload object serves all clients, so per-client state belongs in `Client.memory`.
 
-    `begin` has the messages that each node is sent before clients come, as its neighbours in ``broadcast``.
+    `begin` returns setup messages that are sent before the clients start, such as the topology in ``broadcast``.
 
 Outcomes
-    `Client.rpc` returns the body of the answer, whose type must be that of the request with ``_ok`` behind it. It
-    raises `RpcError` for an error and `TimeoutError` for silence. What `invoke` does not catch decides the outcome by
-    the rules of `harness.systems.maelstrom`; `field` raises `MistakeError` for an answer without a needed field.
+    `Client.rpc` returns the body of the response, whose type must be the request's type plus ``_ok``. It raises
+    `RpcError` for an error response and `TimeoutError` if none arrives. An exception that escapes `invoke` determines
+    the outcome by the rules in `harness.systems.maelstrom`. `field` raises `MistakeError` for a missing field.
 
 Final reads
-    The second part of a plan is done after every fault was healed and `recovery_s` went by. `everywhere` asks each
-    node.
+    A plan's final operations run `recovery_s` after all faults are healed. `everywhere` plans one for each node.
 
-Figures
-    Results have the messages per operation among nodes, and the latencies of operations. A workload with a goal to beat
-    says in `efficiency` which figures its learners look at.
+Metrics
+    Results include the number of messages between nodes per operation, and operation latencies. A workload with a
+    performance goal lists the relevant metrics in `efficiency`.
 
 >>> class Ping(Workload):
 ...     name = "ping"
@@ -47,7 +46,7 @@ from splitbrain.harness.workloads.maelstrom.messages import Body, MistakeError, 
 
 LATENCY_MS_MAX = 600_000
 
-#: What every workload takes, beside its own options.
+#: The options that all Maelstrom workloads share.
 COMMON: Mapping[str, Option] = {
     "latency": Option(default=0.0, help="mean delay of a message between nodes, in ms", high=LATENCY_MS_MAX),
     "latency_dist": Option(
@@ -62,43 +61,36 @@ COMMON: Mapping[str, Option] = {
 
 
 class Client(Protocol):
-    """One process of a client, bound to a node.
-
-    Attributes:
-        node: the node that it asks.
-        nodes: all nodes.
-        settings: a value for every option of the workload.
-        memory: what the workload wants to remember of this process; empty at first, and for each new process.
-    """
+    """A client process, bound to one node."""
 
     @property
     def node(self) -> str:
-        """See the class."""
+        """The node to which this client sends its requests."""
 
     @property
     def nodes(self) -> Sequence[str]:
-        """Likewise."""
+        """The names of all nodes."""
 
     @property
     def settings(self) -> Settings:
-        """Likewise."""
+        """A value for every option of the workload."""
 
-    memory: dict[str, Any]
+    memory: dict[str, Any]  # the workload's state for this process; empty in each new process
 
     async def rpc(self, body: Body) -> Body:
-        """Ask the node and wait for its answer; see `Outcomes` of the module."""
+        """Send a request and return the response. Raises `RpcError` for an error response, or `TimeoutError`."""
 
 
 class Workload:
-    """See the module; what is not overridden here is for the simplest workload.
+    """The base class of Maelstrom workloads. Its defaults suit operations that are a single request.
 
     Attributes:
-        name: what ``-w`` takes.
-        summary: what it asks and what it finds, in a sentence.
-        model: name of the model that its histories are linearizable to; "" where `checkers` decide alone.
-        reads: operations that change nothing: without an answer they are ``fail``, which costs a checker less.
-        options: what a user may set of this workload alone.
-        efficiency: figures that its learners are asked to improve, by their names in `results.json`.
+        name: the value of ``-w``.
+        summary: one sentence on the operations and the anomalies that they detect.
+        model: the name of the model for the linearizability check; "" to run only `checkers`.
+        reads: operations without side effects. If one gets no response it is ``fail``, which is cheaper to check.
+        own_options: the options in addition to `COMMON`.
+        efficiency: the metrics that node authors should optimize, by their names in `results.json`.
     """
 
     name = ""
@@ -111,75 +103,76 @@ class Workload:
 
     @property
     def contract(self) -> str:
-        """By which a client finds the workload again."""
+        """The name under which a client looks up this workload."""
         return f"maelstrom:{self.name}"
 
     @property
     def options(self) -> Mapping[str, Option]:
-        """Those of every workload, and its own."""
+        """The common options and this workload's own."""
         return {**COMMON, **self.own_options}
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Operations in order of time, and final ones. Here: `operation` at the configured rate, and none."""
+        """Return the operations in time order, and the final ones; by default, `operation` at the configured rate."""
         kinds = streams.stream("workload/kinds")
         numbers = count(1)
         return arrivals(config, streams, lambda: self.operation(next(numbers), kinds.random(), settings)), ()
 
     def operation(self, number: int, die: float, settings: Settings) -> tuple[str, Any, Any]:
-        """The f, key and value of an operation, by its number from 1 on and a number in [0, 1)."""
+        """Return (f, key, value) of operation `number`, counted from 1. `die` is a random number in [0, 1)."""
         raise NotImplementedError
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """What decides, beside the model."""
+        """Return the checkers to run in addition to the model."""
         del settings
         return ()
 
     def begin(self, nodes: Sequence[str], settings: Settings) -> Sequence[tuple[str, Body]]:
-        """Requests to nodes before clients come, each answered before the next one is sent."""
+        """Return (node, request) pairs to send before the clients start. Each waits for the previous response."""
         del nodes, settings
         return ()
 
     async def invoke(self, client: Client, f: str, key: Any, value: Any) -> Any:
-        """Perform an operation; returns its value for the history, None where the question says it all."""
+        """Perform an operation and return its value for the history, or None to keep the invocation's value."""
         return self.value(f, key, value, await client.rpc(self.request(f, key, value)))
 
     def request(self, f: str, key: Any, value: Any) -> Body:
-        """The body to send, without `msg_id`."""
+        """Return the message body for an operation, without `msg_id`."""
         raise NotImplementedError
 
     def value(self, f: str, key: Any, value: Any, answer: Body) -> Any:
-        """What the answer says."""
+        """Extract an operation's value for the history from the response."""
         del f, key, value, answer
 
 
 def field(answer: Body, name: str, kind: type | tuple[type, ...] = object) -> Any:
-    """A field that an answer must have.
+    """Return a required field of a response.
 
     Raises:
-        MistakeError: it has none, or one of another kind.
+        MistakeError: the field is missing, or is not of type `kind`.
     """
     if name not in answer:
         raise MistakeError(
             f'answered {told(answer)}; the protocol requires "{name}" in "{answer.get("type")}"'
         )
-    found = answer[name]
-    if found is None and kind in (list, dict):  # Go encodes an empty slice or map as null
+    value = answer[name]
+    if value is None and kind in (list, dict):  # Go encodes an empty slice or map as null
         return [] if kind is list else {}
-    if not isinstance(found, kind) or (isinstance(found, bool) and kind is int):
-        wanted = " or ".join(
-            _NAMES.get(one, one.__name__) for one in (kind if isinstance(kind, tuple) else (kind,))
+    if not isinstance(value, kind) or (isinstance(value, bool) and kind is int):
+        expected = " or ".join(
+            _TYPE_NAMES.get(option, option.__name__)
+            for option in (kind if isinstance(kind, tuple) else (kind,))
         )
-        raise MistakeError(f'answered {told(answer)}; the protocol requires {wanted} as its "{name}"')
-    return found
+        raise MistakeError(f'answered {told(answer)}; the protocol requires {expected} as its "{name}"')
+    return value
 
 
-_NAMES: Mapping[type, str] = {list: "a list", dict: "an object", int: "a whole number", str: "a text"}
+_TYPE_NAMES: Mapping[type, str] = {list: "a list", dict: "an object", int: "a whole number", str: "a text"}
 
 
 def arrivals(config: Config, streams: Streams, make: Callable[[], tuple[str, Any, Any]]) -> list[OpTuple]:
-    """Operations at the configured rate over the time limit, each for a worker drawn at random."""
+    """Plan operations from `make` at the configured rate until the time limit, each on a random worker."""
     rng = streams.stream("workload/arrivals")
     gap_us = 2_000_000.0 / config.rate_hz
     at_us = between(rng, 0, gap_us)
@@ -191,5 +184,5 @@ def arrivals(config: Config, streams: Streams, make: Callable[[], tuple[str, Any
 
 
 def everywhere(config: Config, f: str, key: Any = None, value: Any = None) -> list[OpTuple]:
-    """A final operation for each node; of as many nodes as there are clients."""
+    """Plan one final operation for each node, or for each client if there are fewer clients."""
     return [(0, worker, f, key, value) for worker in range(min(config.nodes, config.concurrency))]

@@ -1,7 +1,4 @@
-"""The workload ``broadcast``: every node is to learn every message that any node was told.
-
-It is a set that grows (`converging`), whose nodes are told their neighbours first.
-"""
+"""The Maelstrom workload ``broadcast``: a message sent to any node must reach every node."""
 
 from __future__ import annotations
 
@@ -14,13 +11,13 @@ from splitbrain.harness.workloads.maelstrom.topologies import topology
 
 
 class Broadcast(Converging):
-    """See the module."""
+    """A grow-only set of messages, whose nodes first receive the network topology."""
 
     name = "broadcast"
     summary = "messages sent to any node must reach all nodes and stay there"
     adds = "broadcast"
-    told = "message"
-    shown = "messages"
+    request_field = "message"
+    response_field = "messages"
     own_options: Mapping[str, Option] = {
         "topology": Option(
             default="grid",
@@ -30,6 +27,6 @@ class Broadcast(Converging):
     efficiency = ("messages_per_op", "stable_latency")
 
     def begin(self, nodes: Sequence[str], settings: Settings) -> Sequence[tuple[str, Body]]:
-        """Each node is told the neighbours of all."""
+        """Return a ``topology`` message for each node, which lists the neighbours of all nodes."""
         neighbours = topology(settings["topology"], nodes)
         return [(node, {"type": "topology", "topology": neighbours}) for node in nodes]

@@ -1,4 +1,4 @@
-"""The workload ``echo``: a node sends back what it was sent."""
+"""The Maelstrom workload ``echo``."""
 
 from __future__ import annotations
 
@@ -11,28 +11,24 @@ from splitbrain.harness.workloads.maelstrom.messages import Body
 
 
 class Echo(Workload):
-    """See the module."""
+    """Clients send unique strings, and the node must return each one unchanged."""
 
     name = "echo"
     summary = "a node sends back what it was sent"
     reads = frozenset({"echo"})
 
     def operation(self, number: int, die: float, settings: Settings) -> tuple[str, Any, Any]:
-        """Each text is sent once."""
         del die, settings
         return "echo", None, f"Please echo {number}"
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """What comes back is what was sent."""
         del settings
         return (CheckerCall("echo"),)
 
     def request(self, f: str, key: Any, value: Any) -> Body:
-        """``echo {echo}``."""
         del key
         return {"type": f, "echo": value}
 
     def value(self, f: str, key: Any, value: Any, answer: Body) -> Any:
-        """``echo_ok {echo}``."""
         del f, key, value
         return field(answer, "echo")

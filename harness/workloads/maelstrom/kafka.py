@@ -1,14 +1,15 @@
-"""The workload ``kafka``: logs to which messages are sent, and from which they are polled in their order.
+"""The Maelstrom workload ``kafka``: clients append messages to logs and poll them in order.
 
-    send       a message, a whole number, to a log; the node tells its offset
-    poll       some logs, each from where the process has got to; then the node is told how far that is
-               (``commit_offsets``), whose answer decides nothing
-    assign     the process forgets where it was in all other logs. Who polls a log for the first time begins where the
-               node says that somebody has got to (``list_committed_offsets``), which must not be beyond a message that
-               nobody has polled
+    send       appends an integer to a log; the node returns its offset
+    poll       reads some logs, each from the process's current offset, then commits the new offsets
+               (``commit_offsets``). The response to the commit does not affect the outcome.
+    assign     sets the logs that the process follows, and drops its offsets in all others
 
-At the end each log is polled from its beginning, until nothing more comes: a node may answer with as many messages as
-it likes, as long as it leaves none out.
+A process starts a new log at the committed offset (``list_committed_offsets``), which must not lie beyond a message
+that no process has polled.
+
+At the end each log is polled from offset 0 until a response is empty. A response may hold any number of messages, as
+long as it skips none.
 """
 
 from __future__ import annotations
@@ -25,104 +26,109 @@ from splitbrain.harness.workloads.maelstrom.base import Client, Workload, arriva
 from splitbrain.harness.workloads.maelstrom.messages import Body, MistakeError, RpcError
 from splitbrain.harness.workloads.planning import Keys, finals
 
-POLLS_MAX = 1000  # at the end, of one log
-KEY_DOES_NOT_EXIST = 20
+POLLS_MAX = 1000  # the maximum number of requests in the final poll of one log
+KEY_DOES_NOT_EXIST = 20  # a Maelstrom error code
 
-Messages = dict[str, list[list[Any]]]
+Messages = dict[str, list[list[Any]]]  # key -> [offset, message] pairs
 
 
 class Kafka(Workload):
-    """See the module."""
+    """The ``kafka`` workload. A client's memory holds its `offsets`, and `whole` during the final polls."""
 
     name = "kafka"
     summary = "messages sent to logs and polled from them; finds lost, repeated, skipped and reordered ones"
-    reads = frozenset({"assign", "poll"})  # positions are the client's
+    reads = frozenset({"assign", "poll"})  # these change only the client's offsets
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """Offsets and polls, and at the end nothing is missing."""
         del settings
         return (CheckerCall("log", {"whole": True}),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """As many sends as polls, and now and then an assignment; then everything is polled."""
+        """Plan 45% sends, 45% polls and 10% assignments, then a final poll of each log."""
         del settings
         keys = Keys.of(config, streams, "")
         rng = streams.stream("workload/kinds")
         messages = count(1)
 
         def operation() -> tuple[str, Any, Any]:
-            kind = rng.random()
-            if kind < 0.45:
+            draw = rng.random()
+            if draw < 0.45:
                 return "send", keys.next(), next(messages)
-            return "poll" if kind < 0.9 else "assign", None, keys.some(4)
+            return "poll" if draw < 0.9 else "assign", None, keys.some(4)
 
         ops = arrivals(config, streams, operation)
-        last: list[OpTuple] = []
+        final_ops: list[OpTuple] = []
         for _, worker, _, key, _ in finals(keys.used, config):
-            last += [(0, worker, "assign", None, {"keys": [key]}), (0, worker, "poll", None, [key])]
-        return ops, last
+            final_ops += [(0, worker, "assign", None, {"keys": [key]}), (0, worker, "poll", None, [key])]
+        return ops, final_ops
 
     async def invoke(self, client: Client, f: str, key: Any, value: Any) -> Any:
-        """See the module."""
         if f == "send":
             answer = await client.rpc({"type": f, "key": key, "msg": value})
             return [field(answer, "offset", int), value]
         offsets: dict[str, int] = client.memory.setdefault("offsets", {})
         if f == "assign":
             whole = client.memory["whole"] = isinstance(value, dict)
-            begun = dict.fromkeys(value["keys"], 0) if whole else await _committed(client, value)
-            kept = {} if whole else {name: offsets[name] for name in value if name in offsets}
-            client.memory["offsets"] = begun | kept
-            return None if whole else {"committed": begun}
-        new = [name for name in value if name not in offsets]
-        if new:
-            offsets.update(await _committed(client, new))
+            start_offsets = (
+                dict.fromkeys(value["keys"], 0) if whole else await _committed_offsets(client, value)
+            )
+            retained = {} if whole else {name: offsets[name] for name in value if name in offsets}
+            client.memory["offsets"] = start_offsets | retained
+            return None if whole else {"committed": start_offsets}
+        unassigned = [name for name in value if name not in offsets]
+        if unassigned:
+            offsets.update(await _committed_offsets(client, unassigned))
         return await _poll(client, {name: offsets[name] for name in value})
 
 
-async def _committed(client: Client, keys: Sequence[str]) -> dict[str, int]:
-    """Where to begin each log; 0 where the node knows nothing."""
+async def _committed_offsets(client: Client, keys: Sequence[str]) -> dict[str, int]:
+    """Return the committed offset of each log, or 0 if the node has none."""
     answer = await client.rpc({"type": "list_committed_offsets", "keys": list(keys)})
-    found = field(answer, "offsets", dict)
-    offsets = {key: 0 if found.get(key) is None else found[key] for key in keys}
+    committed = field(answer, "offsets", dict)
+    offsets = {key: 0 if committed.get(key) is None else committed[key] for key in keys}
     wrong = next((offset for offset in offsets.values() if type(offset) is not int), None)
     if wrong is not None:
         raise MistakeError(f"answered {answer}, where the offset {wrong!r} is not an integer")
     return offsets
 
 
-async def _poll(client: Client, wanted: dict[str, int]) -> Messages:
-    """What comes from these offsets on; all that there is, if the logs were assigned from their beginnings."""
+async def _poll(client: Client, offsets: dict[str, int]) -> Messages:
+    """Poll from the given offsets and commit the result. A final poll repeats until the logs are exhausted."""
     polled: Messages = {}
     for _ in range(POLLS_MAX if client.memory.get("whole") else 1):
         try:
-            answer = await client.rpc({"type": "poll", "offsets": wanted})
+            answer = await client.rpc({"type": "poll", "offsets": offsets})
         except RpcError as error:
             if error.code == KEY_DOES_NOT_EXIST and client.memory.get("whole"):
                 break  # no send may have reached this log; if one did, the checker reports it as lost
             raise
-        found = {key: _pairs(answer, pairs) for key, pairs in field(answer, "msgs", dict).items() if pairs}
-        if not found:
+        batch = {
+            key: _validated_pairs(answer, pairs)
+            for key, pairs in field(answer, "msgs", dict).items()
+            if pairs
+        }
+        if not batch:
             break
-        for key, pairs in found.items():
+        for key, pairs in batch.items():
             polled.setdefault(key, []).extend(pairs)
-            wanted[key] = max(offset for offset, _ in pairs) + 1
+            offsets[key] = max(offset for offset, _ in pairs) + 1
     else:
         if client.memory.get("whole"):
             raise TimeoutError  # there may be more
-    client.memory["offsets"].update(wanted)
+    client.memory["offsets"].update(offsets)
     if polled:
         try:
-            last = {key: wanted[key] - 1 for key in polled}
+            last = {key: offsets[key] - 1 for key in polled}
             await client.rpc({"type": "commit_offsets", "offsets": last})
         except (RpcError, TimeoutError):
-            pass  # it was polled all the same
+            pass  # the poll succeeded regardless
     return polled
 
 
-def _pairs(answer: Body, pairs: Any) -> list[list[Any]]:
+def _validated_pairs(answer: Body, pairs: Any) -> list[list[Any]]:
+    """Return the [offset, message] pairs of one log after checking their shape."""
     if not isinstance(pairs, list) or not all(
         isinstance(pair, list) and len(pair) == 2 and type(pair[0]) is int for pair in pairs
     ):

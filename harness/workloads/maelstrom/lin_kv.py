@@ -1,4 +1,4 @@
-"""The workload ``lin-kv``: a linearizable key-value store with reads, writes and compare-and-sets."""
+"""The Maelstrom workload ``lin-kv``: a linearizable key-value store with read, write and compare-and-set."""
 
 from __future__ import annotations
 
@@ -12,13 +12,14 @@ from splitbrain.harness.workloads.maelstrom.base import Client, Workload, field
 from splitbrain.harness.workloads.maelstrom.messages import Body, RpcError
 from splitbrain.harness.workloads.register import RegisterWorkload
 
-NO_KEY = 20
+NO_KEY = 20  # the Maelstrom error code key-does-not-exist
 
 
 class LinKv(Workload):
-    """See the module.
+    """The register workload over Maelstrom's protocol.
 
-    A compare-and-set that was refused tells the model nothing, as in Maelstrom: authors judge their nodes by that.
+    A rejected compare-and-set does not constrain the model. That matches Maelstrom, against which authors test their
+    nodes.
     """
 
     name = "lin-kv"
@@ -28,14 +29,14 @@ class LinKv(Workload):
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """That of our registers; what would be compared with nothing is a write, since nodes know no null."""
+        """Plan the register workload's operations, adapted to Maelstrom's protocol."""
         del settings
         register = RegisterWorkload()
         ops, final = register.plan(config, defaults_of(register.options), streams)
-        return [_possible(op) for op in ops], [_possible(op) for op in final]
+        return [_to_maelstrom(op) for op in ops], [_to_maelstrom(op) for op in final]
 
     async def invoke(self, client: Client, f: str, key: Any, value: Any) -> Any:
-        """A key that does not exist is read as null."""
+        """Perform an operation. A read of a missing key returns None."""
         try:
             return await super().invoke(client, f, key, value)
         except RpcError as error:
@@ -44,7 +45,7 @@ class LinKv(Workload):
             raise
 
     def request(self, f: str, key: Any, value: Any) -> Body:
-        """``read {key}``, ``write {key, value}`` and ``cas {key, from, to}``."""
+        """Build ``read {key}``, ``write {key, value}`` or ``cas {key, from, to}``."""
         if f == "read":
             return {"type": f, "key": key}
         if f == "write":
@@ -52,14 +53,14 @@ class LinKv(Workload):
         return {"type": f, "key": key, "from": value[0], "to": value[1]}
 
     def value(self, f: str, key: Any, value: Any, answer: Body) -> Any:
-        """``read_ok {value}``."""
         del key, value
         return field(answer, "value") if f == "read" else None
 
 
-def _possible(op: OpTuple) -> OpTuple:
+def _to_maelstrom(op: OpTuple) -> OpTuple:
+    """Convert the key to an integer, and a cas from None to a write, since the protocol has no null value."""
     at_us, worker, f, key, value = op
-    number = int(str(key).removeprefix("k"))  # the keys of Maelstrom are whole numbers
+    number = int(str(key).removeprefix("k"))
     return (
         (at_us, worker, "write", number, value[1])
         if f == "cas" and value[0] is None

@@ -1,8 +1,8 @@
-"""The workload ``lin-mutex``: a lock that one client has at a time.
+"""The Maelstrom workload ``lin-mutex``: a lock that at most one client holds at a time.
 
-A client locks, and unlocks `hold_ms` after it asked for the lock. A node may let a ``lock`` wait, or refuse it with a
-definite error while somebody else has the lock. Who was refused does not unlock. Who got no answer may have the
-lock for ever: the protocol has no leases, so that after a fault a run may go on without a single success.
+A client requests the lock, and unlocks `hold_ms` after that request. While another client holds the lock, a node may
+block a ``lock`` request or reject it with a definite error. A rejected client does not unlock. A client that got no
+response may hold the lock forever, because the protocol has no leases. So after a fault, every operation may fail.
 """
 
 from __future__ import annotations
@@ -16,12 +16,12 @@ from splitbrain.harness.workloads.base import Option, OpTuple, Settings
 from splitbrain.harness.workloads.maelstrom.base import Client, Workload
 from splitbrain.harness.workloads.maelstrom.messages import Body, RpcError
 
-_REFUSED = 22
+_PRECONDITION_FAILED = 22  # a Maelstrom error code
 _REQUESTS = {"acquire": "lock", "release": "unlock"}
 
 
 class LinMutex(Workload):
-    """See the module."""
+    """Pairs of acquire and release on a single lock."""
 
     name = "lin-mutex"
     summary = "a lock; no two clients may have it at once"
@@ -38,7 +38,7 @@ class LinMutex(Workload):
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Each acquire has its release behind it."""
+        """Plan acquires, each followed by its release. The pairs of one worker do not overlap."""
         ops, final = super().plan(config, settings, streams)
         hold_us = int(settings["hold_ms"] * 1000)
         free_us = [0] * config.concurrency
@@ -53,19 +53,17 @@ class LinMutex(Workload):
         return sorted(pairs, key=lambda op: op[0]), final
 
     def operation(self, number: int, die: float, settings: Settings) -> tuple[str, Any, Any]:
-        """There is one lock."""
         del number, die, settings
         return "acquire", None, None
 
     async def invoke(self, client: Client, f: str, key: Any, value: Any) -> Any:
-        """Who has not the lock does not ask to give it back."""
+        """Perform an operation. A release fails without a request if the client does not hold the lock."""
         if f == "release" and not client.memory.pop("has", False):
-            raise RpcError(_REFUSED, "this client has not the lock")
-        told = await super().invoke(client, f, key, value)
+            raise RpcError(_PRECONDITION_FAILED, "this client has not the lock")
+        result = await super().invoke(client, f, key, value)
         client.memory["has"] = f == "acquire"
-        return told
+        return result
 
     def request(self, f: str, key: Any, value: Any) -> Body:
-        """``lock`` and ``unlock``."""
         del key, value
         return {"type": _REQUESTS[f]}

@@ -1,7 +1,7 @@
-"""Messages between nodes, clients and services, and the errors that a body can carry.
+"""The Maelstrom wire protocol: messages, error codes, encoding and decoding.
 
-A message on the wire is a line such as ``{"src": "c1", "dest": "n1", "body": {"type": "read", "msg_id": 3}}``. In a
-body, `type` says what it is, `msg_id` numbers it, and `in_reply_to` has the number of the request that it answers.
+A message is one line of JSON, such as ``{"src": "c1", "dest": "n1", "body": {"type": "read", "msg_id": 3}}``. In the
+body, `type` is the kind of message, `msg_id` identifies a request, and `in_reply_to` links a response to its request.
 """
 
 from __future__ import annotations
@@ -13,11 +13,11 @@ from typing import Any, NamedTuple
 import msgspec
 
 Body = dict[str, Any]
-SHOWN_CHARS = 160
+SHOWN_CHARS = 160  # longer lines are truncated in error messages
 
 
 class Message(msgspec.Struct, gc=False):
-    """What one sends to another."""
+    """A message between nodes, clients or services."""
 
     src: str
     dest: str
@@ -25,7 +25,7 @@ class Message(msgspec.Struct, gc=False):
 
 
 class ErrorCode(NamedTuple):
-    """A code of an ``error`` body; a definite one says that the request was not done and never will be."""
+    """The meaning of an error code. `definite` means that the request had no effect and never will."""
 
     name: str
     definite: bool
@@ -47,11 +47,11 @@ ERRORS: Mapping[int, ErrorCode] = {
 
 
 class RpcError(Exception):
-    """A node answered with an error.
+    """An error response from a node.
 
     Attributes:
-        code: its number; see `ERRORS`. Numbers from 1000 on are the node's own, and indefinite.
-        text: what the node said about it.
+        code: the error code; see `ERRORS`. Codes from 1000 on are defined by the node, and are indefinite.
+        text: the node's description of the error.
     """
 
     def __init__(self, code: int, text: str = "") -> None:
@@ -66,12 +66,12 @@ class RpcError(Exception):
 
     @property
     def definite(self) -> bool:
-        """Whether the request certainly was not done."""
+        """Whether the request certainly had no effect."""
         return self.code in ERRORS and ERRORS[self.code].definite
 
 
 class MistakeError(Exception):
-    """A node broke the protocol; a sentence without the node's name in front."""
+    """A protocol violation by a node. The message is a predicate; the caller prepends the node's name."""
 
 
 _decode = msgspec.json.Decoder().decode
@@ -79,18 +79,18 @@ _encode = msgspec.json.Encoder().encode
 
 
 def encode(message: Message) -> bytes:
-    """The line of a message."""
+    """Encode a message as one line of JSON."""
     return _encode(message) + b"\n"
 
 
 def decode(line: bytes, node: str) -> Message:
-    """The message that a node wrote on its standard output.
+    """Parse a line that `node` wrote to its standard output.
 
     Raises:
-        MistakeError: it is none.
+        MistakeError: the line is not a valid message.
     """
     try:
-        found = _decode(line)
+        parsed = _decode(line)
     except (msgspec.DecodeError, UnicodeDecodeError):
         if _holds_several(line):
             raise MistakeError(
@@ -101,9 +101,9 @@ def decode(line: bytes, node: str) -> Message:
             f"printed {shown(line)} to standard output, where each line must be a message in JSON; print everything "
             "else to standard error"
         ) from None
-    if not isinstance(found, dict):
+    if not isinstance(parsed, dict):
         raise MistakeError(f'printed {shown(line)}; a message is an object with "src", "dest" and "body"')
-    dest, body = found.get("dest"), found.get("body")
+    dest, body = parsed.get("dest"), parsed.get("body")
     if not isinstance(dest, str):
         raise MistakeError(
             f'sent {shown(line)}, which has no "dest"; name the node or client that it goes to, '
@@ -113,26 +113,26 @@ def decode(line: bytes, node: str) -> Message:
         raise MistakeError(f'sent {shown(line)}, which has no "body"; give an object with at least a "type"')
     if not isinstance(body.get("type"), str):
         raise MistakeError(f'sent {shown(line)}, whose body has no "type"; say what it is, as "echo_ok"')
-    src = found.get("src", node)
+    src = parsed.get("src", node)
     return Message(src if isinstance(src, str) else node, dest, body)
 
 
 def _holds_several(line: bytes) -> bool:
-    """Whether a message follows another, as when two threads print at the same time."""
+    """Whether the line holds several messages, as when two threads print at the same time."""
     try:
         text = line.decode().strip()
-        found, end = json.JSONDecoder().raw_decode(text)
+        first, end = json.JSONDecoder().raw_decode(text)
     except (ValueError, RecursionError):
         return False
-    return isinstance(found, dict) and text[end:].lstrip().startswith("{")
+    return isinstance(first, dict) and text[end:].lstrip().startswith("{")
 
 
 def told(body: Body) -> str:
-    """A body as it can be quoted in a sentence."""
+    """Format a body for an error message, truncated if it is long."""
     return shown(_encode(body)).strip("'")
 
 
 def shown(line: bytes) -> str:
-    """A line as it can be quoted in a sentence."""
+    """Quote a raw line for an error message, truncated if it is long."""
     text = line.decode(errors="replace").strip()
     return repr(text if len(text) <= SHOWN_CHARS else text[:SHOWN_CHARS] + "...")

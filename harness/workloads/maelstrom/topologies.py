@@ -1,4 +1,4 @@
-"""Who is whose neighbour, as nodes are told in ``broadcast``."""
+"""The network topologies that the ``broadcast`` workload sends to the nodes."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from collections.abc import Sequence
 
 from splitbrain.harness.errors import ConfigError
 
-TREES = {"tree": 2, "tree2": 2, "tree3": 3, "tree4": 4}
+TREES = {"tree": 2, "tree2": 2, "tree3": 3, "tree4": 4}  # name -> branching factor
 TOPOLOGIES = ("grid", "line", "total", *TREES)
 
 
 def topology(name: str, nodes: Sequence[str]) -> dict[str, list[str]]:
-    """The neighbours of each node.
+    """Return the neighbours of each node.
 
     >>> topology("line", ["a", "b", "c"])
     {'a': ['b'], 'b': ['a', 'c'], 'c': ['b']}
@@ -22,23 +22,23 @@ def topology(name: str, nodes: Sequence[str]) -> dict[str, list[str]]:
     ['a', 'e']
 
     Raises:
-        ConfigError: there is none of that name.
+        ConfigError: there is no such topology.
     """
     count = len(nodes)
     if name == "total":
-        pairs = [(one, other) for one in range(count) for other in range(one)]
+        edges = [(i, j) for i in range(count) for j in range(i)]
     elif name == "line":
-        pairs = [(one, one - 1) for one in range(1, count)]
+        edges = [(i, i - 1) for i in range(1, count)]
     elif name == "grid":
         width = math.ceil(math.sqrt(count))
-        pairs = [(one, one - width) for one in range(width, count)]
-        pairs += [(one, one - 1) for one in range(count) if one % width]
+        edges = [(i, i - width) for i in range(width, count)]
+        edges += [(i, i - 1) for i in range(count) if i % width]
     elif name in TREES:
-        pairs = [(one, (one - 1) // TREES[name]) for one in range(1, count)]
+        edges = [(i, (i - 1) // TREES[name]) for i in range(1, count)]
     else:
         raise ConfigError(f"topology is {name!r}; give one of {', '.join(TOPOLOGIES)}")
-    found: dict[str, set[int]] = {node: set() for node in nodes}
-    for one, other in pairs:
-        found[nodes[one]].add(other)
-        found[nodes[other]].add(one)
-    return {node: [nodes[place] for place in sorted(places)] for node, places in found.items()}
+    neighbours: dict[str, set[int]] = {node: set() for node in nodes}
+    for i, j in edges:
+        neighbours[nodes[i]].add(j)
+        neighbours[nodes[j]].add(i)
+    return {node: [nodes[index] for index in sorted(indices)] for node, indices in neighbours.items()}

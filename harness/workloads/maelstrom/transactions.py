@@ -1,8 +1,8 @@
-"""The workloads ``txn-list-append`` and ``txn-rw-register``: transactions on lists, and on registers.
+"""The Maelstrom workloads ``txn-list-append`` and ``txn-rw-register``: transactions on lists and on registers.
 
-A transaction is a list of steps ``[f, key, value]``: ``["r", 3, null]`` reads, ``["append", 3, 7]`` and ``["w", 3, 7]``
-write. The answer is the same list with what was read. Keys and values are whole numbers; each value is written once to
-its key. A key is replaced after `max_writes_per_key` writes, and all keys are read at the end.
+A transaction is a list of steps ``[f, key, value]``: ``["r", 3, null]`` reads; ``["append", 3, 7]`` and ``["w", 3, 7]``
+write. The response is the same list with the read values filled in. Keys and values are integers, and each value is
+written to its key only once. A key is retired after `max_writes_per_key` writes. All written keys are read at the end.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ Step = list[Any]
 
 
 class _Transactions(Workload):
-    """See the module."""
+    """The base of both workloads. A subclass sets `checker`, and `write` to the name of its write step."""
 
     reads = frozenset()
     checker = ""
@@ -43,29 +43,29 @@ class _Transactions(Workload):
     }
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """The weakest model that must hold of the graph of dependencies."""
+        """Return the dependency graph checker, which tests all requested consistency models."""
         names = [name.strip() for name in settings["consistency_models"].split(",")]
         return (CheckerCall(self.checker, {"model": "+".join(names)}),)
 
     def plan(
         self, config: Config, settings: Settings, streams: Streams
     ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-        """Transactions of which half of the steps are reads; then a read of every key."""
+        """Plan transactions in which half of the steps are reads, then a final read of every written key."""
         rng = streams.stream("workload/transactions")
         shortest = settings["min_txn_length"]
         lengths = max(1, settings["max_txn_length"] - shortest + 1)
-        live = list(range(1, settings["key_count"] + 1))
-        writes = dict.fromkeys(live, 0)
+        active_keys = list(range(1, settings["key_count"] + 1))
+        writes = dict.fromkeys(active_keys, 0)
 
         def step() -> Step:
-            place = below(rng, len(live))
-            key = live[place]
+            index = below(rng, len(active_keys))
+            key = active_keys[index]
             if rng.random() < 0.5:
                 return ["r", key, None]
             writes[key] += 1
             if writes[key] == settings["max_writes_per_key"]:
-                live[place] = len(writes) + 1
-                writes[live[place]] = 0
+                active_keys[index] = len(writes) + 1
+                writes[active_keys[index]] = 0
             return [self.write, key, writes[key]]
 
         def transaction() -> tuple[str, Any, Any]:
@@ -74,21 +74,20 @@ class _Transactions(Workload):
         ops = arrivals(config, streams, transaction)
         written = [key for key, count in writes.items() if count]
         finals = [
-            (0, place % config.concurrency, "txn", None, [["r", key, None]])
-            for place, key in enumerate(written)
+            (0, index % config.concurrency, "txn", None, [["r", key, None]])
+            for index, key in enumerate(written)
         ]
         return ops, finals
 
     def request(self, f: str, key: Any, value: Any) -> Body:
-        """``txn {txn}``."""
         del key
         return {"type": f, "txn": value}
 
     def value(self, f: str, key: Any, value: Any, answer: Body) -> Any:
-        """``txn_ok {txn}``, which must have the steps that were asked for."""
+        """Return the completed transaction, after checking that its steps match the request."""
         del f, key
         done = field(answer, "txn", list)
-        if len(done) != len(value) or not all(map(_answers, value, done)):
+        if len(done) != len(value) or not all(map(_step_matches, value, done)):
             raise MistakeError(
                 f"answered the transaction {value} with {done}; the protocol requires the same steps in the "
                 'same order, where each ["r", key, null] has what was read instead of null'
@@ -96,14 +95,15 @@ class _Transactions(Workload):
         return done
 
 
-def _answers(asked: Step, done: Any) -> bool:
-    if not isinstance(done, list) or len(done) != 3 or done[:2] != asked[:2]:
+def _step_matches(requested: Step, returned: Any) -> bool:
+    """Whether a step of the response matches the requested step, apart from the value that a read returned."""
+    if not isinstance(returned, list) or len(returned) != 3 or returned[:2] != requested[:2]:
         return False
-    return bool(asked[0] == "r" or done[2] == asked[2])
+    return bool(requested[0] == "r" or returned[2] == requested[2])
 
 
 class TxnListAppend(_Transactions):
-    """See the module."""
+    """Transactions that append to lists and read them."""
 
     name = "txn-list-append"
     summary = (
@@ -114,7 +114,7 @@ class TxnListAppend(_Transactions):
 
 
 class TxnRwRegister(_Transactions):
-    """See the module."""
+    """Transactions that read and write registers."""
 
     name = "txn-rw-register"
     summary = (
@@ -125,6 +125,6 @@ class TxnRwRegister(_Transactions):
     write = "w"
 
     def value(self, f: str, key: Any, value: Any, answer: Body) -> Any:
-        """As above; 0, with which the tables of some languages begin, is no value yet. Nobody writes it."""
+        """Return the completed transaction. A read of 0, the default in some languages and never written, is None."""
         done = super().value(f, key, value, answer)
         return [["r", step[1], None] if step[0] == "r" and step[2] == 0 else step for step in done]

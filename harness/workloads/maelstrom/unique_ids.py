@@ -1,4 +1,4 @@
-"""The workload ``unique-ids``: identifiers from all nodes at once, of which no two are the same."""
+"""The Maelstrom workload ``unique-ids``."""
 
 from __future__ import annotations
 
@@ -11,28 +11,24 @@ from splitbrain.harness.workloads.maelstrom.messages import Body
 
 
 class UniqueIds(Workload):
-    """See the module."""
+    """Clients request identifiers from all nodes concurrently. The identifiers, of any JSON type, must be distinct."""
 
     name = "unique-ids"
     summary = "identifiers requested from all nodes concurrently; no two may be the same"
-    reads = frozenset({"generate"})  # one that nobody was told harms nobody
+    reads = frozenset({"generate"})  # an identifier that no client received cannot be a duplicate
 
     def operation(self, number: int, die: float, settings: Settings) -> tuple[str, Any, Any]:
-        """Always the same."""
         del number, die, settings
         return "generate", None, None
 
     def checkers(self, settings: Settings) -> tuple[CheckerCall, ...]:
-        """No two alike."""
         del settings
         return (CheckerCall("unique-ids"),)
 
     def request(self, f: str, key: Any, value: Any) -> Body:
-        """``generate``."""
         del key, value
         return {"type": f}
 
     def value(self, f: str, key: Any, value: Any, answer: Body) -> Any:
-        """``generate_ok {id}``, of any type."""
         del f, key, value
         return field(answer, "id")
