@@ -1,13 +1,13 @@
-"""Generators: which operation comes next, when, and by whom; as values that can be combined, tested and planned with.
+"""Generators: immutable, composable values that decide which operation comes next, when, and on which thread.
 
 >>> events = quick(limit(4, stagger(0.1, mix(repeat(ask("read", "x")), repeat(ask("write", "x", 1))))))
 >>> len(events)
 4
 
-Every combinator is a function with an example in its documentation: `harness.generators.limits` (how much),
-`timing` (when), `threads` and `shares` (by whom), `wraps` (changed how), `keys` (of which objects).
-`harness.generators.base` says what a generator is; `simulate` runs one without a cluster, `checked` says what is wrong
-with one, and `harness.workloads.planning` makes a plan of one.
+Each combinator is a function with an example in its docstring. They are grouped by module: `limits` (how many
+operations), `timing` (when), `threads` and `shares` (on which threads), `wraps` (transformations), `keys` (on which
+keys). `base` defines the protocol, `simulate` runs a generator without a cluster, and `checked` validates one.
+`harness.workloads.planning` turns a generator into a plan.
 """
 
 from splitbrain.harness.generators.base import (

@@ -1,32 +1,21 @@
-"""What a generator is, and what it is asked with.
+"""The generator protocol, its context and events, and the conversion of plain values to generators (`lift`).
 
-Theory of operation
-    A generator is a value that says which operation comes next. It is asked with a context: what time it is, which
-    threads are free, which process each thread is. It answers one of
+A generator is an immutable value that produces operations. Its method `op` takes a `Context` (the time, the idle
+threads, and each thread's process) and returns one of:
 
-    (event, generator)     the next operation, and the generator for what follows
-    (PENDING, generator)   nothing now; ask again when something has happened
-    None                   nothing any more, ever
+    (event, generator)     the next operation, and the generator for the operations after it
+    (PENDING, generator)   no operation is ready; poll again after the next event
+    None                   the generator is exhausted
 
-    and is told of everything that happens (`update`), which gives another generator. Whoever asks may drop the
-    answer and ask again later: nothing has changed by being asked. So combinators can look at what each of their
-    parts would do, and take the soonest.
+Its method `update` receives every invocation and completion, and returns a new generator. Since polling has no side
+effects, a caller may discard a result and poll again. Combinators rely on this: they poll all their children and take
+the earliest operation.
 
-    Chance comes from the context, as one stream of a seed: the same generator that is asked and told the same gives
-    the same operations.
+All randomness comes from the context's seeded stream, so the same sequence of calls produces the same operations.
 
-    Most generators do not care what happens. Those say so (`deaf`), and are not told: an operation then costs a
-    handful of microseconds however many combinators there are. Such an answer holds until its time, unless it says
-    that it is tentative.
-
-What counts as a generator (`lift`)
-    None                        nothing
-    `ask("read", key)`          one operation, once; as a dict: ``{"f": "read", "key": key, "value": None}``
-    a list or tuple             its elements, which are generators, one after the other
-    a function                  called (with the context, if it needs an argument) for a generator, again and again
-                                when that is exhausted, until it returns None
-    a Python generator          what it yields, which are generators; it is run once, as far as is asked for
-    whatever has op and update  itself
+Most generators ignore updates. They declare this with the attribute `deaf`, and callers then skip `update`, so an
+operation costs a few microseconds however deeply combinators are nested. The result of a deaf generator stays valid
+until its time, unless it is marked `tentative`.
 """
 
 from __future__ import annotations
@@ -40,7 +29,7 @@ import msgspec
 
 Kind = Literal["invoke", "ok", "fail", "info", "sleep", "log"]
 NEMESIS = "nemesis"
-EMPTY_MAX = 10_000  # generators without an operation in a row before that is an error
+EMPTY_MAX = 10_000  # more consecutive empty generators than this are an error
 
 
 class Event(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
@@ -67,7 +56,7 @@ class Event(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 class Pending:
-    """Nothing now."""
+    """The type of `PENDING`, which means that no operation is ready yet."""
 
     __slots__ = ()
 
@@ -79,7 +68,7 @@ PENDING = Pending()
 
 
 class Draws:
-    """Where chance comes from: the stream of one seed."""
+    """A seeded random number generator."""
 
     __slots__ = ("random",)
 
@@ -87,7 +76,7 @@ class Draws:
         self.random: Callable[[], float] = Random(seed).random
 
     def below(self, n: int) -> int:
-        """An integer in [0, n)."""
+        """Return an integer in [0, n)."""
         return int(self.random() * n)
 
 
@@ -145,7 +134,7 @@ class Context:
 
 
 Answer: TypeAlias = "tuple[Event | Pending, Generator]"
-"""What comes next, and the generator for what follows."""
+"""The result of `Generator.op`: the next event or `PENDING`, and the generator that follows it."""
 
 
 @runtime_checkable
@@ -168,29 +157,27 @@ class Generator(Protocol):
 
 
 def is_deaf(generator: Generator) -> bool:
-    """Whether what happens does not matter to the generator, nor to what it becomes before its next operation."""
+    """Whether the generator ignores updates until its next operation, so that `update` can be skipped."""
     return getattr(generator, "deaf", False)
 
 
 class Quiet:
-    """For generators that what happens does not matter to."""
+    """A base class for generators that ignore updates."""
 
     __slots__ = ()
     deaf = True
 
     def update(self, context: Context, event: Event) -> Generator:
-        """Itself."""
         del context, event
         return self  # type: ignore[return-value]
 
 
 class Nothing(Quiet):
-    """No operation, ever."""
+    """The exhausted generator."""
 
     __slots__ = ()
 
     def op(self, context: Context) -> None:
-        """Nothing."""
         del context
 
 
@@ -198,7 +185,7 @@ NOTHING = Nothing()
 
 
 class Ask(Quiet):
-    """One operation, once, by some free thread.
+    """A generator of a single operation, on a random idle thread.
 
     >>> generator = ask("read", "x")
     >>> event, after = generator.op(Context.start(2, nemesis=False))
@@ -212,7 +199,6 @@ class Ask(Quiet):
         self.f, self.key, self.value, self.kind = f, key, value, kind
 
     def op(self, context: Context) -> Answer:
-        """See the class."""
         thread = context.some_free()
         if thread < 0:
             return (PENDING, self)
@@ -251,49 +237,47 @@ def log(message: str) -> Ask:
 
 
 class Sequence_:
-    """Generators one after the other; what happens is told to the first that is left.
+    """The generators `parts[index:]`, run in order. Only the current one receives updates.
 
     >>> from splitbrain.harness.generators.simulate import quick
     >>> [event.f for event in quick([ask("a"), [ask("b"), None], ask("c")])]
     ['a', 'b', 'c']
     """
 
-    __slots__ = ("_parts", "_place", "deaf")
+    __slots__ = ("_index", "_parts", "deaf")
 
-    def __init__(self, parts: Sequence[Generator], place: int = 0) -> None:
+    def __init__(self, parts: Sequence[Generator], index: int = 0) -> None:
         self._parts = parts
-        self._place = place
-        self.deaf = place >= len(parts) or is_deaf(parts[place])
+        self._index = index
+        self.deaf = index >= len(parts) or is_deaf(parts[index])
 
     def op(self, context: Context) -> Answer | None:
-        """Of the first that is not exhausted."""
-        place = self._place
-        while place < len(self._parts):
-            answer = self._parts[place].op(context)
+        index = self._index
+        while index < len(self._parts):
+            answer = self._parts[index].op(context)
             if answer is not None:
                 event, after = answer
-                return (event, Sequence_.of(after, self._parts, place + 1))
-            place += 1
+                return (event, Sequence_.of(after, self._parts, index + 1))
+            index += 1
         return None
 
     def update(self, context: Context, event: Event) -> Generator:
-        """Told to the first."""
-        if self._place >= len(self._parts):
+        if self._index >= len(self._parts):
             return self
-        first = self._parts[self._place]
+        first = self._parts[self._index]
         after = first.update(context, event)
-        return self if after is first else Sequence_.of(after, self._parts, self._place + 1)
+        return self if after is first else Sequence_.of(after, self._parts, self._index + 1)
 
     @staticmethod
-    def of(first: Generator, parts: Sequence[Generator], place: int) -> Generator:
-        """`first`, and then the parts from `place` on."""
+    def of(first: Generator, parts: Sequence[Generator], index: int) -> Generator:
+        """Return a generator that runs `first` and then `parts[index:]`."""
         if first is NOTHING:
-            return Sequence_(parts, place) if place < len(parts) else NOTHING
-        return Begun(first, Sequence_(parts, place)) if place < len(parts) else first
+            return Sequence_(parts, index) if index < len(parts) else NOTHING
+        return Begun(first, Sequence_(parts, index)) if index < len(parts) else first
 
 
 class Begun:
-    """A generator that is being done, and what follows it."""
+    """A partly consumed generator, followed by the rest of its sequence. Only the first receives updates."""
 
     __slots__ = ("_first", "_rest", "deaf")
 
@@ -303,7 +287,6 @@ class Begun:
         self.deaf = is_deaf(first)
 
     def op(self, context: Context) -> Answer | None:
-        """Of the first, then of the rest."""
         answer = self._first.op(context)
         if answer is None:
             return self._rest.op(context)
@@ -311,7 +294,6 @@ class Begun:
         return (event, self._rest if after is NOTHING else Begun(after, self._rest))
 
     def update(self, context: Context, event: Event) -> Generator:
-        """Told to the first."""
         after = self._first.update(context, event)
         return self if after is self._first else Begun(after, self._rest)
 
@@ -320,14 +302,14 @@ _POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_O
 
 
 class Calls(Quiet):
-    """A function, called for a generator whenever the one that it gave is exhausted.
+    """A function that is called for a new generator whenever the previous one is exhausted.
 
     >>> from splitbrain.harness.generators.simulate import quick
     >>> from splitbrain.harness.generators.limits import limit
     >>> [event.f for event in quick(limit(3, lambda: ask("read")))]
     ['read', 'read', 'read']
 
-    What an argument is bound to already is left alone, so that a loop can make functions:
+    A parameter with a default does not receive the context, so functions can be created in a loop:
 
     >>> [event.key for event in quick([limit(1, lambda key=key: ask("read", key)) for key in "xy"])]
     ['x', 'y']
@@ -343,12 +325,12 @@ class Calls(Quiet):
         )
 
     def op(self, context: Context) -> Answer | None:
-        """Of what the function gives; one that is exhausted from the start is passed over."""
+        """Call the function until it returns None, or a generator that is not empty."""
         for _ in range(EMPTY_MAX):
-            made = self._function(context) if self._needs_context else self._function()
-            if made is None:
+            result = self._function(context) if self._needs_context else self._function()
+            if result is None:
                 return None
-            answer = lift(made).op(context)
+            answer = lift(result).op(context)
             if answer is not None:
                 event, after = answer
                 return (event, self if after is NOTHING else Begun(after, self))
@@ -358,7 +340,7 @@ class Calls(Quiet):
 
 
 class Stream(Quiet):
-    """What an iterator yields, remembered as far as it was asked for, so that asking twice is the same as once.
+    """The generators that an iterator yields, memoized in a lazy linked list so that polling has no side effects.
 
     >>> from splitbrain.harness.generators.simulate import quick
     >>> [event.value for event in quick(ask("write", None, n) for n in range(3))]
@@ -373,30 +355,29 @@ class Stream(Quiet):
         self.rest: Stream | None = None
 
     def op(self, context: Context) -> Answer | None:
-        """Of the first, then of the rest."""
-        here: Stream | None = self
-        while here is not None:
-            if here.rest is None and not here.advance():
+        node: Stream | None = self
+        while node is not None:
+            if node.rest is None and not node.advance():
                 return None
-            assert here.first is not None, "it was just advanced"
-            answer = here.first.op(context)
+            assert node.first is not None, "it was just advanced"
+            answer = node.first.op(context)
             if answer is not None:
                 event, after = answer
-                assert here.rest is not None, "it was just advanced"
-                return (event, here.rest if after is NOTHING else Begun(after, here.rest))
-            here = here.rest
+                assert node.rest is not None, "it was just advanced"
+                return (event, node.rest if after is NOTHING else Begun(after, node.rest))
+            node = node.rest
         return None
 
     def advance(self) -> bool:
-        """Take one from the iterator, if there is one."""
-        for made in self._iterator:
-            self.first = lift(made)
+        """Take the next generator from the iterator, and return whether there was one."""
+        for item in self._iterator:
+            self.first = lift(item)
             self.rest = Stream(self._iterator)
             return True
         return False
 
 
-Liftable: TypeAlias = Any  # see "What counts as a generator"
+Liftable: TypeAlias = Any  # any value that `lift` accepts
 
 
 def lift(thing: Liftable) -> Generator:
@@ -426,7 +407,7 @@ def lift(thing: Liftable) -> Generator:
                 f"{dict(thing)!r} is not an operation: give an f, and a key and a value where there are any"
             )
         return Ask(thing["f"], thing.get("key"), thing.get("value"))
-    # Lifted once: a Python generator among the members is remembered as it is asked.
+    # Lift the elements only once, so that an iterator among them is memoized.
     if isinstance(thing, list | tuple):
         return Sequence_(tuple(map(lift, thing))) if thing else NOTHING
     if hasattr(thing, "op") and hasattr(thing, "update"):

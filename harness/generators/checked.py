@@ -1,7 +1,7 @@
-"""What is wrong with a generator, found without a cluster.
+"""Validation of generators.
 
-`problems` runs a generator against simulated clusters, a perfect one and one in which operations fail and get lost,
-and looks at everything it asks for. `validate` looks at each operation while a run goes on.
+`problems` tests a generator without a cluster. It simulates one cluster where all operations succeed and one where
+some fail or time out, and examines every operation. `validate` checks each operation during a run.
 """
 
 from __future__ import annotations
@@ -35,9 +35,9 @@ class _Validate:
         if answer is None:
             return None
         event, after = answer
-        wrong = None if isinstance(event, Pending) else _wrong(event, context)
-        if wrong:
-            raise GeneratorError(f"at {context.time_us / 1e6:.3f} s the generator asks for {wrong}")
+        problem = None if isinstance(event, Pending) else _find_problem(event, context)
+        if problem:
+            raise GeneratorError(f"at {context.time_us / 1e6:.3f} s the generator asks for {problem}")
         return (event, _Validate(after))
 
     def update(self, context: Context, event: Event) -> Generator:
@@ -51,22 +51,31 @@ class _Validate:
         return self if after is self._generator else _Validate(after)
 
 
-def _wrong(event: Any, context: Context) -> str | None:
-    """What is wrong with an operation, as the object of a sentence."""
+def _find_problem(event: Any, context: Context) -> str | None:
+    """Describe what makes an operation invalid, as a noun phrase for an error message; None if it is valid."""
     if not isinstance(event, Event):
         return f"{event!r}, which is not an event: combinators return `(event, generator)`"
-    there = 0 <= event.thread < len(context.processes) and context.all >> event.thread & 1
-    process = context.processes[event.thread] if there else None
-    named = f"{event.f!r} by thread {event.thread}"
+    exists = 0 <= event.thread < len(context.processes) and context.all >> event.thread & 1
+    process = context.processes[event.thread] if exists else None
+    operation = f"{event.f!r} by thread {event.thread}"
     checks = (
         (not event.f, f"an operation without a name: {event!r}"),
-        (event.kind not in _KINDS, f"{named} of the kind {event.kind!r}; give one of {', '.join(_KINDS)}"),
-        (not there, f"{named}, which is not an existing thread"),
-        (there and not context.free >> event.thread & 1, f"{named}, which is busy with another operation"),
-        (event.process != process, f"{named} as process {event.process}, but it is process {process}"),
-        (event.time_us < context.time_us, f"{named} at {event.time_us / 1e6:.3f} s, which is in the past"),
+        (
+            event.kind not in _KINDS,
+            f"{operation} of the kind {event.kind!r}; give one of {', '.join(_KINDS)}",
+        ),
+        (not exists, f"{operation}, which is not an existing thread"),
+        (
+            exists and not context.free >> event.thread & 1,
+            f"{operation}, which is busy with another operation",
+        ),
+        (event.process != process, f"{operation} as process {event.process}, but it is process {process}"),
+        (
+            event.time_us < context.time_us,
+            f"{operation} at {event.time_us / 1e6:.3f} s, which is in the past",
+        ),
     )
-    return next((sentence for wrong, sentence in checks if wrong), None)
+    return next((message for failed, message in checks if failed), None)
 
 
 def validate(generator: Liftable) -> Generator:
@@ -113,28 +122,31 @@ def problems(
     >>> problems(on_threads([99], ask("read")))[0][:33]
     'the generator is blocked at 0.000'
     """
-    found: dict[str, None] = {}
-    value = lift(generator)
+    messages: dict[str, None] = {}
+    lifted = lift(generator)
     for complete in (after_ms(1), imperfect):
         try:
-            events = simulate(limit(ops_max, validate(value)), concurrency=concurrency, complete=complete)
+            events = simulate(limit(ops_max, validate(lifted)), concurrency=concurrency, complete=complete)
         except GeneratorError as error:
-            found[str(error)] = None
+            messages[str(error)] = None
             continue
         for event in events:
             if event.kind == "invoke":
-                sentence = _misplaced(event, client_fs, nemesis_fs)
-                if sentence:
-                    found[sentence] = None
-    return list(found)[:PROBLEMS_MAX]
+                message = _check_assignment(event, client_fs, nemesis_fs)
+                if message:
+                    messages[message] = None
+    return list(messages)[:PROBLEMS_MAX]
 
 
-def _misplaced(event: Event, client_fs: frozenset[str] | None, nemesis_fs: frozenset[str]) -> str | None:
-    of_client = isinstance(event.process, int)
-    if of_client and event.f in nemesis_fs:
+def _check_assignment(
+    event: Event, client_fs: frozenset[str] | None, nemesis_fs: frozenset[str]
+) -> str | None:
+    """Return a message if the operation was assigned to a thread that does not support it."""
+    is_client = isinstance(event.process, int)
+    if is_client and event.f in nemesis_fs:
         return f"{event.f!r} was assigned to a client, but is a nemesis operation; wrap it in `nemesis`"
-    if of_client and client_fs is not None and event.f not in client_fs:
+    if is_client and client_fs is not None and event.f not in client_fs:
         return f"{event.f!r} was assigned to a client, which supports only {', '.join(sorted(client_fs))}"
-    if not of_client and client_fs is not None and event.f in client_fs and event.f not in nemesis_fs:
+    if not is_client and client_fs is not None and event.f in client_fs and event.f not in nemesis_fs:
         return f"{event.f!r} was assigned to the nemesis, but is a client operation; wrap it in `clients`"
     return None

@@ -1,6 +1,6 @@
-"""One generator for each of many keys: short histories that can be checked apart from each other.
+"""Combinators that run a separate generator for each key, giving short histories that can be checked independently.
 
-A key's generator is made when its turn comes, by a function of the key; its operations get the key.
+A key's generator is created lazily by calling `make(key)`, and its operations are tagged with that key.
 """
 
 from __future__ import annotations
@@ -24,6 +24,8 @@ from splitbrain.harness.generators.wraps import map_ops
 
 
 def _keyed(key: Any, make: Callable[[Any], Liftable]) -> Generator:
+    """Return the generator `make(key)`, with `key` set on all its operations."""
+
     def with_key(event: Event) -> Event:  # `msgspec.structs.replace` takes four times as long
         return Event(
             event.time_us, event.thread, event.process, event.f, key, event.value, event.kind, event.tentative
@@ -43,7 +45,13 @@ def sequential_keys(keys: Iterable[Any], make: Callable[[Any], Liftable]) -> Gen
 
 
 class _Groups:
-    """Groups of threads, each with a key of its own; a group whose key is exhausted takes the next."""
+    """The state of `concurrent_keys`: groups of `size` threads, each working on its own key.
+
+    Attributes:
+        keys: the keys that no group has taken yet.
+        work: the current generator of each group; None until the first poll reveals the number of threads.
+        masks: the threads of each group, as bit masks.
+    """
 
     __slots__ = ("deaf", "keys", "make", "masks", "size", "work")
 
@@ -65,6 +73,7 @@ class _Groups:
         self.masks = masks
 
     def _started(self, context: Context) -> _Groups:
+        """Divide the context's client threads into groups, and give each group its first key."""
         threads = (context.all & ~context.nemesis).bit_count()
         if threads % self.size or threads < self.size:
             raise ValueError(
@@ -73,18 +82,19 @@ class _Groups:
             )
         keys, work = self.keys, []
         for _ in range(threads // self.size):
-            generator, keys = self.next_of(keys)
+            generator, keys = self.next_generator(keys)
             work.append(generator)
-        masks = tuple(self.bits_of(group, context) for group in range(len(work)))
+        masks = tuple(self.group_mask(group, context) for group in range(len(work)))
         return _Groups(self.size, keys, self.make, tuple(work), masks, deaf=all(map(is_deaf, work)))
 
-    def next_of(self, keys: _Keys) -> tuple[Generator, _Keys]:
-        if not keys.there():
+    def next_generator(self, keys: _Keys) -> tuple[Generator, _Keys]:
+        """Return the generator for the next key, and the remaining keys."""
+        if not keys.has_next():
             return NOTHING, keys
         return _keyed(keys.first, self.make), keys.rest
 
-    def bits_of(self, group: int, context: Context) -> int:
-        """The threads of a group, counted among those there are."""
+    def group_mask(self, group: int, context: Context) -> int:
+        """Return the bit mask of a group's threads among the context's client threads."""
         bits, threads = 0, context.all & ~context.nemesis
         for _ in range(group * self.size):
             threads &= threads - 1
@@ -94,49 +104,53 @@ class _Groups:
         return bits
 
     def op(self, context: Context) -> Answer | None:
-        here = self if self.work is not None else self._started(context)
-        groups = len(here.work or ())
+        state = self if self.work is not None else self._started(context)
+        groups = len(state.work or ())
         first = context.dice.below(groups)
-        # One is drawn; if it has something to do at once, the others need not be asked. Nor need those of whom nobody
-        # is free: they wait, whatever they would do.
-        if context.free & here.masks[first]:
-            answer, here = here.ask_of(first, context.only(here.masks[first]))
+        # Fast path: poll one random group, and skip the others if its operation is due now.
+        # A group without an idle thread is never polled, since it must wait in any case.
+        if context.free & state.masks[first]:
+            answer, state = state.poll_group(first, context.only(state.masks[first]))
             if answer is not None and is_now(answer, context):
-                return (answer[0], here.with_of(first, answer[1]))
+                return (answer[0], state.with_generator(first, answer[1]))
         best: Answer | None = None
-        place, ties, waiting = -1, 0, False
+        best_group, ties, waiting = -1, 0, False
         for group in range(groups):
-            if not context.free & here.masks[group]:
+            if not context.free & state.masks[group]:
                 waiting = True
                 continue
-            mine = context.only(here.masks[group])
-            answer, here = here.ask_of(group, mine)
+            group_context = context.only(state.masks[group])
+            answer, state = state.poll_group(group, group_context)
             if answer is None:
-                waiting = waiting or mine.free != mine.all
+                waiting = waiting or group_context.free != group_context.all
                 continue
             order = soonest(answer, best)
             ties = ties + 1 if order == 0 else ties
             if order > 0 or (order == 0 and context.dice.random() * ties >= 1):
                 continue
             ties = 1 if order < 0 else ties
-            best, place = answer, group
+            best, best_group = answer, group
         if best is None:
-            return (PENDING, here) if waiting else None
-        return (tentative(best[0], context) if waiting else best[0], here.with_of(place, best[1]))
+            return (PENDING, state) if waiting else None
+        return (
+            tentative(best[0], context) if waiting else best[0],
+            state.with_generator(best_group, best[1]),
+        )
 
-    def ask_of(self, group: int, context: Context) -> tuple[Answer | None, _Groups]:
-        """What a group does next, with a new key if it has to."""
-        here = self
-        while here.work is not None:
-            answer = here.work[group].op(context)
-            if answer is not None or not here.keys.there():
-                return answer, here
-            generator, keys = here.next_of(here.keys)
-            here = _Groups(here.size, keys, here.make, here.work, here.masks, deaf=here.deaf)
-            here = here.with_of(group, generator)
-        return None, here
+    def poll_group(self, group: int, context: Context) -> tuple[Answer | None, _Groups]:
+        """Poll a group, moving it on to the next key if its generator is exhausted. Also return the new state."""
+        state = self
+        while state.work is not None:
+            answer = state.work[group].op(context)
+            if answer is not None or not state.keys.has_next():
+                return answer, state
+            generator, keys = state.next_generator(state.keys)
+            state = _Groups(state.size, keys, state.make, state.work, state.masks, deaf=state.deaf)
+            state = state.with_generator(group, generator)
+        return None, state
 
-    def with_of(self, group: int, generator: Generator) -> _Groups:
+    def with_generator(self, group: int, generator: Generator) -> _Groups:
+        """Return a copy in which the group has this generator."""
         work = self.work or ()
         work = (*work[:group], generator, *work[group + 1 :])
         deaf = is_deaf(generator) if self.deaf else all(map(is_deaf, work))
@@ -147,12 +161,12 @@ class _Groups:
             bits = self.masks[group]
             if bits >> event.thread & 1:
                 after = generator.update(context.only(bits), event)
-                return self if after is generator else self.with_of(group, after)
+                return self if after is generator else self.with_generator(group, after)
         return self
 
 
 class _Keys:
-    """Keys from an iterator, remembered as far as they were taken."""
+    """A lazy linked list of keys, which memoizes an iterator."""
 
     __slots__ = ("_iterator", "_rest", "first")
 
@@ -161,8 +175,8 @@ class _Keys:
         self._rest: _Keys | None = None
         self.first: Any = None
 
-    def there(self) -> bool:
-        """Whether there is another key: then `first` is it."""
+    def has_next(self) -> bool:
+        """Whether there is another key. If so, it is stored in `first`."""
         if self._rest is None:
             for key in self._iterator:
                 self.first, self._rest = key, _Keys(self._iterator)
@@ -172,7 +186,7 @@ class _Keys:
     @property
     def rest(self) -> _Keys:
         """The keys after `first`."""
-        assert self._rest is not None, "`there` is asked before"
+        assert self._rest is not None, "call `has_next` first"
         return self._rest
 
 

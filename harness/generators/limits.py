@@ -1,4 +1,7 @@
-"""Combinators that end or hold back a generator."""
+"""Combinators that limit, repeat or block a generator.
+
+Each public function wraps a private class that implements the protocol in `base`. A negative count means forever.
+"""
 
 from __future__ import annotations
 
@@ -98,27 +101,27 @@ def repeat(generator: Liftable, count: int = -1) -> Generator:
 
 
 class _Cycle:
-    __slots__ = ("_left", "_now", "_whole", "deaf")
+    __slots__ = ("_current", "_left", "_original", "deaf")
 
-    def __init__(self, left: int, whole: Generator, now: Generator) -> None:
+    def __init__(self, left: int, original: Generator, current: Generator) -> None:
         self._left = left
-        self._whole = whole
-        self._now = now
-        self.deaf = is_deaf(now) and is_deaf(whole)
+        self._original = original
+        self._current = current
+        self.deaf = is_deaf(current) and is_deaf(original)
 
     def op(self, context: Context) -> Answer | None:
         if not self._left:
             return None
-        answer = self._now.op(context)
+        answer = self._current.op(context)
         left = self._left
         if answer is None:
             left -= 1
-            answer = self._whole.op(context) if left else None
-        return None if answer is None else (answer[0], _Cycle(left, self._whole, answer[1]))
+            answer = self._original.op(context) if left else None
+        return None if answer is None else (answer[0], _Cycle(left, self._original, answer[1]))
 
     def update(self, context: Context, event: Event) -> Generator:
-        after = self._now.update(context, event)
-        return self if after is self._now else _Cycle(self._left, self._whole, after)
+        after = self._current.update(context, event)
+        return self if after is self._current else _Cycle(self._left, self._original, after)
 
 
 def cycle(generator: Liftable, count: int = -1) -> Generator:
@@ -129,8 +132,8 @@ def cycle(generator: Liftable, count: int = -1) -> Generator:
     >>> [event.f for event in quick(cycle([ask("a"), ask("b")], 2))]
     ['a', 'b', 'a', 'b']
     """
-    whole = lift(generator)
-    return _Cycle(count, whole, whole)
+    original = lift(generator)
+    return _Cycle(count, original, original)
 
 
 class _ProcessLimit:
@@ -142,8 +145,8 @@ class _ProcessLimit:
         self.deaf = is_deaf(generator)
         self._seen = seen
 
-    def _within(self, context: Context) -> Context:
-        """As many of the threads as there may be processes, always the same ones."""
+    def _restrict(self, context: Context) -> Context:
+        """Restrict the context to its first `count` threads."""
         surplus = context.all.bit_count() - self._count
         if surplus <= 0:
             return context
@@ -153,7 +156,7 @@ class _ProcessLimit:
         return context.only(threads)
 
     def op(self, context: Context) -> Answer | None:
-        context = self._within(context)
+        context = self._restrict(context)
         answer = self._generator.op(context)
         if answer is None:
             return None
@@ -165,7 +168,7 @@ class _ProcessLimit:
         return (event, _ProcessLimit(self._count, after, seen)) if len(seen) <= self._count else None
 
     def update(self, context: Context, event: Event) -> Generator:
-        after = self._generator.update(self._within(context), event)
+        after = self._generator.update(self._restrict(context), event)
         return self if after is self._generator else _ProcessLimit(self._count, after, self._seen)
 
 
@@ -220,25 +223,25 @@ def concurrency_limit(count: int, generator: Liftable) -> Generator:
 
 
 class _UntilOk:
-    __slots__ = ("_generator", "_waiting")
+    __slots__ = ("_generator", "_in_flight")
 
-    def __init__(self, generator: Generator, waiting: frozenset[int | str]) -> None:
+    def __init__(self, generator: Generator, in_flight: frozenset[int | str]) -> None:
         self._generator = generator
-        self._waiting = waiting
+        self._in_flight = in_flight
 
     def op(self, context: Context) -> Answer | None:
         answer = self._generator.op(context)
         if answer is None:
             return None
         event, after = answer
-        waiting = self._waiting if isinstance(event, Pending) else self._waiting | {event.process}
-        return (event, _UntilOk(after, waiting))
+        in_flight = self._in_flight if isinstance(event, Pending) else self._in_flight | {event.process}
+        return (event, _UntilOk(after, in_flight))
 
     def update(self, context: Context, event: Event) -> Generator:
         after = self._generator.update(context, event)
-        if event.kind == "invoke" or event.process not in self._waiting:
-            return self if after is self._generator else _UntilOk(after, self._waiting)
-        return NOTHING if event.kind == "ok" else _UntilOk(after, self._waiting - {event.process})
+        if event.kind == "invoke" or event.process not in self._in_flight:
+            return self if after is self._generator else _UntilOk(after, self._in_flight)
+        return NOTHING if event.kind == "ok" else _UntilOk(after, self._in_flight - {event.process})
 
 
 def until_ok(generator: Liftable) -> Generator:

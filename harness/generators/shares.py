@@ -1,4 +1,4 @@
-"""Threads shared out between generators."""
+"""The combinator `reserve`, which divides the threads among generators."""
 
 from __future__ import annotations
 
@@ -14,10 +14,12 @@ from splitbrain.harness.generators.base import (
     is_deaf,
     lift,
 )
-from splitbrain.harness.generators.threads import drawn, is_now, soonest, tentative
+from splitbrain.harness.generators.threads import is_now, soonest, tentative, weighted_index
 
 
 class _Reserve:
+    """The state of `reserve`. `ranges` holds the bit mask of each generator's threads, computed on first use."""
+
     __slots__ = ("_counts", "_everyone", "_generators", "deaf", "ranges")
 
     def __init__(
@@ -29,55 +31,56 @@ class _Reserve:
     ) -> None:
         self._counts = counts
         self._generators = generators
-        self._everyone = everyone  # of whom these are the ranges
+        self._everyone = everyone  # the mask of all threads, for which `ranges` was computed
         self.ranges = ranges
         self.deaf = all(map(is_deaf, generators))
 
-    def of(self, generators: tuple[Generator, ...]) -> _Reserve:
-        """The same, with these generators."""
+    def with_generators(self, generators: tuple[Generator, ...]) -> _Reserve:
+        """Return a copy with these generators."""
         return _Reserve(self._counts, generators, self._everyone, self.ranges)
 
-    def _shared_out(self, context: Context) -> _Reserve:
-        """The same, with the threads of this context given out: so many of them to each, the rest to the last."""
+    def _assign_threads(self, context: Context) -> _Reserve:
+        """Return a copy with the context's threads assigned: `counts` to each generator, and the rest to the last."""
         if self._everyone == context.all:
             return self
-        wanted, there = sum(self._counts) + (self._generators[-1] is not NOTHING), context.all.bit_count()
-        if wanted > there:
+        wanted, available = sum(self._counts) + (self._generators[-1] is not NOTHING), context.all.bit_count()
+        if wanted > available:
             raise ValueError(
-                f"{there} threads are too few for a reserve of {wanted}, the last for the rest; raise the concurrency"
+                f"{available} threads are too few for a reserve of {wanted}, the last for the rest; "
+                "raise the concurrency"
             )
-        ranges, left = [], context.all
+        ranges, unassigned = [], context.all
         for count in self._counts:
-            rest = left
+            rest = unassigned
             for _ in range(count):
                 rest &= rest - 1
-            ranges.append(left & ~rest)
-            left = rest
-        return _Reserve(self._counts, self._generators, context.all, (*ranges, left))
+            ranges.append(unassigned & ~rest)
+            unassigned = rest
+        return _Reserve(self._counts, self._generators, context.all, (*ranges, unassigned))
 
     def op(self, context: Context) -> Answer | None:
-        return self._shared_out(context).soonest(context)
+        return self._assign_threads(context).soonest(context)
 
     def soonest(self, context: Context) -> Answer | None:
-        """Of all that have something to do."""
+        """Return the earliest operation of any generator. Ties are broken at random, weighted by thread count."""
         ranges = self.ranges
-        # One is drawn by its threads; if it has something to do at once, the others need not be asked.
-        first = drawn(context.dice.random(), tuple(map(int.bit_count, ranges)))
+        # Fast path: poll one generator, chosen by thread count, and skip the others if its operation is due now.
+        first = weighted_index(context.dice.random(), tuple(map(int.bit_count, ranges)))
         chosen = self._generators[first].op(context.only(ranges[first]))
         if chosen is not None and is_now(chosen, context):
             return (
                 chosen[0],
-                self.of((*self._generators[:first], chosen[1], *self._generators[first + 1 :])),
+                self.with_generators((*self._generators[:first], chosen[1], *self._generators[first + 1 :])),
             )
         best: Answer | None = None
-        place = -1
+        best_index = -1
         weight = 0
-        waits = False
+        any_pending = False
         for n, bits in enumerate(ranges):
             answer = chosen if n == first else self._generators[n].op(context.only(bits))
             if answer is None:
                 continue
-            waits = waits or isinstance(answer[0], Pending)
+            any_pending = any_pending or isinstance(answer[0], Pending)
             order = soonest(answer, best)
             size = bits.bit_count()
             if order == 0:
@@ -88,20 +91,25 @@ class _Reserve:
                 continue
             else:
                 weight = size
-            best, place = answer, n
+            best, best_index = answer, n
         if best is None:
             return None
-        event = tentative(best[0], context) if waits else best[0]
-        return (event, self.of((*self._generators[:place], best[1], *self._generators[place + 1 :])))
+        event = tentative(best[0], context) if any_pending else best[0]
+        return (
+            event,
+            self.with_generators(
+                (*self._generators[:best_index], best[1], *self._generators[best_index + 1 :])
+            ),
+        )
 
     def update(self, context: Context, event: Event) -> Generator:
-        here = self._shared_out(context)
-        for n, bits in enumerate(here.ranges):
+        state = self._assign_threads(context)
+        for n, bits in enumerate(state.ranges):
             if bits >> event.thread & 1:
                 after = self._generators[n].update(context.only(bits), event)
                 if after is not self._generators[n]:
-                    return here.of((*self._generators[:n], after, *self._generators[n + 1 :]))
-        return here
+                    return state.with_generators((*self._generators[:n], after, *self._generators[n + 1 :]))
+        return state
 
 
 def reserve(*parts: Any) -> Generator:

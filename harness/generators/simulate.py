@@ -1,14 +1,11 @@
-"""Running a generator without a cluster: to test it, and to make a plan of it.
+"""Run a generator against a simulated cluster, to test it or to turn it into a plan.
 
-Theory of operation
-    Virtual time, as in the simulator. Whatever is due first happens: completions before new operations, since a
-    thread that is free again may be the one that the generator waits for (the other order would make operations
-    concurrent that need not be). The generator is asked again after every event.
+Time is virtual, and jumps to the next event. A completion precedes an invocation at the same time, because it may free
+the thread that the generator needs; the opposite order would make operations concurrent unnecessarily. The generator
+is polled again after every event.
 
-Rules of this module
-    1. The same generator, seed and completions give the same operations.
-    2. It ends: a generator that waits for something that cannot come any more is an error that says so, and so is one
-       that goes on beyond `ops_max` operations.
+The same generator, seed and completions give the same operations. The simulation always ends: it raises
+`GeneratorError` if the generator blocks forever or exceeds `ops_max` operations.
 """
 
 from __future__ import annotations
@@ -30,7 +27,7 @@ from splitbrain.harness.generators.base import (
     lift,
 )
 
-Complete = Callable[[Event, Context], tuple[int, Kind, Any]]  # -> microseconds later, how it ends, its value
+Complete = Callable[[Event, Context], tuple[int, Kind, Any]]  # returns (latency in us, outcome, value)
 OPS_MAX = 5_000_000
 
 
@@ -59,8 +56,8 @@ TEN_MS = after_ms(10)
 
 def imperfect(event: Event, context: Context) -> tuple[int, Kind, Any]:
     """Complete an operation within 20 ms, at random with ``ok`` (3/4), ``fail`` (1/8) or ``info`` (1/8)."""
-    lot = context.dice.random()
-    kind: Kind = "ok" if lot < 0.75 else "fail" if lot < 0.875 else "info"
+    draw = context.dice.random()
+    kind: Kind = "ok" if draw < 0.75 else "fail" if draw < 0.875 else "info"
     return 1 + context.dice.below(20_000), kind, event.value
 
 
@@ -88,10 +85,10 @@ def simulate(
     Raises:
         GeneratorError: the generator blocks forever, uses a busy or nonexistent thread, or exceeds `ops_max`.
     """
-    run = _Run(lift(generator), Context.start(concurrency, seed=seed, nemesis=nemesis), complete)
+    run = _Simulation(lift(generator), Context.start(concurrency, seed=seed, nemesis=nemesis), complete)
     begun = 0
     while True:
-        answer = run.ask()
+        answer = run.poll()
         if answer is None or (until_us is not None and run.too_late(answer[0], until_us)):
             if run.finish_one():
                 continue
@@ -113,7 +110,9 @@ def simulate(
         run.begin(answer[0], answer[1])
 
 
-class _Run:
+class _Simulation:
+    """The state of a simulation: the generator, its context, and the operations in flight."""
+
     def __init__(self, generator: Generator, context: Context, complete: Complete) -> None:
         self.events: list[Event] = []
         self.context = context
@@ -122,16 +121,19 @@ class _Run:
         self._processes = list(context.processes)
         context.processes = self._processes
         self._clients = len(self._processes) - bool(context.nemesis)
-        self._open: list[tuple[int, int, Event]] = []
-        self._begun = 0
+        self._in_flight: list[
+            tuple[int, int, Event]
+        ] = []  # a heap of (completion time, sequence number, completion)
+        self._invocations = 0
 
-    def ask(self) -> Any:
+    def poll(self) -> Any:
         return self._generator.op(self.context)
 
     def too_late(self, event: Event | Pending, until_us: int) -> bool:
         return event is not PENDING and event.time_us >= until_us  # type: ignore[union-attr]
 
     def begin(self, event: Event, after: Generator) -> None:
+        """Invoke an operation, schedule its completion, and continue with the generator `after`."""
         context = self.context
         if not context.free >> event.thread & 1:
             raise GeneratorError(
@@ -146,25 +148,27 @@ class _Run:
         elif event.kind == "invoke":
             self.events.append(msgspec.structs.replace(event, tentative=False) if event.tentative else event)
             delay_us, kind, value = self._complete(event, context)
-        done = Event(context.time_us + delay_us, event.thread, event.process, event.f, event.key, value, kind)
-        self._begun += 1
-        heapq.heappush(self._open, (done.time_us, self._begun, done))
+        completion = Event(
+            context.time_us + delay_us, event.thread, event.process, event.f, event.key, value, kind
+        )
+        self._invocations += 1
+        heapq.heappush(self._in_flight, (completion.time_us, self._invocations, completion))
         self._generator = after if is_deaf(after) else after.update(context, event)
 
     def finish_before(self, answer: Event) -> bool:
-        """Let the first completion happen if it is due by then; whether there was one that may change the answer."""
+        """Process the completions due before `answer`. Return True if one may have changed the generator's result."""
         deaf = is_deaf(self._generator) and not answer.tentative
-        while self._open and self._open[0][0] <= answer.time_us:
+        while self._in_flight and self._in_flight[0][0] <= answer.time_us:
             self.finish_one()
             if not deaf:
                 return True
         return False
 
     def finish_one(self) -> bool:
-        """Let the next completion happen; whether there is one."""
-        if not self._open:
+        """Process the next completion; return False if no operation is in flight."""
+        if not self._in_flight:
             return False
-        time_us, _, event = heapq.heappop(self._open)
+        time_us, _, event = heapq.heappop(self._in_flight)
         context = self.context
         context.time_us = max(context.time_us, time_us)
         context.free |= 1 << event.thread

@@ -1,4 +1,7 @@
-"""Combinators of threads: who does what, and who waits for whom."""
+"""Combinators that assign generators to threads, interleave them, and synchronize them.
+
+Each public combinator wraps a private class that implements the protocol in `base`. Sets of threads are bit masks.
+"""
 
 from __future__ import annotations
 
@@ -22,14 +25,16 @@ from splitbrain.harness.generators.base import (
 Threads = Iterable[int] | Callable[[int], bool]
 
 
-def _bits(threads: Threads, context: Context) -> int:
-    """The threads of the context that are meant, as bits."""
+def _thread_mask(threads: Threads, context: Context) -> int:
+    """Return the bit mask of the context's threads that `threads` selects."""
     if callable(threads):
         return sum(1 << n for n in range(len(context.processes)) if context.all >> n & 1 and threads(n))
     return sum(1 << n for n in threads) & context.all
 
 
 class _On:
+    """A generator restricted to the threads that `choose` selects from the context."""
+
     __slots__ = ("_choose", "_generator", "deaf")
 
     def __init__(self, choose: Callable[[Context], int], generator: Generator) -> None:
@@ -44,10 +49,10 @@ class _On:
         return (answer[0], NOTHING if answer[1] is NOTHING else _On(self._choose, answer[1]))
 
     def update(self, context: Context, event: Event) -> Generator:
-        mine = self._choose(context)
-        if not mine >> event.thread & 1:
+        threads = self._choose(context)
+        if not threads >> event.thread & 1:
             return self
-        after = self._generator.update(context.only(mine), event)
+        after = self._generator.update(context.only(threads), event)
         return self if after is self._generator else _On(self._choose, after)
 
 
@@ -60,7 +65,7 @@ def on_threads(threads: Threads, generator: Liftable) -> Generator:
     {1}
     """
     chosen = threads if callable(threads) else tuple(threads)
-    return _On(lambda context: _bits(chosen, context), lift(generator))
+    return _On(lambda context: _thread_mask(chosen, context), lift(generator))
 
 
 def _clients(context: Context) -> int:
@@ -79,8 +84,8 @@ def clients(generator: Liftable, nemesis_generator: Liftable = None) -> Generato
     >>> [event.process for event in simulate(clients(ask("read"), ask("kill"))) if event.kind == "invoke"]
     [1, 'nemesis']
     """
-    mine = _On(_clients, lift(generator))
-    return mine if nemesis_generator is None else any_of(mine, nemesis(nemesis_generator))
+    restricted = _On(_clients, lift(generator))
+    return restricted if nemesis_generator is None else any_of(restricted, nemesis(nemesis_generator))
 
 
 def nemesis(generator: Liftable, client_generator: Liftable = None) -> Generator:
@@ -90,11 +95,13 @@ def nemesis(generator: Liftable, client_generator: Liftable = None) -> Generator
     >>> nemesis(ask("kill")).op(Context.start(2))[0].process
     'nemesis'
     """
-    mine = _On(_nemesis, lift(generator))
-    return mine if client_generator is None else any_of(mine, clients(client_generator))
+    restricted = _On(_nemesis, lift(generator))
+    return restricted if client_generator is None else any_of(restricted, clients(client_generator))
 
 
 class _Any:
+    """The state of `any_of`, or of `shortest_any` if `shortest` is set."""
+
     __slots__ = ("_generators", "_shortest", "_weights", "deaf")
 
     def __init__(
@@ -107,17 +114,17 @@ class _Any:
 
     def op(self, context: Context) -> Answer | None:
         best: Answer | None = None
-        place, weight = -1, 0
-        waits = False
+        best_index, weight = -1, 0
+        any_pending = False
         for n, generator in enumerate(self._generators):
             answer = generator.op(context)
             if answer is None:
                 if self._shortest:
                     return None
                 continue
-            waits = waits or isinstance(answer[0], Pending)
+            any_pending = any_pending or isinstance(answer[0], Pending)
             order = soonest(answer, best)
-            if order == 0:  # a tie: each with the chance of its weight
+            if order == 0:  # break ties by weighted reservoir sampling
                 weight += self._weights[n]
                 if context.dice.random() * weight >= self._weights[n]:
                     continue
@@ -125,11 +132,11 @@ class _Any:
                 continue
             else:
                 weight = self._weights[n]
-            best, place = answer, n
+            best, best_index = answer, n
         if best is None:
             return None
-        generators = (*self._generators[:place], best[1], *self._generators[place + 1 :])
-        event = tentative(best[0], context) if waits else best[0]
+        generators = (*self._generators[:best_index], best[1], *self._generators[best_index + 1 :])
+        event = tentative(best[0], context) if any_pending else best[0]
         return (event, _Any(generators, self._weights, shortest=self._shortest))
 
     def update(self, context: Context, event: Event) -> Generator:
@@ -140,14 +147,14 @@ class _Any:
 
 
 def tentative(event: Event | Pending, context: Context) -> Event | Pending:
-    """The event, marked where another part waits and may come before it."""
+    """Mark a future event as tentative, because a pending generator may still produce an earlier one."""
     if isinstance(event, Pending) or event.time_us <= context.time_us:
         return event
     return msgspec.structs.replace(event, tentative=True)
 
 
 def soonest(answer: Answer, best: Answer | None) -> int:
-    """Below 0 where the answer comes sooner than the best so far, 0 for a tie."""
+    """Compare `answer` with the best so far: negative if it is earlier, 0 for a tie, positive if later or pending."""
     if best is None:
         return -1
     if isinstance(answer[0], Pending):
@@ -173,7 +180,7 @@ def any_of(*generators: Liftable, weights: Iterable[int] | None = None) -> Gener
 
 
 def _weights(weights: Iterable[int] | None, count: int) -> tuple[int, ...]:
-    """One weight for each generator."""
+    """Validate the weights and return one for each generator; by default all are 1."""
     if weights is None:
         return (1,) * count
     given = tuple(weights)
@@ -197,13 +204,16 @@ def shortest_any(*generators: Liftable) -> Generator:
 
 
 def is_now(answer: Answer, context: Context) -> bool:
-    """Whether nothing can come sooner."""
+    """Whether the operation is due now, so that no other can be earlier."""
     event = answer[0]
     return isinstance(event, Event) and event.time_us <= context.time_us
 
 
 class _Each:
-    """A copy for each thread, or for each process; made when its turn first comes."""
+    """An independent copy of `fresh` for each thread or process, created on first use.
+
+    `copies` maps a thread to its process and that process's generator.
+    """
 
     __slots__ = ("_by_process", "_copies", "_fresh")
 
@@ -220,13 +230,13 @@ class _Each:
 
     def op(self, context: Context) -> Answer | None:
         best: Answer | None = None
-        place, ties = -1, 0
+        best_thread, ties = -1, 0
         waiting = False
         for thread in range(len(context.processes)):
             if not context.all >> thread & 1:
                 continue
             if not context.free >> thread & 1:
-                waiting = True  # what it will want when it is free is not known
+                waiting = True  # a busy thread may have more operations once it is idle
                 continue
             answer = self._copy(thread, context).op(context.only(1 << thread))
             if answer is None:
@@ -240,10 +250,10 @@ class _Each:
                 continue
             else:
                 ties = 1
-            best, place = answer, thread
+            best, best_thread = answer, thread
         if best is None:
             return (PENDING, self) if waiting else None
-        return (best[0], self._with(place, context, best[1]))
+        return (best[0], self._with(best_thread, context, best[1]))
 
     def _with(self, thread: int, context: Context, generator: Generator) -> _Each:
         copies = {**self._copies, thread: (context.processes[thread], generator)}
@@ -284,72 +294,74 @@ def each_process(generator: Liftable) -> Generator:
 
 
 class _Mix:
-    """Which one is next is drawn when the one before was done, so that looking twice shows the same.
+    """The state of `mix`.
 
-    Where that one waits, another takes its turn, and the lot stays: it is that one's turn as soon as it can.
+    The random number that selects the next generator (`draw`) is chosen right after the previous operation, so repeated
+    polls agree. If the selected generator is pending, another one substitutes and the number is kept, so the selected
+    generator goes next once it is ready.
     """
 
-    __slots__ = ("_generators", "_lot", "_weights", "deaf")
+    __slots__ = ("_draw", "_generators", "_weights", "deaf")
 
     def __init__(
         self,
         generators: tuple[Generator, ...],
         weights: tuple[int, ...],
-        lot: float | None,
+        draw: float | None,
         *,
         deaf: bool | None = None,
     ) -> None:
         self._generators = generators
         self.deaf = all(map(is_deaf, generators)) if deaf is None else deaf
         self._weights = weights
-        self._lot = lot
+        self._draw = draw
 
     def op(self, context: Context) -> Answer | None:
         generators, weights = self._generators, self._weights
-        lot = self._lot if self._lot is not None else context.dice.random()
+        draw = self._draw if self._draw is not None else context.dice.random()
         while generators:
-            place = drawn(lot, weights)
-            answer = generators[place].op(context)
+            index = weighted_index(draw, weights)
+            answer = generators[index].op(context)
             if answer is not None:
-                waits = isinstance(answer[0], Pending)
-                if waits and context.free:
-                    place, answer = _another(generators, place, answer, context)
+                is_pending = isinstance(answer[0], Pending)
+                if is_pending and context.free:
+                    index, answer = _next_ready(generators, index, answer, context)
                 event, after = answer
-                event = tentative(event, context) if waits else event
-                generators = (*generators[:place], after, *generators[place + 1 :])
-                following = lot if waits else context.dice.random()
+                event = tentative(event, context) if is_pending else event
+                generators = (*generators[:index], after, *generators[index + 1 :])
+                next_draw = draw if is_pending else context.dice.random()
                 deaf = is_deaf(after) if self.deaf else None
-                return (event, _Mix(generators, weights, following, deaf=deaf))
-            generators = (*generators[:place], *generators[place + 1 :])
-            weights = (*weights[:place], *weights[place + 1 :])
+                return (event, _Mix(generators, weights, next_draw, deaf=deaf))
+            generators = (*generators[:index], *generators[index + 1 :])
+            weights = (*weights[:index], *weights[index + 1 :])
         return None
 
     def update(self, context: Context, event: Event) -> Generator:
         generators = tuple(generator.update(context, event) for generator in self._generators)
         if all(new is old for new, old in zip(generators, self._generators, strict=True)):
             return self
-        return _Mix(generators, self._weights, self._lot)
+        return _Mix(generators, self._weights, self._draw)
 
 
-def _another(
-    generators: tuple[Generator, ...], place: int, waiting: Answer, context: Context
+def _next_ready(
+    generators: tuple[Generator, ...], index: int, pending: Answer, context: Context
 ) -> tuple[int, Answer]:
-    """The next one round that does not wait, with its operation; else the one that was drawn."""
+    """Return the index and result of the next generator in cyclic order that is ready; else `index` and `pending`."""
     for step in range(1, len(generators)):
-        other = (place + step) % len(generators)
+        other = (index + step) % len(generators)
         answer = generators[other].op(context)
         if answer is not None and not isinstance(answer[0], Pending):
             return other, answer
-    return place, waiting
+    return index, pending
 
 
-def drawn(lot: float, weights: tuple[int, ...]) -> int:
-    """Which one a number in [0, 1) means, each by its weight."""
-    left = lot * sum(weights)
-    for place, weight in enumerate(weights):
+def weighted_index(draw: float, weights: tuple[int, ...]) -> int:
+    """Map a random number in [0, 1) to an index, with probability proportional to its weight."""
+    left = draw * sum(weights)
+    for index, weight in enumerate(weights):
         left -= weight
         if left < 0:
-            return place
+            return index
     return len(weights) - 1
 
 

@@ -1,4 +1,7 @@
-"""Combinators of time: when operations come."""
+"""Combinators that control when operations happen.
+
+Each public function wraps a private class that implements the protocol in `base`.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from splitbrain.harness.generators.base import (
 )
 
 US_PER_S = 1_000_000
-WINDOWS_MAX = 1_000_000  # without an operation in a row before that is an error
+WINDOWS_MAX = 1_000_000  # more consecutive windows without an operation are an error
 
 
 class _TimeLimit:
@@ -59,18 +62,21 @@ def time_limit(seconds: float, generator: Liftable) -> Generator:
 
 
 class _Spaced:
-    """Operations with gaps between them: from when each was due with `late`, else from when it could be done."""
+    """The state of `stagger` and `delay`. `draw` returns the gap to the next operation, in microseconds.
 
-    __slots__ = ("_draw", "_generator", "_late", "_next_us", "deaf")
+    With `catch_up` a gap starts when the previous operation was due; otherwise, when it was actually invoked.
+    """
+
+    __slots__ = ("_catch_up", "_draw", "_generator", "_next_us", "deaf")
 
     def __init__(
-        self, draw: Callable[[Context], float], generator: Generator, next_us: float | None, *, late: bool
+        self, draw: Callable[[Context], float], generator: Generator, next_us: float | None, *, catch_up: bool
     ) -> None:
         self._draw = draw
         self._generator = generator
         self.deaf = is_deaf(generator)
         self._next_us = next_us
-        self._late = late
+        self._catch_up = catch_up
 
     def op(self, context: Context) -> Answer | None:
         due_us = self._next_us if self._next_us is not None else self._first_us(context)
@@ -79,19 +85,21 @@ class _Spaced:
             return None
         event, after = answer
         if isinstance(event, Pending):
-            # With `late`, what waits for its first operation is not late yet: it may wait for a phase to begin.
-            following_us = self._next_us if self._late else due_us
-            return (event, _Spaced(self._draw, after, following_us, late=self._late))
-        next_us = (due_us if self._late else max(due_us, event.time_us)) + self._draw(context)
-        return (event, _Spaced(self._draw, after, next_us, late=self._late))
+            # With `catch_up`, the schedule starts only at the first operation, which may be waiting for a phase.
+            following_us = self._next_us if self._catch_up else due_us
+            return (event, _Spaced(self._draw, after, following_us, catch_up=self._catch_up))
+        next_us = (due_us if self._catch_up else max(due_us, event.time_us)) + self._draw(context)
+        return (event, _Spaced(self._draw, after, next_us, catch_up=self._catch_up))
 
     def _first_us(self, context: Context) -> float:
-        return context.time_us if self._late else context.time_us + self._draw(context)
+        return context.time_us if self._catch_up else context.time_us + self._draw(context)
 
     def update(self, context: Context, event: Event) -> Generator:
         after = self._generator.update(context, event)
         return (
-            self if after is self._generator else _Spaced(self._draw, after, self._next_us, late=self._late)
+            self
+            if after is self._generator
+            else _Spaced(self._draw, after, self._next_us, catch_up=self._catch_up)
         )
 
 
@@ -105,7 +113,7 @@ def stagger(seconds: float, generator: Liftable) -> Generator:
     True
     """
     width_us = 2 * seconds * US_PER_S
-    return _Spaced(lambda context: context.dice.random() * width_us, lift(generator), None, late=False)
+    return _Spaced(lambda context: context.dice.random() * width_us, lift(generator), None, catch_up=False)
 
 
 def delay(seconds: float, generator: Liftable) -> Generator:
@@ -118,7 +126,7 @@ def delay(seconds: float, generator: Liftable) -> Generator:
     [0, 500000, 1000000]
     """
     gap_us = seconds * US_PER_S
-    return _Spaced(lambda _context: gap_us, lift(generator), None, late=True)
+    return _Spaced(lambda _context: gap_us, lift(generator), None, catch_up=True)
 
 
 class _CycleTimes:
@@ -137,23 +145,24 @@ class _CycleTimes:
         period_us = sum(self._times_us)
         now_us = context.time_us
         for _ in range(WINDOWS_MAX):
-            place, end_us = self._window((now_us - start_us) % period_us, now_us)
-            answer = self._generators[place].op(context.at(now_us) if now_us > context.time_us else context)
+            index, end_us = self._window((now_us - start_us) % period_us, now_us)
+            answer = self._generators[index].op(context.at(now_us) if now_us > context.time_us else context)
             if answer is None:
                 return None
             event, after = answer
             if isinstance(event, Pending) or event.time_us < end_us:
-                generators = (*self._generators[:place], after, *self._generators[place + 1 :])
+                generators = (*self._generators[:index], after, *self._generators[index + 1 :])
                 return (event, _CycleTimes(self._times_us, generators, start_us))
-            now_us = end_us  # it comes only after its window: then it is another one's turn
+            now_us = end_us  # the operation falls after its window, so move on to the next window
         raise ValueError(
             f"{WINDOWS_MAX} windows of `cycle_times` went by without an operation; make them longer"
         )
 
     def _window(self, into_us: int, now_us: int) -> tuple[int, int]:
-        for place, length_us in enumerate(self._times_us):
+        """Return the index and end time of the window that lies `into_us` into the period."""
+        for index, length_us in enumerate(self._times_us):
             if into_us < length_us:
-                return place, now_us + length_us - into_us
+                return index, now_us + length_us - into_us
             into_us -= length_us
         raise AssertionError("a time within the period is within one of its windows")
 
@@ -181,26 +190,26 @@ def cycle_times(*windows: tuple[float, Liftable]) -> Generator:
 
 
 class _Cache:
-    __slots__ = ("_generator", "_kept", "_until_us", "_width_us", "deaf")
+    __slots__ = ("_cached", "_generator", "_until_us", "_width_us", "deaf")
 
     def __init__(
-        self, width_us: int, generator: Generator, kept: Answer | None = None, until_us: int = 0
+        self, width_us: int, generator: Generator, cached: Answer | None = None, until_us: int = 0
     ) -> None:
         self._width_us = width_us
         self._generator = generator
         self.deaf = is_deaf(generator)
-        self._kept = kept  # what it last answered, which may not have been taken
+        self._cached = cached  # the latest result, which the caller may have discarded
         self._until_us = until_us
 
     def op(self, context: Context) -> Answer | None:
         if not context.free:
             return (PENDING, self)
-        if self._kept is None or context.time_us >= self._until_us:
-            self._kept = self._generator.op(context)
+        if self._cached is None or context.time_us >= self._until_us:
+            self._cached = self._generator.op(context)
             self._until_us = context.time_us + self._width_us
-        if self._kept is None:
+        if self._cached is None:
             return None
-        event, after = self._kept
+        event, after = self._cached
         if isinstance(event, Pending):
             return (event, self)
         thread = event.thread if context.free >> event.thread & 1 else context.some_free()
@@ -210,10 +219,10 @@ class _Cache:
         return (event, _Cache(self._width_us, after))
 
     def update(self, context: Context, event: Event) -> Generator:
-        after, kept = self._generator.update(context, event), self._kept
-        if kept is not None:
-            kept = (kept[0], kept[1].update(context, event))
-        return _Cache(self._width_us, after, kept, self._until_us)
+        after, cached = self._generator.update(context, event), self._cached
+        if cached is not None:
+            cached = (cached[0], cached[1].update(context, event))
+        return _Cache(self._width_us, after, cached, self._until_us)
 
 
 def cache(seconds: float, generator: Liftable) -> Generator:

@@ -1,4 +1,4 @@
-"""Combinators that change operations, or what a generator is told."""
+"""Combinators that transform operations, intercept updates, or create a generator lazily."""
 
 from __future__ import annotations
 
@@ -20,10 +20,12 @@ from splitbrain.harness.generators.base import (
     lift,
 )
 
-FILTER_MAX = 100_000  # operations that are left out in a row before that is an error
+FILTER_MAX = 100_000  # more consecutive rejected operations than this are an error
 
 
 class _Map:
+    """A generator whose operations pass through `change`, which drops one by returning None."""
+
     __slots__ = ("_change", "_generator", "deaf")
 
     def __init__(self, change: Callable[[Event], Event | None], generator: Generator) -> None:
@@ -162,20 +164,20 @@ def trace(generator: Liftable, say: Callable[[str], object]) -> Generator:
 
 
 class _Later(Quiet):
-    """Made when it is first asked, once."""
+    """A generator that is created once, when it is first polled with an idle thread."""
 
-    __slots__ = ("_made", "_make")
+    __slots__ = ("_generator", "_make")
 
     def __init__(self, make: Callable[[], Liftable]) -> None:
         self._make = make
-        self._made: Generator | None = None
+        self._generator: Generator | None = None
 
     def op(self, context: Context) -> Answer | None:
         if not context.free:
             return (PENDING, self)
-        if self._made is None:
-            self._made = lift(self._make())
-        return self._made.op(context)
+        if self._generator is None:
+            self._generator = lift(self._make())
+        return self._generator.op(context)
 
 
 def later(make: Callable[[], Liftable]) -> Generator:
@@ -189,10 +191,10 @@ def later(make: Callable[[], Liftable]) -> Generator:
 
 
 class Promise:
-    """A generator that is given later; until then it waits.
+    """A placeholder that is pending until `give` supplies a generator.
 
-    Not for plans, which are made before anything happens: for a run that is driven by its generator
-    (`execute(..., live=generator)`), where one part decides what another is to do.
+    It lets one part of a generator decide what another does. That works only in a run that is driven by its generator
+    (`execute(..., live=generator)`), since a plan is made before any results are known.
 
     >>> from splitbrain.harness.generators import ask, on_update, quick
     >>> promise = Promise()
@@ -210,16 +212,14 @@ class Promise:
         self._given: Generator | None = None
 
     def give(self, generator: Liftable) -> None:
-        """From now on it is this one; only the first that is given counts."""
+        """Supply the generator. Only the first call has an effect."""
         if self._given is None:
             self._given = lift(generator)
 
     def op(self, context: Context) -> Answer | None:
-        """Of the generator that was given."""
         return (PENDING, self) if self._given is None else self._given.op(context)
 
     def update(self, context: Context, event: Event) -> Generator:
-        """Told to the generator that was given."""
         return self if self._given is None else self._given.update(context, event)
 
 
