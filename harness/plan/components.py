@@ -19,15 +19,15 @@ REVISIONS = CheckerCall("revisions")
 
 @dataclass(frozen=True, slots=True)
 class Components:
-    """A configuration together with the objects that its names stand for.
+    """A configuration together with the objects that it names.
 
     Attributes:
-        system: with the configuration's system options applied.
-        contract: the name of the operations that the workload needs of the system.
-        settings: the workload's options, with their defaults.
-        model: the workload's model; None if only checkers decide.
-        checkers: those of the workload and the user, and `revisions` if the system reports revisions.
-        requested: the names of the checkers that the workload or the user asked for.
+        system: the driver, with the configuration's system options applied.
+        contract: the name of the set of operations that the workload requires of the system.
+        settings: the workload's options, including defaults.
+        model: the workload's model; None if it has only checkers.
+        checkers: the requested checkers, plus `revisions` if the system reports revisions.
+        requested: the names of the checkers that the workload or the user requested.
     """
 
     config: Config

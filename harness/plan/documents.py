@@ -1,4 +1,4 @@
-"""Reading the JSON of plans and fault plans: within limits, and with errors that name the line."""
+"""Read the JSON files of plans and fault plans, with size limits, and with line numbers in error messages."""
 
 from __future__ import annotations
 
@@ -13,10 +13,11 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.nemesis.plan.faults import FaultError
 from splitbrain.nemesis.plan.schedule import FaultEvent, decode
 
-PLAN_BYTES_MAX = 1 << 30  # a plan of `config.OPERATIONS_MAX` operations has about half of that
+PLAN_BYTES_MAX = 1 << 30  # a plan with `config.OPERATIONS_MAX` operations is about half this size
 FAULT_PLAN_BYTES_MAX = 64 << 20
 
 _SEPARATORS = re.compile(r"[\s,:]*")
+# The parts of a msgspec error message that locate the error: a byte offset, or a path such as `$.ops[3].f`.
 _BYTE = re.compile(r" \(byte (\d+)\)")
 _PATH = re.compile(r" - at `\$([^`]*)`")
 _STEP = re.compile(r"\.(\w+)|\[(\d+)\]")
@@ -25,11 +26,11 @@ _value_at = json.JSONDecoder().raw_decode
 
 
 def read_json(path: Path, what: str, bytes_max: int) -> bytes:
-    """Read a document, compressed or not, as UTF-8; `what` is its kind in error messages.
+    """Read a possibly compressed UTF-8 document. `what` names its kind in error messages.
 
     Raises:
         OSError: it cannot be read.
-        ConfigError: it is too large, nested too deeply, damaged, or not UTF-8.
+        ConfigError: it is too large, nested too deeply, corrupt, or not UTF-8.
     """
     source = f"{what} {path}"
     try:
@@ -47,7 +48,7 @@ def read_faults(path: Path) -> tuple[FaultEvent, ...]:
     """Read a fault plan.
 
     Raises:
-        ConfigError: the file cannot be read, or is no fault plan.
+        ConfigError: the file cannot be read, or is not a fault plan.
     """
     try:
         data = read_json(path, "fault plan", FAULT_PLAN_BYTES_MAX)
@@ -65,7 +66,7 @@ def bad_fault_plan(path: Path, reason: str) -> ConfigError:
 
 
 def with_line(message: str, data: bytes) -> str:
-    r"""Add the line to a message of msgspec, which names a byte or a path.
+    r"""Add a line number to a msgspec error message, which gives only a byte offset or a JSON path.
 
     >>> with_line("JSON is malformed: trailing comma in array (byte 5)", b"[\n1,\n]")
     'JSON is malformed: trailing comma in array (line 3, column 1)'
@@ -87,29 +88,29 @@ def with_line(message: str, data: bytes) -> str:
 
 
 def _line_of(text: str, steps: list[str | int]) -> int:
-    """Follow a path as far as the text allows, and return the line on which it ends."""
-    at = _skip(text, 0)
+    """Follow a JSON path as far as the text allows, and return the number of the line reached."""
+    offset = _skip_separators(text, 0)
     for step in steps:
         try:
-            at = next(start for name, start in _children(text, at) if name == step)
+            offset = next(start for name, start in _children(text, offset) if name == step)
         except (StopIteration, ValueError):
             break
-    return text.count("\n", 0, at) + 1
+    return text.count("\n", 0, offset) + 1
 
 
-def _children(text: str, at: int) -> Iterator[tuple[str | int, int]]:
+def _children(text: str, offset: int) -> Iterator[tuple[str | int, int]]:
     """Yield the name or index, and the position, of each member of the object or array at a position."""
-    opener, index = text[at : at + 1], 0
-    at = _skip(text, at + 1)
-    while opener in ("[", "{") and text[at : at + 1] not in ("]", "}"):
+    opener, index = text[offset : offset + 1], 0
+    offset = _skip_separators(text, offset + 1)
+    while opener in ("[", "{") and text[offset : offset + 1] not in ("]", "}"):
         name: str | int = index
         if opener == "{":
-            name, end = _value_at(text, at)
-            at = _skip(text, end)
-        yield name, at
-        at, index = _skip(text, _value_at(text, at)[1]), index + 1
+            name, end = _value_at(text, offset)
+            offset = _skip_separators(text, end)
+        yield name, offset
+        offset, index = _skip_separators(text, _value_at(text, offset)[1]), index + 1
 
 
-def _skip(text: str, at: int) -> int:
-    match = _SEPARATORS.match(text, at)
-    return match.end() if match else at
+def _skip_separators(text: str, offset: int) -> int:
+    match = _SEPARATORS.match(text, offset)
+    return match.end() if match else offset

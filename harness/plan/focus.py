@@ -1,19 +1,16 @@
-"""What the search draws from: everything at large, or conditions that belong together.
+"""Swarm profiles: the distributions from which `harness.plan.search` draws the settings of a simulated run.
 
-Theory of operation
-    Most bugs need one or two conditions, and independent draws (`BROAD`) soon have them. For clients to see a forgotten
-    vote, five must meet: restarts right after elections, no pre-votes, clients at both leaders, many writes, and reads
-    from every replica. Independent draws have that once in thousands of runs. So a focus narrows the choices to those
-    that put one promise of a consensus protocol to the test. None knows of a bug.
+Most bugs need one or two conditions, which independent draws (`BROAD`) soon produce. But for clients to observe a
+forgotten vote, five must coincide: restarts right after elections, no pre-vote, clients at both leaders, many writes,
+and reads from every replica. Independent draws give that once in thousands of runs. So each other profile (a `Focus`)
+narrows the choices to those that test one guarantee of a consensus protocol. No profile targets a particular bug.
 
-    In most of them each client keeps to its own node. A deposed leader is then asked for as long as it answers, and no
-    time goes into looking for a leader, so such a run costs half as much.
+In most profiles each client stays with its own node. A deposed leader then gets requests for as long as it responds,
+and clients spend no time searching for the leader, which halves the cost of a run.
 
-Rules of this module
-    1. Seeds take the focuses in turn (`ROUND`): a few dozen seeds in a row have each of them. The costly ones
-       take fixed seeds out of that turn (`PERIODIC`).
-    2. A value that stands several times among the choices is drawn so much more often.
-    3. Workloads and options that a system does not have are left out.
+Seeds cycle through the profiles in `ROUND`, so a few dozen consecutive seeds cover them all. The expensive profiles
+replace fixed seeds of that cycle (`PERIODIC`). A value that is repeated in a list of choices is drawn proportionally
+more often. Workloads and options that a system lacks are skipped.
 """
 
 from __future__ import annotations
@@ -22,25 +19,26 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+#: The weight of each workload.
 WORKLOADS: Mapping[str, int] = {
     "register": 8, "set-full": 7, "append": 3, "wr": 1, "lease": 2, "lock": 1, "lock-set": 2, "watch": 2,
     "total-queue": 1, "bank": 1, "session": 1, "counter": 1, "g2": 1, "log": 1,
 }  # fmt: skip
 
-#: Kinds that are drawn, with their weights; those in one entry go together.
+#: The weight of each fault mix, which is a set of fault kinds that are drawn together.
 MIXES: Mapping[tuple[str, ...], int] = {
     ("partition",): 4,
     ("partition-leader",): 4,
-    ("partition-ring",): 4,  # who does not hear the leader can still be elected
+    ("partition-ring",): 4,  # a node that is cut off from the leader can still be elected
     ("delay-then-cut",): 8,
     ("distance", "isolate-new-leader"): 3,  # many elections, each with several candidates
     ("distance", "isolate-new-leader", "duplicate"): 2,
     ("distance", "partition-leader"): 1,
     ("distance", "moving-majority"): 2,
-    ("moving-majority",): 20,  # what a quorum has promised rests on one node that restarts
+    ("moving-majority",): 20,  # a quorum's promise depends on a single node, which restarts
     ("moving-majority", "membership-hasty", "split-in-change"): 16,
     ("moving-majority", "duplicate"): 8,
-    ("moving-majority", "disk"): 5,  # more is not yet on a disk when its node dies
+    ("moving-majority", "disk"): 5,  # a node has more unsynced data when it dies
     ("isolate-new-leader",): 2,
     ("succession",): 4,
     ("succession-unsynced",): 2,
@@ -72,20 +70,21 @@ MIXES: Mapping[tuple[str, ...], int] = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Focus:
-    """The choices for each setting.
+    """A swarm profile: the choices for each setting.
 
     Attributes:
-        mixed: how many of `mixes` a run has.
-        mixed_alive: the same with liveness. The last fault is the one that blocks a cluster for ever; many others would
-            free it again.
-        rates_hz: a bug waits for a fault at the right moment, and seldom for many operations. In the same time, runs
-            of 100 operations find three times as many failures as runs of 500.
-        reads: options of the workload register. A node that lacks the last entries cannot be elected, so some runs
-            write seldom. In those no compare-and-set may succeed, which is no verdict, so there is none.
-        options: of the system's nodes.
-        option_chances: that one of its other options is drawn.
-        limits: small limits of the system's nodes, for the workloads of this focus only. None keeps the default.
-        depth, random_commands: the settings of these names, where the system and the user's settings allow them.
+        workloads, mixes: the weights of workloads and of fault mixes.
+        mixed: the number of fault mixes in a run.
+        mixed_alive: the number of mixes in a run that checks liveness. It is lower because a cluster gets stuck on its
+            last fault, and further faults would often free it.
+        rates_hz: operations per second. A bug usually needs a well-timed fault rather than many operations: in the same
+            time, runs of 100 operations find three times as many failures as runs of 500.
+        reads: options of the register workload. Some runs rarely write, because a node that lacks the latest entries
+            cannot be elected. Those runs omit cas: possibly none would succeed, which makes the verdict unknown.
+        options: values for options of the system's nodes.
+        option_chances: the probability of drawing each of the system's other options.
+        limits: small limits for the system's nodes, used only with this profile's workloads. None keeps the default.
+        depth, random_commands: the settings of the same names, if the system and the user's settings allow them.
     """
 
     workloads: Mapping[str, int]
@@ -110,10 +109,10 @@ class Focus:
 
 BROAD = Focus(workloads=WORKLOADS, mixes=MIXES)
 
-_QUICK = {"election_timeout_ms_max": (200, 200, 300), "follower_reads": (True, True, True, False)}
-_COMPACTED = {"snapshot_entries": (3, 1), "snapshot_trailing": (0,)}
+_FAST_ELECTIONS = {"election_timeout_ms_max": (200, 200, 300), "follower_reads": (True, True, True, False)}
+_FREQUENT_SNAPSHOTS = {"snapshot_entries": (3, 1), "snapshot_trailing": (0,)}
 
-#: What is committed outlives every change of leaders.
+#: Guarantee: committed entries survive every change of leader.
 LOGS = Focus(
     workloads={"register": 1, "set-full": 1},
     mixes={("succession",): 1, ("succession", "transfer-often"): 1},
@@ -127,21 +126,21 @@ LOGS = Focus(
     attempts_ms=(100,),
     session_ttls_ms=(0,),
     liveness=(False,),
-    options=_QUICK | {"heartbeat_ms": (50, 120)},
+    options=_FAST_ELECTIONS | {"heartbeat_ms": (50, 120)},
     option_chances=(0.0, 0.0, 0.3),
 )
-#: A term has one leader.
+#: Guarantee: a term has at most one leader.
 VOTES = replace(
     LOGS,
     mixes={("succession-restart",): 3, ("succession-restart", "duplicate"): 1},
     nodes=(3, 3, 5),
-    options=_QUICK | _COMPACTED | {"pre_vote": (False, True)},
+    options=_FAST_ELECTIONS | _FREQUENT_SNAPSHOTS | {"pre_vote": (False, True)},
 )
-#: What is acknowledged is on a disk.
+#: Guarantee: acknowledged data is durable.
 DISKS = replace(
     LOGS, mixes={("succession-unsynced",): 1, ("moving-majority",): 1}, nodes=(3,), rates_hz=(60.0, 150.0)
 )
-#: A deposed leader answers no read.
+#: Guarantee: a deposed leader serves no reads.
 READS = replace(
     LOGS,
     workloads={"register": 1},
@@ -149,9 +148,9 @@ READS = replace(
     nodes=(3, 3, 3, 5),
     rates_hz=(150.0,),
     reads=({"readers": 50, "cas": False}, {"reads": 90, "cas": False}),
-    options=_QUICK | {"lease_reads": (True, True, True, False)},
+    options=_FAST_ELECTIONS | {"lease_reads": (True, True, True, False)},
 )
-#: The majorities of two memberships meet.
+#: Guarantee: the majorities of consecutive memberships intersect.
 MEMBERS = replace(
     LOGS,
     mixes={
@@ -162,9 +161,9 @@ MEMBERS = replace(
         ("membership-hasty", "partition-halves"): 1,
     },
     nodes=(5,),
-    options=_QUICK | {"snapshot_entries": (3, 500), "snapshot_trailing": (0,)},
+    options=_FAST_ELECTIONS | {"snapshot_entries": (3, 500), "snapshot_trailing": (0,)},
 )
-#: A node that lives on a snapshot answers as any other.
+#: Guarantee: a node that was restored from a snapshot behaves like any other.
 SNAPSHOTS = replace(
     LOGS,
     workloads={"register": 3, "lock-set": 2, "watch": 2, "log": 2},
@@ -174,9 +173,11 @@ SNAPSHOTS = replace(
     concurrencies=(6,),
     vias=("nodes",),
     session_ttls_ms=(0, 0, 1000),
-    options=_QUICK | _COMPACTED | {"snapshot_entries": (3, 6), "snapshot_chunk_bytes": (300, 300, 4096)},
+    options=_FAST_ELECTIONS
+    | _FREQUENT_SNAPSHOTS
+    | {"snapshot_entries": (3, 6), "snapshot_chunk_bytes": (300, 300, 4096)},
 )
-#: An old message does no harm.
+#: Guarantee: stale messages are harmless.
 ECHOES = replace(
     VOTES,
     nodes=(3, 5),
@@ -187,7 +188,7 @@ ECHOES = replace(
         ("stragglers", "moving-majority", "duplicate"): 2,
     },
 )
-#: Any majority can go on, whatever its nodes have been through. Here none restarts, which would let it forget.
+#: Guarantee: any majority can make progress. No node restarts here, since that would clear the state that blocks it.
 PROGRESS = replace(
     BROAD,
     workloads={"register": 1},
@@ -199,7 +200,7 @@ PROGRESS = replace(
     reads=({},),
     liveness=(True,),
 )
-#: Every command has its specified effect, also at a limit and on a node that was restored from a snapshot.
+#: Guarantee: every command has its specified effect, also at a limit and after a restore from a snapshot.
 COMMANDS = replace(
     LOGS,
     workloads={"register": 1},
@@ -209,7 +210,7 @@ COMMANDS = replace(
     rates_hz=(30.0,),
     concurrencies=(5,),
     vias=("nodes",),
-    options=_QUICK
+    options=_FAST_ELECTIONS
     | {"snapshot_entries": (15, 40), "snapshot_trailing": (0, 5), "lease_reads": (False, True)},
     limits={
         "state_bytes_max": (None, 3_000, 4_500),
@@ -224,14 +225,14 @@ COMMANDS = replace(
     },
     random_commands=True,
 )
-#: The write-ahead log recovers what was synced. Only the whole program has files.
+#: Guarantee: the write-ahead log recovers all synced data. Only full-stack simulation (depth `whole`) has files.
 FILES = replace(
     COMMANDS,
     # A write can be torn only while it waits for its sync.
     mixes={("torn-write", "disk-stall"): 2, ("torn-write", "succession-unsynced"): 1, ("crash", "kill"): 2},
     nodes=(3,),
     rates_hz=(60.0,),
-    options=_QUICK | {"snapshot_entries": (3, 6, 15, 500), "snapshot_trailing": (0,)},
+    options=_FAST_ELECTIONS | {"snapshot_entries": (3, 6, 15, 500), "snapshot_trailing": (0,)},
     limits={"snapshot_log_bytes": (None, 600, 2_000)},
     depth="whole",
     random_commands=False,
@@ -242,5 +243,5 @@ ROUND = (
     BROAD, LOGS, VOTES, BROAD, MEMBERS, READS, BROAD, ECHOES, PROGRESS, MEMBERS,
 )  # fmt: skip
 PERIOD = 12
-#: By the remainder of a seed.
+#: Profiles that replace the one from `ROUND`, keyed by `seed % PERIOD`.
 PERIODIC: Mapping[int, Focus] = {6: COMMANDS, 10: FILES}

@@ -1,28 +1,22 @@
-"""Liveness: after all that was done to it, a healthy majority must make progress within a bound.
+"""The liveness phase of a plan: once a majority of nodes is healed, it must make progress within a time bound.
 
-Theory of operation
-    Safety says that nothing wrong is ever answered; a system that never answers is safe. A run with `--liveness`
-    keeps faults in force up to the end of the load. At that moment a majority of the nodes, drawn from the seed and
-    called the core, is healed, with all links between its members. What is outside the core stays broken for good:
-    each of its nodes is dead, stands still, is cut off, or hears in one direction only. Raft promises that the core
-    elects a leader and answers (FLP forbids a promise in every case; with random time-outs the case in which it takes
-    long is improbable, hence a bound). So each client that is bound to a node of the core must get some operations
-    answered within the bound; if one does not, the run is invalid, by the check ``liveness``. TigerBeetle's simulator
-    has a mode like it.
+A system that never responds passes every safety check. With `--liveness`, faults stay active until the load ends. Then
+a random majority of the nodes, the *core*, is healed, with all links between its members. Every other node stays
+faulty: killed, paused, isolated, or partitioned in one direction. Raft guarantees that the core elects a leader and
+serves requests. (By FLP this cannot hold in every execution, but random timeouts make long delays improbable, hence the
+bound.) Each client of a core node must therefore complete several operations within the bound, or the check
+``liveness`` fails. TigerBeetle's simulator has a similar mode.
 
-    Each kind of operation must be answered in the end: a cluster that answers reads and no writes makes no progress.
+Every kind of operation must eventually complete: a cluster that serves reads but no writes is not making progress. A
+client retries a rejected operation after a pause. It does not retry an indeterminate one, which may have taken effect.
 
-    An operation whose outcome is unknown is not asked again, because it may have happened; the client goes on to its
-    next one. One that was refused is asked again after a pause.
+With membership changes (`--fault membership`), a majority of all nodes may not be a majority of the current members. So
+`among_members` moves the core onto current members. It is then a majority of the members, of all nodes, and of every
+membership on the way back to all nodes. If too few nodes are certain to be members, all nodes are healed.
 
-    Where members come and go (`--fault membership`), a majority of all nodes may be no majority of those that belong to
-    the cluster at that moment. So the core takes members in force first (`among_members`): it is a majority of them
-    then, of all nodes, and of every set between that the way back leads through. Where too few are certain to belong,
-    all nodes are healed.
-
-Rules of this module
-    1. A run without it draws what it drew before: everything here comes from a stream of its own.
-    2. At least one client belongs to the core, however few there are.
+Invariants
+    1. All random choices here use a separate stream, so they do not affect runs without liveness.
+    2. At least one client is bound to a node of the core, however few clients there are.
 """
 
 from __future__ import annotations
@@ -45,22 +39,21 @@ from splitbrain.nemesis.plan.faults import Fault, Kill, Partition, Pause
 from splitbrain.nemesis.plan.grudges import majority
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
-NEEDED = 3
-OPS_EACH_MAX = 200
+NEEDED = 3  # the number of operations that each client of the core must complete
+OPS_EACH_MAX = 200  # the maximum number of operations planned for each client
 RETRY_PAUSE_S = 0.05
-TROUBLES = ("dead", "still", "cut off", "deaf", "mute")
+TROUBLES = ("dead", "still", "cut off", "deaf", "mute")  # the faults outside the core; see `_draw_fault`
 
 
 @dataclass(slots=True)
 class LivenessRecord:
-    """What became of it.
+    """The outcome of the liveness phase.
 
     Attributes:
-        plan: what was to be shown.
-        answered: how many operations each client of the core got answered, up to `needed`.
-        silent: for clients that got no answer to one kind of operation: which.
-        recovered_ns: how long after the healing the last of them had its answers; None where one never had.
-        outside: what was wrong outside the core, in words.
+        answered: the number of operations that each client of the core completed, up to `plan.needed`.
+        silent: for each client that never completed some kind of operation, that kind.
+        recovered_ns: the time from the healing until the last client had finished; None if one never did.
+        outside: descriptions of the faults outside the core.
     """
 
     plan: LivenessPlan
@@ -71,7 +64,7 @@ class LivenessRecord:
 
     @property
     def stuck(self) -> Mapping[int, int]:
-        """The clients that did not get their answers in time, with how many they got."""
+        """The clients that did not finish within the bound, with the number of operations that each completed."""
         return {
             client: count
             for client, count in self.answered.items()
@@ -79,8 +72,8 @@ class LivenessRecord:
         }
 
 
-def draw(config: Config, nodes: Sequence[str], streams: Streams, longer: Sequence[OpTuple]) -> LivenessPlan:
-    """Who is healed, what stays wrong, and what is asked then, of the operations of `longer`."""
+def draw(config: Config, nodes: Sequence[str], streams: Streams, extended: Sequence[OpTuple]) -> LivenessPlan:
+    """Draw the core and the faults outside it, and take the core's operations from the extended plan `extended`."""
     rng = streams.stream("liveness")
     homes = [nodes[worker % len(nodes)] for worker in range(config.concurrency)]
     first = pick(rng, homes)
@@ -90,61 +83,61 @@ def draw(config: Config, nodes: Sequence[str], streams: Streams, longer: Sequenc
     limit_ms, bound_ms = math.ceil(config.time_limit_s * 1000), round(config.liveness_bound_s * 1000)
     outside = tuple(
         FaultEvent(
-            id=f"outside-{node}", start_ms=limit_ms, stop_ms=limit_ms + bound_ms, fault=_trouble(node, rng)
+            id=f"outside-{node}", start_ms=limit_ms, stop_ms=limit_ms + bound_ms, fault=_draw_fault(node, rng)
         )
         for node in nodes
         if node not in chosen
     )
     workers = [worker for worker, home in enumerate(homes) if home in chosen]
-    ops = _ops(config, workers, longer)
+    ops = _core_operations(config, workers, extended)
     return LivenessPlan(core, outside, ops, NEEDED, bound_ms, by_kind=True)
 
 
 def among_members(
     plan: LivenessPlan, nodes: Sequence[str], members: Collection[str], homes: Sequence[str]
 ) -> LivenessPlan:
-    """The same demand with a core that these members support: who is no member changes places with one who is.
+    """Return the plan with each non-member of the core swapped for a member outside it.
 
     Args:
-        plan: what was drawn.
-        nodes: all of them.
-        members: who belongs to the cluster now.
+        plan: the plan as drawn.
+        nodes: all nodes.
+        members: the current members of the cluster.
         homes: the node that each worker is bound to.
     """
-    strangers = [node for node in plan.core if node not in members]
-    # A node with clients first: somebody must be there to be answered.
+    non_members = [node for node in plan.core if node not in members]
+    # Prefer nodes that have clients, since the check needs at least one.
     spare = sorted(
         (node for node in nodes if node in members and node not in plan.core), key=lambda n: n not in homes
     )
-    if not strangers:
+    if not non_members:
         return plan
-    swaps = dict(zip(strangers, spare, strict=False))
+    swaps = dict(zip(non_members, spare, strict=False))
     core = {swaps.get(node, node) for node in plan.core}
-    back = {new: old for old, new in swaps.items()}
-    outside = tuple(_moved(event, back) for event in plan.outside)
-    if len(swaps) < len(
-        strangers
-    ):  # a change is open, and perhaps only all nodes have a majority before and after it
+    replaced = {new: old for old, new in swaps.items()}
+    outside = tuple(_move_fault(event, replaced) for event in plan.outside)
+    if len(swaps) < len(non_members):
+        # A change is in progress, and possibly only the full set of nodes is a majority before and after it.
         core, outside = {*nodes}, ()
     workers = [worker for worker, home in enumerate(homes) if home in core]
-    ops = tuple(_dealt(op, workers[number % len(workers)]) for number, op in enumerate(plan.ops))
+    ops = tuple(_reassign(op, workers[number % len(workers)]) for number, op in enumerate(plan.ops))
     return LivenessPlan(
         tuple(node for node in nodes if node in core), outside, ops, plan.needed, plan.bound_ms, plan.by_kind
     )
 
 
-def _moved(event: FaultEvent, back: Mapping[str, str]) -> FaultEvent:
-    """What was wrong with a node that is healthy now is wrong with the one in whose place it came."""
+def _move_fault(event: FaultEvent, replaced: Mapping[str, str]) -> FaultEvent:
+    """Move a fault from a node that joined the core to the node that it replaced."""
     fault = event.fault
-    if not isinstance(fault, Kill | Pause | Partition) or fault.nodes[0] not in back:
+    if not isinstance(fault, Kill | Pause | Partition) or fault.nodes[0] not in replaced:
         return event
-    node = back[fault.nodes[0]]
+    node = replaced[fault.nodes[0]]
     return msgspec.structs.replace(
         event, id=f"outside-{node}", fault=msgspec.structs.replace(fault, nodes=(node,))
     )
 
 
-def _trouble(node: str, rng: random.Random) -> Fault:
+def _draw_fault(node: str, rng: random.Random) -> Fault:
+    """Draw a fault for a node outside the core."""
     match pick(rng, TROUBLES):
         case "dead":
             return Kill(aim="one", nodes=(node,))
@@ -158,42 +151,44 @@ def _trouble(node: str, rng: random.Random) -> Fault:
             return Partition(topology="one", nodes=(node,))
 
 
-def _ops(config: Config, workers: Sequence[int], longer: Sequence[OpTuple]) -> tuple[PlannedOp, ...]:
-    """What the workload would ask after the end of the load, dealt out to the workers."""
-    wanted = _each(config) * len(workers)
+def _core_operations(
+    config: Config, workers: Sequence[int], extended: Sequence[OpTuple]
+) -> tuple[PlannedOp, ...]:
+    """Return the operations of `extended` that follow the time limit, assigned to the workers round-robin."""
+    wanted = _ops_per_client(config) * len(workers)
     limit_us = config.time_limit_s * 1e6
-    tail: list[OpTuple] = [op for op in longer if op[0] >= limit_us][:wanted]
-    return tuple(_dealt(PlannedOp(*op), workers[number % len(workers)]) for number, op in enumerate(tail))
+    tail: list[OpTuple] = [op for op in extended if op[0] >= limit_us][:wanted]
+    return tuple(_reassign(PlannedOp(*op), workers[number % len(workers)]) for number, op in enumerate(tail))
 
 
-def _each(config: Config) -> int:
+def _ops_per_client(config: Config) -> int:
     return min(OPS_EACH_MAX, NEEDED + 3 * math.ceil(config.liveness_bound_s * 1000 / config.op_timeout_ms))
 
 
-def longer(
+def extended_plan(
     config: Config, workload: Workload, streams: Streams
 ) -> tuple[Sequence[OpTuple], Sequence[OpTuple]]:
-    """What the workload would ask if its load went on for as long as clients may need, and in the end."""
-    wanted = _each(config) * config.concurrency
+    """Plan the workload with a time limit extended to cover the liveness phase; return (operations, final ones)."""
+    wanted = _ops_per_client(config) * config.concurrency
     tail_s = 2 * (wanted + 1) / config.rate_hz  # gaps are at most twice their mean
     config = msgspec.structs.replace(config, time_limit_s=config.time_limit_s + tail_s)
     return workload.plan(config, workloads.settings_of(config), streams)
 
 
-def beside(last: Sequence[OpTuple], planned: Sequence[OpTuple]) -> list[OpTuple]:
-    """Of what `longer` asks in the end, that which is not planned without it: keys that are first used here."""
+def extra_final_ops(last: Sequence[OpTuple], planned: Sequence[OpTuple]) -> list[OpTuple]:
+    """Return the final operations in `last` that are not in `planned`: those on keys first used in this phase."""
     known = [op[2:] for op in planned]
     return [op for op in last if op[2:] not in known]
 
 
-def _dealt(op: PlannedOp, worker: int) -> PlannedOp:
-    """The same operation for that worker; one on the key of who would have asked is on that worker's key."""
+def _reassign(op: PlannedOp, worker: int) -> PlannedOp:
+    """Assign an operation to another worker. If it is on the old worker's own key, use the new worker's."""
     key = own_key(worker) if op.key == own_key(op.worker) else op.key
     return msgspec.structs.replace(op, worker=worker, key=key)
 
 
-def up_to_the_end(faults: Sequence[FaultEvent], config: Config) -> tuple[FaultEvent, ...]:
-    """Those of the faults that begin under load, healed when it ends at the latest."""
+def clip_to_time_limit(faults: Sequence[FaultEvent], config: Config) -> tuple[FaultEvent, ...]:
+    """Drop the faults that start after the time limit, and heal the others by then."""
     limit_ms = math.ceil(config.time_limit_s * 1000)
     return tuple(
         msgspec.structs.replace(event, stop_ms=min(event.stop_ms, limit_ms))
@@ -203,7 +198,7 @@ def up_to_the_end(faults: Sequence[FaultEvent], config: Config) -> tuple[FaultEv
 
 
 def details(record: LivenessRecord) -> dict[str, Any]:
-    """For results.json."""
+    """Return the details of the liveness check for results.json."""
     recovered_ns = record.recovered_ns
     return {
         "core": list(record.plan.core),

@@ -25,7 +25,7 @@ HOP_MEAN_US = 2000  # the delay of a message with --latency 0
 
 
 def node_names(config: Config) -> tuple[str, ...]:
-    """Return the names that the user gave, or else n0, n1, ..."""
+    """Return the names that the user gave, or else n0, n1 and so on."""
     return config.hosts or tuple(f"n{number}" for number in range(config.nodes))
 
 
@@ -46,8 +46,8 @@ def draw_faults(config: Config, nodes: tuple[str, ...], streams: Streams) -> tup
     end_ms = int(config.time_limit_s * 1000)
     events = []
     for name in config.faults:
-        one = kind(name)
-        if len(nodes) < one.nodes_min:
+        fault_kind = kind(name)
+        if len(nodes) < fault_kind.nodes_min:
             continue
         rng = streams.stream(f"maelstrom/fault/{name}")
         faults = _faults(name, nodes, rng)

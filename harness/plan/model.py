@@ -1,12 +1,11 @@
-"""Plans: every random choice of a run, as a value that is saved before anything starts.
+"""The `Plan` of a run, and how it is drawn, encoded, read and validated.
 
-Theory of operation
-    `draw` turns a configuration and a seed into operations with times and workers, faults with times and targets,
-    and the conditions of network and disk. What is left to the run (the delay of one message, the length of one
-    sync) comes from streams that are named after what they belong to, so an edited plan changes only what was
-    edited. `replay` and `shrink` start from a stored plan.
+`draw` turns a configuration and a seed into timed operations, timed faults, and network and disk conditions. The plan
+is saved before the run starts; `replay` and `shrink` begin from a stored plan. The remaining random choices, such as
+the delay of a message or the duration of a sync, come from streams named after their consumers. So editing a plan
+changes only what was edited.
 
-    A plan is stored as JSON with one operation and one fault a line, to be read and edited by hand.
+A plan is stored as JSON with one operation or fault per line, so that it is easy to read and edit.
 """
 
 from __future__ import annotations
@@ -42,9 +41,11 @@ from splitbrain.nemesis.plan.targeting import Layout
 from splitbrain.nemesis.plan.timing import Timing
 
 PLAN_VERSION = 1
-SLOW_START_MS = 200.0  # of real connections, behind which real time-outs have grown
-LIVENESS_OVERLAP_MS = 5_000.0
-BEYOND_S_MAX = 60.0  # a run waits for what is planned, so long after its time limit at most
+SLOW_START_MS = 200.0  # models the backed-off timeouts of real connections after an outage
+LIVENESS_OVERLAP_MS = (
+    5_000.0  # with liveness, faults are drawn this far past the time limit, then cut off at it
+)
+BEYOND_S_MAX = 60.0  # how far past the time limit an operation or fault may be planned
 
 
 class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -86,7 +87,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
 
 
 class _StoredSettings(msgspec.Struct):
-    """The settings that a plan file has, without defaults."""
+    """The settings that are actually present in a plan file, before defaults are applied."""
 
     config: dict[str, msgspec.Raw]
 
@@ -97,9 +98,9 @@ def draw(config: Config, seed: int | None = None) -> Plan:
     Raises:
         ConfigError: the workload or a kind of fault is unknown.
     """
-    chosen = seed if seed is not None else config.seed
-    root = chosen if chosen is not None else fresh_seed()
-    # Through JSON's types and back, so that a whole number in a field of floats is stored as it is read again.
+    given_seed = seed if seed is not None else config.seed
+    root = given_seed if given_seed is not None else fresh_seed()
+    # Round-trip through JSON types, so that an int in a float field is stored exactly as it will be read back.
     config = msgspec.convert(msgspec.to_builtins(located(msgspec.structs.replace(config, seed=root))), Config)
     streams = Streams(root)
     nodes = _node_names(config)
@@ -109,10 +110,10 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         nodes, network = maelstrom.node_names(config), maelstrom.network(config)
     workload = workloads.by_name(config.workload)
     ops, final = workload.plan(config, workloads.settings_of(config), streams) if config.rate_hz else ((), ())
-    longer: Sequence[OpTuple] = ()
+    extended: Sequence[OpTuple] = ()
     if config.liveness:
-        longer, last = liveness.longer(config, workload, streams)
-        final = [*final, *liveness.beside(last, final)]
+        extended, extended_final = liveness.extended_plan(config, workload, streams)
+        final = [*final, *liveness.extra_final_ops(extended_final, final)]
     try:
         is_plain = not (config.spared or config.fault_length_s or {"(", ":"} & set("".join(config.faults)))
         if is_maelstrom and is_plain:
@@ -128,10 +129,10 @@ def draw(config: Config, seed: int | None = None) -> Plan:
         nodes=nodes,
         network=network,
         disk=DiskParams(),
-        faults=msgspec.convert(msgspec.to_builtins(faults), tuple[FaultEvent, ...]),  # likewise
+        faults=msgspec.convert(msgspec.to_builtins(faults), tuple[FaultEvent, ...]),  # round-trip
         ops=tuple(PlannedOp(*op) for op in ops),
         final=tuple(PlannedOp(*op) for op in final),
-        liveness=liveness.draw(config, nodes, streams, longer) if config.liveness else None,
+        liveness=liveness.draw(config, nodes, streams, extended) if config.liveness else None,
         shares_operations=not config.cluster_kind.is_simulated
         and workloads.has_interchangeable_clients(config),
         reads_every_node=not config.cluster_kind.is_simulated,
@@ -181,11 +182,11 @@ def timing_of(config: Config) -> Timing | None:
 
 
 def _draw_faults(
-    config: Config, brought: Sequence[str], nodes: tuple[str, ...], streams: Streams
+    config: Config, workload_faults: Sequence[str], nodes: tuple[str, ...], streams: Streams
 ) -> tuple[FaultEvent, ...]:
-    kinds = tuple(dict.fromkeys((*config.faults, *brought)))
+    kinds = tuple(dict.fromkeys((*config.faults, *workload_faults)))
     limit_ms = config.time_limit_s * 1000
-    rhythm: dict[str, Any] = {
+    options: dict[str, Any] = {
         "interval_ms": config.fault_interval_s * 1000,
         "intensity": config.fault_intensity,
         "timing": timing_of(config),
@@ -199,18 +200,18 @@ def _draw_faults(
             f"damaged nodes is {config.damaged_nodes}; give at most the number of nodes, {len(nodes)}"
         )
     if not config.liveness:
-        return draw_faults(kinds, nodes, limit_ms, streams.stream, **rhythm)
-    # No quiet time before the end: the healing of the core is to find the cluster in the middle of its troubles.
+        return draw_faults(kinds, nodes, limit_ms, streams.stream, **options)
+    # No quiet period at the end: faults should still be active when the core is healed.
     longer_ms = limit_ms + LIVENESS_OVERLAP_MS
-    faults = draw_faults(kinds, nodes, longer_ms, streams.stream, quiet_ms=0.0, **rhythm)
-    return liveness.up_to_the_end(faults, config)
+    faults = draw_faults(kinds, nodes, longer_ms, streams.stream, quiet_ms=0.0, **options)
+    return liveness.clip_to_time_limit(faults, config)
 
 
 def with_faults(plan: Plan, file: Path) -> Plan:
-    """The same plan with the faults of a file, which was written by hand, in the place of the drawn ones.
+    """Return the plan with its faults replaced by those in a fault plan file.
 
     Raises:
-        ConfigError: the file cannot be read, or has no faults for this plan.
+        ConfigError: the file cannot be read, or its faults do not fit this plan.
     """
     config = msgspec.structs.replace(plan.config, faults=())
     plan = msgspec.structs.replace(plan, config=config, faults=documents.read_faults(file))
@@ -223,7 +224,7 @@ def with_faults(plan: Plan, file: Path) -> Plan:
 
 
 def encode(plan: Plan) -> bytes:
-    """The plan as JSON text, one operation and one fault a line, with references in place of secrets."""
+    """Encode a plan as JSON, with one operation or fault per line, and with secrets replaced by references."""
     fields = msgspec.to_builtins(msgspec.structs.replace(plan, config=concealed(plan.config)))
     parts = []
     for name, value in fields.items():
@@ -265,6 +266,7 @@ def read(path: str | Path, *, allow_code: bool = False) -> Plan:
         raise ConfigError(
             f"plan {path}: version {plan.version}; this splitbrain reads version {PLAN_VERSION}"
         )
+    # Plans from before the setting `crash_model` existed used the ordered model.
     if "crash_model" not in msgspec.json.decode(data, type=_StoredSettings).config:
         plan = msgspec.structs.replace(
             plan, config=msgspec.structs.replace(plan.config, crash_model="ordered")
@@ -283,7 +285,7 @@ def read(path: str | Path, *, allow_code: bool = False) -> Plan:
     if plan.config.is_scenario:
         _check_faults(plan, path)
     else:
-        _check(plan, path)
+        _check_cluster_plan(plan, path)
     return plan
 
 
@@ -314,7 +316,8 @@ def _check_fault_kinds(plan: Plan, path: Path) -> None:
         raise ConfigError(f"plan {path}: {error}") from None
 
 
-def _check(plan: Plan, path: Path) -> None:
+def _check_cluster_plan(plan: Plan, path: Path) -> None:
+    """Validate the workers, nodes, links, faults and times of a plan that is not a scenario."""
     for op in _operations_of(plan):
         if not 0 <= op.worker < plan.config.concurrency:
             raise ConfigError(
@@ -323,10 +326,10 @@ def _check(plan: Plan, path: Path) -> None:
             )
     if not plan.nodes or len(set(plan.nodes)) != len(plan.nodes):
         raise ConfigError(f"plan {path}: nodes are {list(plan.nodes)}; give at least one, each name once")
-    strangers = [link for link in plan.network.links if not set(link.split("->", 1)) <= {*plan.nodes}]
-    if strangers:
+    unknown_links = [link for link in plan.network.links if not set(link.split("->", 1)) <= {*plan.nodes}]
+    if unknown_links:
         raise ConfigError(
-            f"plan {path}: network.links has {strangers[0]!r}; name two nodes, as {plan.nodes[0]}->{plan.nodes[-1]}"
+            f"plan {path}: network.links has {unknown_links[0]!r}; name two nodes, as {plan.nodes[0]}->{plan.nodes[-1]}"
         )
     _check_faults(plan, path)
     _check_times(plan, f"plan {path}")
@@ -347,7 +350,7 @@ def _seconds(count: int, per_second: int) -> str:
 
 
 def _check_times(plan: Plan, where: str) -> None:
-    """Refuse what a run would wait for long after its load."""
+    """Reject faults and operations so far past the time limit that the run would be left waiting for them."""
     limit_s = plan.config.time_limit_s
     last = max(plan.faults, key=lambda event: event.stop_ms, default=None)
     if last is not None and last.stop_ms > (limit_s + BEYOND_S_MAX) * 1000:

@@ -1,4 +1,4 @@
-"""What a plan is made of, beside faults: operations with their times, and what is to be shown of liveness."""
+"""The parts of a plan other than faults: timed operations and the liveness phase."""
 
 from __future__ import annotations
 
@@ -10,12 +10,12 @@ from splitbrain.nemesis.plan.schedule import FaultEvent
 
 
 class PlannedOp(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """An operation to perform: not before `at_us`, by a worker, as soon as that worker is free.
+    """An operation that a worker performs at `at_us`, or as soon after that as the worker is idle.
 
     Attributes:
-        at_us: microseconds since the cluster was ready.
-        worker: which of the concurrent clients.
-        f, key, value: what to ask.
+        at_us: microseconds since the cluster became ready.
+        worker: the index of the client.
+        f, key, value: the operation's name, key and argument.
     """
 
     at_us: int
@@ -42,20 +42,21 @@ def keys_of(f: str, key: Any, value: Any) -> set[str]:
 
 
 def _steps(value: Any) -> list[Any]:
+    """Return the micro-operations of a transaction, with a placeholder for each malformed one."""
     steps = value if isinstance(value, list | tuple) else ()
     return [step if isinstance(step, list | tuple) and step else ("",) for step in steps]
 
 
 class LivenessPlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What is to be shown after load and faults; see `harness.plan.liveness`.
+    """The phase after the load, in which a healed majority must make progress; see `harness.plan.liveness`.
 
     Attributes:
-        core: the nodes that are healthy from then on, a majority.
-        outside: what stays wrong with the others.
-        ops: for the clients of the core, in the order in which they are asked.
-        needed: how many operations each of these clients must get answered.
-        bound_ms: within what time.
-        by_kind: whether every kind of operation that they ask for must be answered; older plans want any answers.
+        core: the majority of nodes that is healed.
+        outside: the faults that remain on the other nodes.
+        ops: the operations of the core's clients, in order.
+        needed: the number of operations that each of these clients must complete.
+        bound_ms: the time limit for that.
+        by_kind: whether every kind of operation must complete. Older plans accept any operations.
     """
 
     core: tuple[str, ...]

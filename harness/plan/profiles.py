@@ -1,8 +1,9 @@
-"""The profiles of load and faults that the seeds of a sweep or nightly run on a real cluster take in turn.
+"""Load and fault profiles, through which the seeds of a sweep or nightly run on a real cluster rotate.
 
-At the default rate a real database finishes most operations before the next one starts, so a bug that needs two of
-them on one key stays hidden. Each load profile provokes another kind of conflict. And a run on a slow system has
-time for only two faults of each kind, so most seeds concentrate on one or two kinds. Settings that the user set stay.
+At the default rate a real database finishes most operations before the next one starts, which hides bugs that need
+concurrent operations on one key. Each load profile provokes a different kind of conflict. A run on a slow system has
+time for only two faults of each kind, so most seeds concentrate on one or two kinds. Settings that the user gave
+explicitly (`stated`) are never changed.
 
 >>> from splitbrain.harness.config import Config
 >>> config = Config(cluster="local", workload="append")
@@ -30,10 +31,10 @@ from splitbrain.nemesis.plan.kinds import FAILPOINT, FAULTS, RARE_FAILPOINT, kin
 from splitbrain.nemesis.plan.timing import is_disruptive
 
 SATURATING_HZ = 1_500.0
-OPERATIONS_MAX = 100_000  # of a saturated run: its history must still be checked in seconds
+OPERATIONS_MAX = 100_000  # in a saturated run, so that its history can still be checked in seconds
 TXN_LENGTHS = (4, 4, 2, 8)
 
-#: Settings of `Config`. A rate stands for "more than the system can serve".
+#: Overrides of `Config` fields. `SATURATING_HZ` stands for more than the system can serve.
 LOADS: Mapping[str, Mapping[str, Any]] = {
     "fresh keys, saturated": {"keys": 3, "ops_per_key": 8, "rate_hz": SATURATING_HZ},
     "steady": {},
@@ -49,17 +50,17 @@ TRANSACTION_LOADS: Mapping[str, Mapping[str, Any]] = {
     "fresh, hot keys": {"keys": 2, "ops_per_key": 6, "rate_hz": SATURATING_HZ},
     "steady": {},
 }
-#: Seeds take these after the default faults; with those, their number is coprime to that of the loads. A restart of
-#: all nodes during a partition shows what they had stored: no running node can remind the others.
+#: Seeds rotate through the default faults and these mixes; that count is coprime to the number of loads. Restarting
+#: all nodes during a partition exposes what they had persisted, since no running node can supply the rest.
 FAULT_MIXES = (("partition", "kill-all"), ("pause", "latency"), ("kill",))
 MIX_INTENSITY = 1.5
 
-#: On virtual time each operation costs CPU time, and held threads provide the overlap that load does elsewhere.
+#: On virtual time each operation costs CPU time, and paused threads provide the concurrency that load does elsewhere.
 VIRTUAL_LOADS: Sequence[Mapping[str, Any]] = ({"keys": 2}, {"keys": 10}, {"keys": 3, "ops_per_key": 16})
-#: Races and snapshots need many operations; a crash needs few, and the time that is saved buys more crashes.
+#: Operations per run. Races and snapshots need many; a crash needs few, and the time saved allows more crashes.
 VIRTUAL_OPERATIONS = (600, 180, 300, 180)
 VIRTUAL_RATE_HZ_MIN, VIRTUAL_RUN_S_MIN, VIRTUAL_SLOTS, VIRTUAL_RECOVERY_S = 10.0, 12.0, 2, 1.0
-#: Beside failpoints. None stands for one of the adapter's own faults.
+#: Faults in addition to failpoints. None stands for one of the adapter's own faults.
 VIRTUAL_MIXES = ((), ("partition",), None, ("pause", "latency"), ("partition", "kill"))
 
 
@@ -73,11 +74,11 @@ def profiled(config: Config, seed: int, stated: Collection[str]) -> Config:
         keeps_load = is_certain_application(config) or config.cluster_kind.is_traced
         return config if keeps_load else _with_load(config, seed, stated)
     if config.cluster_kind.is_traced:
-        return _with_failpoints(_lightened(config, seed, stated), seed, stated)
+        return _with_failpoints(_with_light_load(config, seed, stated), seed, stated)
     return _with_faults(_with_load(config, seed, stated), seed, stated)
 
 
-def _lightened(config: Config, seed: int, stated: Collection[str]) -> Config:
+def _with_light_load(config: Config, seed: int, stated: Collection[str]) -> Config:
     """Return a short run with little load, unless the workload or an upgrade needs the time."""
     if workloads.has_leases(config) or config.upgrade_to or config.require_effect or config.fault_length_s:
         return config
@@ -98,14 +99,15 @@ def _lightened(config: Config, seed: int, stated: Collection[str]) -> Config:
 
 
 def _with_failpoints(config: Config, seed: int, stated: Collection[str]) -> Config:
+    """Return the configuration with failpoints and this seed's fault mix, unless failpoints do not apply."""
     is_longest = VIRTUAL_OPERATIONS[seed % len(VIRTUAL_OPERATIONS)] == max(VIRTUAL_OPERATIONS)
     failpoint = RARE_FAILPOINT if is_longest else FAILPOINT
     if not draws_failpoints(config, stated) or catalogue_of(config)[failpoint.name] is not failpoint:
         return config
     mix: Sequence[str] | None = VIRTUAL_MIXES[seed % len(VIRTUAL_MIXES)]
     if mix is None:
-        own = _safe_adapter_faults(config)
-        mix = [pick(Streams(seed).stream("search/faults"), own)] if own else []
+        adapter_faults = _safe_adapter_faults(config)
+        mix = [pick(Streams(seed).stream("search/faults"), adapter_faults)] if adapter_faults else []
     else:
         # An application gets these in its long seeds. In a short one it would have no time to recover from them.
         mix = [name for name in mix if name in config.faults and not layout_of(config).is_application]
@@ -125,7 +127,10 @@ def _safe_adapter_faults(config: Config) -> list[str]:
 
 
 def _with_faults(config: Config, seed: int, stated: Collection[str]) -> Config:
-    """Give the time of the kinds that are left out to the others. Only a plan with a `Timing` is short of time."""
+    """Use this seed's fault mix, with a higher intensity that fills the time of the omitted kinds.
+
+    This applies only to a plan with a `Timing`; other plans have time for every kind.
+    """
     is_fixed = (
         config.require_effect
         or config.upgrade_to
@@ -140,6 +145,7 @@ def _with_faults(config: Config, seed: int, stated: Collection[str]) -> Config:
 
 
 def _with_load(config: Config, seed: int, stated: Collection[str]) -> Config:
+    """Apply this seed's load profile, unless the workload's clients have state of their own."""
     if not workloads.has_interchangeable_clients(config) or workloads.has_leases(config):
         return config
     options = workloads.by_name(config.workload).options

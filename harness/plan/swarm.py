@@ -1,7 +1,7 @@
-"""Swarm testing (Groce and others 2012): each seed its own mix of faults and rates.
+"""Swarm testing (Groce et al. 2012): give each seed its own mix of faults and its own load.
 
-A run with every kind of fault seldom shows what a run with only one of them does: kills reset what a long partition
-would have brought about. So each kind is left out with probability one half, and the load is drawn too.
+A run with every kind of fault rarely shows what one kind does alone: kills, for example, reset the state that a long
+partition would build up. So each kind is omitted with probability one half.
 
 >>> from splitbrain.harness.config import Config
 >>> swarmed(Config(), 1) == swarmed(Config(), 1)
@@ -25,7 +25,7 @@ KEYS = (1, 2, 5, 10)
 
 
 def swarmed(config: Config, seed: int) -> Config:
-    """The configuration of this seed; kinds of fault that the user has named are the ones that are mixed."""
+    """Return the configuration for one seed. The faults are a subset of the user's, or by default of `MIX`."""
     rng = Streams(seed).stream("swarm")
     mix = config.faults if config.faults != DEFAULT_FAULTS else MIX
     faults = tuple(kind for kind in mix if rng.random() < 0.5)

@@ -10,7 +10,7 @@ import pytest
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config, validate
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.plan.search import FEW_OPS, LONGER_S, RARELY_DONE, SHORT_S, varied
+from splitbrain.harness.plan.search import CAS_OPS_MIN, LONGER_S, SHORT_S, WORKLOAD_OPS_MIN, varied
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
@@ -54,7 +54,7 @@ def test_some_seeds_write_seldom_and_some_have_clients_that_only_read():
     assert told == {(("cas", 0),), (("readers", 50), ("cas", 0)), *shares}
     for config in registers:  # of few compare-and-sets all may fail
         if config.workload_options.get("cas", True):
-            assert config.rate_hz * config.time_limit_s >= FEW_OPS
+            assert config.rate_hz * config.time_limit_s >= CAS_OPS_MIN
     assert not any(config.workload_options for config in drawn if config.workload != "register")
     mine = Config(workload="register", workload_options={"cas": False})
     assert varied(mine, 3, ("workload", "workload_options")).workload_options == {"cas": False}
@@ -96,7 +96,7 @@ def test_what_is_rarely_done_is_drawn_where_there_are_operations_enough():
         == {"lease"}
     )
     for config in drawn:
-        assert config.rate_hz * config.time_limit_s >= RARELY_DONE.get(config.workload, 0)
+        assert config.rate_hz * config.time_limit_s >= WORKLOAD_OPS_MIN.get(config.workload, 0)
     assert (
         varied(Config(workload="lease", time_limit_s=5.0), 0, ("workload", "time_limit_s")).workload
         == "lease"
