@@ -1,4 +1,4 @@
-"""What the user asks for: the settings of a run, their files and flags, the root seed, and secrets."""
+"""The configuration of a run: its settings, their files and flags, the root seed, and secrets."""
 
 from splitbrain.harness.config.durations import parse_duration, seconds
 from splitbrain.harness.config.model import DEFAULT_FAULTS, Config, Depth, ScenarioConfig, changed_settings

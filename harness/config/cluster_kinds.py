@@ -18,15 +18,15 @@ class ClusterKind:
     """The capabilities of a kind of cluster that are known without loading it.
 
     Attributes:
-        settings: the fields of `Config` that apply to this kind, of those that do not apply to all.
-        programs: where the server's programs are: installed on this `machine`, `mounted` from it or built into an
-            image, installed on `remote` hosts, or `provided` with the nodes.
+        settings: the cluster-specific fields of `Config` that this kind accepts.
+        programs: where the server's programs come from: installed on this `machine`, `mounted` from it or built into
+            an image, installed on `remote` hosts, or `provided` with the nodes.
         is_simulated: the nodes are part of the simulator, so faults and operations happen exactly as planned.
-        is_deterministic: a seed determines all that the cluster does.
+        is_deterministic: the seed determines the whole run.
         is_traced: real servers run on virtual time. A seed determines nearly every run, and a second run checks that.
-        is_parallel: several runs at once do not disturb each other.
-        names_nodes: the nodes are called as in `Config.hosts`, and not n1, n2 and so on.
-        needs_hosts: it cannot even be examined without `Config.hosts`.
+        is_parallel: concurrent runs do not disturb each other.
+        names_nodes: the nodes take their names from `Config.hosts`, instead of n1, n2 and so on.
+        needs_hosts: `Config.hosts` is required even to inspect the cluster.
     """
 
     name: str

@@ -1,4 +1,4 @@
-"""The setting `date`: what the wall clocks of a virtual cluster show at the start of a run."""
+"""The setting `date`: the wall-clock time at which a run on the virtual cluster starts."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ YEARS = range(1980, 2200)
 def start_of(date: str) -> datetime:
     """Parse the setting, or raise `ConfigError`.
 
-    `today` is a full hour that lies ahead, so that a certificate is valid even if the run itself creates it.
+    `today` means a full hour in the near future, so that a certificate is valid even if the run itself creates it.
 
     >>> start_of("2031-05-06").isoformat()
     '2031-05-06T00:00:00+00:00'
@@ -34,5 +34,5 @@ def start_of(date: str) -> datetime:
 
 
 def fixed(date: str | None) -> str | None:
-    """Return the setting as a plan stores it, which means the same on any later day."""
+    """Return the setting as an absolute time, so that a stored plan means the same on a later day."""
     return None if date is None else f"{start_of(date):%Y-%m-%dT%H:%M:%SZ}"

@@ -17,7 +17,7 @@ _UNITS_MS = {"ms": 1, "s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
 
 def parse_duration(text: str, unit: str) -> float:
-    """Convert a duration such as 30s to this unit, which a bare number has; raise `ValueError` if it is malformed."""
+    """Convert a duration such as 30s to `unit`; a bare number already has it. Raise `ValueError` if malformed."""
     suffix = next((suffix for suffix in _UNITS_MS if text.endswith(suffix)), None)
     if suffix is None:
         return float(text)
@@ -25,7 +25,7 @@ def parse_duration(text: str, unit: str) -> float:
 
 
 def in_unit_of(name: str, value: Any) -> Any:
-    """Convert a duration such as "2s" to the unit with which a name ends; return any other value as it is.
+    """Convert a duration such as "2s" to the unit that is the suffix of `name`; return other values unchanged.
 
     >>> in_unit_of("ttl_ms", "2s"), in_unit_of("limit_s", "500ms"), in_unit_of("label", "2s")
     (2000, 0.5, '2s')

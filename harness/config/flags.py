@@ -1,4 +1,7 @@
-"""Settings as command-line flags, in both directions: the parser, and the command that repeats a seed."""
+"""Convert between settings and command-line flags: build the parser, and the command that reruns a seed.
+
+A `row` is a `Setting` from `harness.config.table`.
+"""
 
 from __future__ import annotations
 
@@ -41,21 +44,24 @@ def add_run_flags(parser: argparse.ArgumentParser, *, hidden: Collection[str] = 
         for row in rows:
             if row.scope != "scenario":
                 text = argparse.SUPPRESS if row.name in hidden else _help(row, row.default)
-                group.add_argument(row.flag, help=text, **_parsing(row))
+                group.add_argument(row.flag, help=text, **_argparse_keywords(row))
 
 
 def add_flags(parser: argparse.ArgumentParser, rows: Iterable[Setting], defaults: Mapping[str, Any]) -> None:
     """Add the flags of some settings. The command's own `defaults` appear in the help; an omitted flag is None."""
     for row in rows:
-        parser.add_argument(row.flag, help=_help(row, defaults.get(row.name, row.default)), **_parsing(row))
+        parser.add_argument(
+            row.flag, help=_help(row, defaults.get(row.name, row.default)), **_argparse_keywords(row)
+        )
 
 
-def _parsing(row: Setting) -> dict[str, Any]:
+def _argparse_keywords(row: Setting) -> dict[str, Any]:
+    """Return the keyword arguments of `add_argument` for a setting."""
     if row.type is bool:
         return {"dest": row.name, "action": argparse.BooleanOptionalAction}
     keywords = {"dest": row.name, "metavar": row.metavar}
     if row.metavar == "N,N":
-        return keywords | {"type": _numbers}
+        return keywords | {"type": _parse_numbers}
     if row.type in (tuple, dict):
         return keywords | {"action": "append"}
     return keywords | {
@@ -63,7 +69,7 @@ def _parsing(row: Setting) -> dict[str, Any]:
     }
 
 
-def _numbers(text: str) -> tuple[int, ...]:
+def _parse_numbers(text: str) -> tuple[int, ...]:
     if not all(word.strip().isdecimal() for word in text.split(",")):
         raise argparse.ArgumentTypeError(f"{text!r} is not a list of numbers; use a form such as 3,17")
     return tuple(map(int, text.split(",")))
@@ -110,6 +116,7 @@ def command_of(
 
 
 def _run_values(config: Config, pinned: Collection[str]) -> dict[str, Any]:
+    """Return the settings that a `run` command must spell out, with their values."""
     names = {*changed_settings(config), *pinned} - {"seed", "store"}
     if config.failover_s is not None or config.restart_s is not None:
         names.update(name for name in FITTED if name != "liveness_bound_s" or config.liveness)
@@ -119,11 +126,13 @@ def _run_values(config: Config, pinned: Collection[str]) -> dict[str, Any]:
 
 
 def _has_default_requirements(config: Config, explicit: Collection[str]) -> bool:
+    """Whether `run` would derive the same `require_effect` and `require_failover` without flags for them."""
     undecided = replace(config, require_effect=None, require_failover=None)
     return for_campaign(with_failover_decided(for_single_run(undecided, explicit))) == config
 
 
 def _scenario_values(config: Config, scenario: ScenarioConfig) -> dict[str, Any]:
+    """Return the settings that a `sim run` command must spell out; those that are None are omitted."""
     names = ["time_limit_s", "arg", "fault_plan"]
     if scenario.late:
         names.append("late")
@@ -139,6 +148,7 @@ def _scenario_values(config: Config, scenario: ScenarioConfig) -> dict[str, Any]
 
 
 def _words(row: Setting, value: Any) -> Iterator[str]:
+    """Yield the command-line words that give a setting this value."""
     if row.type is bool:
         yield row.flag if value else f"--no-{row.flag.removeprefix('--')}"
         return

@@ -25,13 +25,13 @@ class ScenarioConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
 
     Attributes:
         test: `FILE.py:NAME` or `MODULE:NAME`.
-        on_cluster: the test drives a cluster of the configuration's system; the other fields do not apply then.
+        on_cluster: whether the test drives a cluster of the configured system; the other fields do not apply then.
         time_limit_s: virtual seconds of faults; None fits them to the length of the test.
         arg: passed to the scenario as `Sim.arg`.
-        search: run every order of events in which at most so many are late.
-        search_time_s: the CPU time after which that search gives up.
-        late: the numbers of the events that are late.
-        fault_plan: a file with the faults to inject instead of drawn ones.
+        search: explore every schedule in which at most this many events are delayed.
+        search_time_s: the CPU time limit of that search.
+        late: the numbers of the events to delay.
+        fault_plan: a file with the faults to inject instead of random ones.
     """
 
     test: str
@@ -45,7 +45,10 @@ class ScenarioConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, om
 
 
 class _ConfigMeta(msgspec.StructMeta):
-    """Records the keywords of a `Config`, and accepts the positional order of 0.1.0; a struct has no `__init__`."""
+    """A metaclass that records the keywords passed to `Config`, and accepts the positional order of 0.1.0.
+
+    A struct has no `__init__` in which to do this.
+    """
 
     @accepts_old_order(
         "cluster depth system workload workload_options",

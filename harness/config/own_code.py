@@ -1,4 +1,7 @@
-"""A user's own code, for commands: `checkers.plugins.own_code`, whose complaints are here the user's to act on."""
+"""Load user-defined code for commands: `checkers.plugins.own_code`, with its errors raised as `ConfigError`.
+
+A `place` is an import spec such as `FILE.py:CLASS`, or `maelstrom:` followed by a node's command line.
+"""
 
 from __future__ import annotations
 
@@ -13,24 +16,24 @@ from splitbrain.harness.errors import ConfigError
 __all__ = ["absolute", "file_beside", "is_place", "load", "made", "short"]
 
 
-MAELSTROM = "maelstrom:"  # and the command line of a node, or the name of a workload
+MAELSTROM = "maelstrom:"  # the prefix of a node's command line, or of a workload's name
 
 
 def absolute(place: str, beside: Path | None = None) -> str:
-    """The place with the whole path of its file, or of the program of a node of Maelstrom.
+    """Make the file in an import spec, or the program of a Maelstrom node, an absolute path.
 
     >>> absolute("maelstrom:lin-kv"), absolute("maelstrom:/opt/node --fast")
     ('maelstrom:lin-kv', 'maelstrom:/opt/node --fast')
     """
     if not place.startswith(MAELSTROM):
         return own_code.absolute(place, beside)
-    program, *arguments = _command(place)
+    program, *arguments = _split_command(place)
     if "/" not in program and not any((folder / program).is_file() for folder in (Path(), beside) if folder):
-        return place  # the name of a workload, or a program that is looked for in PATH
+        return place  # the name of a workload, or a program on the PATH
     return MAELSTROM + shlex.join([file_beside(program, beside), *arguments])
 
 
-def _command(place: str) -> list[str]:
+def _split_command(place: str) -> list[str]:
     try:
         words = shlex.split(place.removeprefix(MAELSTROM))
     except ValueError as error:
@@ -41,22 +44,18 @@ def _command(place: str) -> list[str]:
 
 
 def short(name: str) -> str:
-    """What a place is called in headlines and in the name of a file; of a node of Maelstrom, its program.
+    """Return a short name for headlines and file names; for a Maelstrom node, the name of its program.
 
     >>> short("maelstrom:/home/me/echo.py --fast"), short("maelstrom:lin-kv"), short("raft")
     ('echo', 'lin-kv', 'raft')
     """
     if name.startswith(MAELSTROM):
-        return Path(_command(name)[0]).stem
+        return Path(_split_command(name)[0]).stem
     return own_code.short(name)
 
 
 def load(option: str, place: str, what: str = "CLASS") -> Any:
-    """The object at that place.
-
-    Raises:
-        ConfigError: there is nothing like that.
-    """
+    """Import the object that `place` names, or raise a `ConfigError` that mentions the flag `option`."""
     try:
         return own_code.load(option, place, what)
     except OwnCodeError as error:
@@ -64,11 +63,7 @@ def load(option: str, place: str, what: str = "CLASS") -> Any:
 
 
 def made(option: str, place: str, see: str) -> Any:
-    """The object at that place; of a class, one made without arguments.
-
-    Raises:
-        ConfigError: there is nothing like that.
-    """
+    """Like `load`, but instantiate a class without arguments. `see` is the manual page that errors refer to."""
     try:
         return own_code.made(option, place, see)
     except OwnCodeError as error:

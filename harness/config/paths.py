@@ -1,16 +1,16 @@
-"""The paths in a configuration, made portable between checkouts. The table of settings says which there are.
+"""Resolve the paths in a configuration, and keep them valid across checkouts. `Setting.path` marks such settings.
 
-A relative path is looked for beside the file that names it, and then in the current directory.
+A relative path is looked up next to the file that contains it, and then in the current directory.
 
-Run directories, saved failures and sweeps name the user's files relative to their own folder. Earlier releases stored
-absolute paths. If a stored file has moved, the file with the longest matching tail in a folder above it, or in the
-current one, is used: so a replay tests the current checkout, even if the old one still exists.
+Run directories, saved failures and sweeps store paths relative to their own folder; earlier releases stored absolute
+paths. If the stored run has moved, each path resolves to the file with the longest matching suffix (*tail*) under a
+parent folder or the current directory. So a replay tests the current checkout, even if the old one still exists.
 
     saved as   /ci/build-17/tests/mydb.py:MyDb
     plan at    /home/me/project/failures/x/plan.json
     found at   /home/me/project/tests/mydb.py:MyDb
 
-Many directories are named `bin`, so a directory is relative, and is looked for, only within the project.
+Directory names such as `bin` are common, so a directory is made relative, and searched for, only within the project.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _PROJECT_MARKS = (".git", "splitbrain.toml", "pyproject.toml")
 
 
 def is_image_archive(image: str) -> bool:
-    """Return whether the setting `image` names a file of `docker save`, and not an image of the engine."""
+    """Whether the setting `image` names an archive from `docker save`, rather than an image in the engine."""
     return image.endswith((".tar", ".tar.gz", ".tgz", ".tar.xz", ".tar.bz2"))
 
 
@@ -46,7 +46,7 @@ def from_here(path: str | Path) -> Path:
 
 
 def anchored(values: Mapping[str, Any], folders: Sequence[Path], cluster: Any) -> dict[str, Any]:
-    """Return a layer of settings with each relative path in the first of the folders that has it."""
+    """Return a layer of settings with each relative path resolved against the first folder in which it exists."""
 
     def find(row: Setting, text: str) -> str:
         if row.path == "spec":
@@ -59,8 +59,10 @@ def anchored(values: Mapping[str, Any], folders: Sequence[Path], cluster: Any) -
 
 
 def _anchored_spec(spec: str, folders: Sequence[Path]) -> str:
+    """Resolve the files in an import spec or a Maelstrom command line against the first folder that has them."""
+
     def find(name: str) -> str:
-        folder = next((one for one in folders if os.path.isfile(one / name)), Path())  # noqa: PTH113 - a long word must not raise
+        folder = next((base for base in folders if os.path.isfile(base / name)), Path())  # noqa: PTH113 - a long word must not raise
         return name if folder.resolve() == Path.cwd() else str((folder / name).absolute())
 
     if spec.startswith(MAELSTROM):
@@ -76,14 +78,14 @@ def _anchored_spec(spec: str, folders: Sequence[Path]) -> str:
 def with_absolute_paths(config: Config) -> Config:
     """Return the configuration with paths that do not depend on the current directory."""
 
-    def whole(row: Setting, text: str) -> str:
+    def make_absolute(row: Setting, text: str) -> str:
         if row.path == "spec":
             return absolute(text)
         if row.owner == "machine" and text.startswith("~"):  # valid for another user too
             return text
         return os.path.abspath(os.path.expanduser(text))  # noqa: PTH100, PTH111 - keeps links, and never raises
 
-    return _map_texts(config, whole)
+    return _map_texts(config, make_absolute)
 
 
 def portable(config: Config, folder: Path) -> Config:
@@ -95,10 +97,10 @@ def portable(config: Config, folder: Path) -> Config:
             return path
         real = path.parent.resolve() / path.name
         if row.path == "directory" or row.owner == "machine":
-            is_of_checkout = any(map(real.is_relative_to, _projects_of(folder)))
+            is_in_checkout = any(map(real.is_relative_to, _projects_of(folder)))
         else:  # a system program shares only the root with the folder
-            is_of_checkout = path.resolve().parts[:2] == folder.parts[:2]
-        return Path(os.path.relpath(real, folder)) if is_of_checkout else path
+            is_in_checkout = path.resolve().parts[:2] == folder.parts[:2]
+        return Path(os.path.relpath(real, folder)) if is_in_checkout else path
 
     return replace(map_paths(config, relative), store=str(from_here(config.store)))
 
@@ -127,7 +129,7 @@ def located(config: Config, plan_file: Path, *, is_saved_failure: bool = False) 
 
 
 def _find_directory(row: Setting, path: Path, folder: Path) -> Path:
-    """Return the directory of this checkout that a plan in `folder` means."""
+    """Map a directory that is named by a plan in `folder` to this checkout."""
     projects = _projects_of(folder)
     if not path.is_absolute():
         exact = Path(os.path.normpath(folder / path))
@@ -138,7 +140,7 @@ def _find_directory(row: Setting, path: Path, folder: Path) -> Path:
             _first_existing(row, (root / tail for tail in _tails(path) for root in (*projects, Path.cwd())))
             or path
         )
-    # Releases up to 0.4.0 stored whole paths. The directory is another checkout's if that has our store or corpus too.
+    # Releases up to 0.4.0 stored absolute paths. One belongs to another checkout if that has our store or corpus too.
     copies = (
         root / path.relative_to(old)
         for old in (path, *path.parents[:-1])
@@ -158,18 +160,21 @@ def _projects_of(folder: Path) -> list[Path]:
 
 
 def project_of(spec: str) -> Path | None:
-    """Return the root of the project that has the file of `FILE.py:NAME`; None for any other name."""
+    """Return the root of the project that contains the file in `FILE.py:NAME`; None for any other name."""
     file, colon, _ = spec.partition(".py:")
     if not colon:
         return None
     folder = Path(file).parent.resolve()
     roots = (
-        one for one in (folder, *folder.parents[:-1]) if any((one / mark).exists() for mark in _PROJECT_MARKS)
+        parent
+        for parent in (folder, *folder.parents[:-1])
+        if any((parent / mark).exists() for mark in _PROJECT_MARKS)
     )
     return next(roots, folder)
 
 
 def _tails(path: Path) -> list[Path]:
+    """Return the suffixes of a path, longest first."""
     parts = [part for part in path.parts if part not in ("..", path.anchor)]
     return [Path(*parts[start:]) for start in range(len(parts))]
 
@@ -180,7 +185,7 @@ def _first_existing(row: Setting, candidates: Iterable[Path]) -> Path | None:
 
 
 def with_files_of(config: Config, source: Config) -> Config:
-    """Return the configuration with the paths of another one. Its operations need the workload that planned them."""
+    """Return the configuration with the paths of `source`. A different workload is kept: it planned the operations."""
     values = {name: value for name, value in _values_of(source).items() if SETTINGS[name].path}
     if short(source.workload) != short(config.workload):
         del values["workload"]
@@ -188,12 +193,12 @@ def with_files_of(config: Config, source: Config) -> Config:
 
 
 def map_paths(config: Config, change: Callable[[Setting, Path], Path]) -> Config:
-    """Change the path of each file and directory of this machine that a configuration reads."""
+    """Apply `change` to the path of every local file and directory that the configuration reads."""
 
-    def of_text(row: Setting, text: str) -> str:
+    def change_text(row: Setting, text: str) -> str:
         return map_name(text, partial(change, row)) if row.path == "spec" else str(change(row, Path(text)))
 
-    return _map_texts(config, of_text)
+    return _map_texts(config, change_text)
 
 
 def _map_texts(config: Config, change: Callable[[Setting, str], str]) -> Config:
@@ -203,7 +208,7 @@ def _map_texts(config: Config, change: Callable[[Setting, str], str]) -> Config:
 def _map_values(
     values: Mapping[str, Any], cluster: Any, change: Callable[[Setting, str], str]
 ) -> dict[str, Any]:
-    """Return the changed values of those settings that name an input. Wrong types are left to the validation."""
+    """Apply `change` to the settings that name an input, and return those. Validation reports wrong types later."""
 
     def changed(row: Setting, value: Any) -> Any:
         if isinstance(value, list | tuple):
@@ -229,7 +234,7 @@ def _values_of(config: Config) -> dict[str, Any]:
 
 
 def _with_values(config: Config, values: Mapping[str, Any]) -> Config:
-    """The inverse of `_values_of`, for some of the settings."""
+    """Return the configuration with these settings replaced; the inverse of `_values_of`."""
     merged = {**_values_of(config), **values}
     test, fault_plan = merged.pop("scenario", None), merged.pop("fault_plan", None)
     scenario = config.scenario and replace(config.scenario, test=test, fault_plan=fault_plan)
@@ -243,13 +248,13 @@ def map_name(name: str, change: Callable[[Path], Path]) -> str:
     ['db.py:Db', 'maelstrom:./node -v', 'raft']
     """
 
-    def of_word(word: str) -> str:
+    def change_word(word: str) -> str:
         if "/" not in word or ":" in word or (path := change(Path(word))) == Path(word):
             return word
         return str(path) if "/" in str(path) else f"./{path}"
 
     if name.startswith(MAELSTROM):
-        return _map_words(name, of_word)
+        return _map_words(name, change_word)
     file, colon, member = name.partition(".py:")
     return f"{change(Path(f'{file}.py'))}:{member}" if colon else name
 

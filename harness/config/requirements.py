@@ -1,10 +1,11 @@
-"""Which faults must take effect for a test to pass.
+"""Decide which faults must take effect for a test to pass.
 
-A fault that the user names is part of the test: without it the verdict is unknown. One run must show an effect of every
-named kind. A campaign must show one in at least one of its seeds, since any single seed may miss it.
-Faults that hit the leader must also cause a failover (`harness.verdict.exercise`), also if they are defaults.
-`Config.require_effect` overrides both: True requires the effect in every run, False in none.
-`Config.require_failover` overrides the second alone, in the same way.
+A fault that the user names is part of the test: if it has no effect, the verdict is unknown. A single run must show an
+effect of every named kind. A campaign (many seeds) must show it in at least one seed, since any one seed may miss it.
+Faults that hit the leader must also cause a failover (`harness.verdict.exercise`), even if they are the defaults.
+
+`Config.require_effect` overrides both rules: True requires the effect in every run, False in none.
+`Config.require_failover` overrides only the failover rule, in the same way.
 
 A drawn plan stores these decisions, because its list of faults no longer shows whether the user named them.
 """
@@ -67,7 +68,7 @@ class Requirements:
 def draws_failpoints(config: Config, explicit: Collection[str]) -> bool:
     """Return whether a campaign's seeds replace its faults with failpoints and a mix of their own.
 
-    Failpoints kill and pause, so a system whose defaults spare it those gets none.
+    Failpoints kill and pause nodes, so a system whose default faults exclude those gets none.
     """
     is_default = "faults" not in explicit and {"kill", "pause"} <= set(config.faults) <= set(
         APPLICATION_FAULTS
@@ -116,6 +117,7 @@ def _failover_choice(config: Config) -> bool | None:
 
 
 def _names_faults(config: Config, explicit: Collection[str]) -> bool:
+    """Whether the user chose the faults, rather than accepting the defaults."""
     return (
         config.faults not in (DEFAULT_FAULTS, APPLICATION_FAULTS)
         or "faults" in explicit

@@ -1,4 +1,4 @@
-"""Merges the layers of settings: flags over a TOML file, over a test's decorator, over defaults.
+"""Merge the layers of settings. From highest to lowest priority: flags, a TOML file, a test's decorator, defaults.
 
 >>> config, explicit = resolve(None, {"nodes": 5}, defaults={"rate_hz": 50})
 >>> config.rate_hz, explicit
@@ -26,8 +26,8 @@ from splitbrain.harness.config.validation import convert, normalize_types, requi
 from splitbrain.harness.errors import ConfigError
 
 SCENARIO_WORKLOAD = "scenario"
-CLUSTER_TEST_S = 20.0
-FAULTS_OF_A_KIND = 5  # about, in a test on a cluster
+CLUSTER_TEST_S = 20.0  # the default time limit of a test on a cluster
+FAULTS_OF_A_KIND = 5  # the approximate number of faults of each kind in such a test
 #: A test on a cluster decides its own length, and its faults must come before it ends: these are never fitted.
 FIXED_BY_TEST = ("faults", "time_limit_s", "fault_interval_s")
 
@@ -109,7 +109,7 @@ def overlay(lower: Mapping[str, Any], upper: Mapping[str, Any]) -> dict[str, Any
             merged[name] = below | above
         elif isinstance(below, list | tuple) and isinstance(above, list | tuple) and above:
             replaced = set(map(_checker_name, above))
-            merged[name] = [*(one for one in below if _checker_name(one) not in replaced), *above]
+            merged[name] = [*(checker for checker in below if _checker_name(checker) not in replaced), *above]
     return merged
 
 
@@ -151,8 +151,8 @@ def _resolve_test(values: dict[str, Any], decorator_of: Callable[[str], Mapping[
             f"{unknown} does not apply to a scenario, which starts its own nodes; remove it", setting=unknown
         )
     explicit = tuple(sorted({"scenario", *values}))
-    own = {name: values.pop(name) for name in ScenarioConfig.__struct_fields__ if name in values}
-    scenario = convert({"test": test, **own}, ScenarioConfig)
+    scenario_values = {name: values.pop(name) for name in ScenarioConfig.__struct_fields__ if name in values}
+    scenario = convert({"test": test, **scenario_values}, ScenarioConfig)
     fixed = {"system": test, "workload": SCENARIO_WORKLOAD, "scenario": scenario}
     return Resolved(_build({"faults": (), **values, **fixed}), explicit)
 

@@ -1,15 +1,15 @@
-"""One root seed, many named streams.
+"""Deterministic randomness: independent, named random streams derived from one root seed.
 
-Rules of this module
-    1. Every random choice of a run comes from `Streams(seed).stream(name)`; equal seed and name give the same
-       numbers on every machine, in every process, under every PYTHONHASHSEED.
-    2. Streams are independent: drawing more from one never shifts another. That is what lets a plan be edited
-       (an operation removed, a fault added) without every other choice changing.
-    3. What the simulator draws while it runs comes from `Dice`, whose numbers depend on the moment they are drawn at
-       and not on how many were drawn before: leaving one message out of a run leaves the fate of the others as it
-       was, which is what makes failing runs shrink.
-    4. Only `random()` of a stream is used, because its sequence is the one that Python guarantees across
-       versions; the helpers below build the rest on it.
+Rules
+    1. Every random choice of a run comes from `Streams(seed).stream(name)`. The same seed and name give the same
+       numbers on every machine, in every process, and under every PYTHONHASHSEED.
+    2. Streams are independent: drawing more from one never shifts another. So a plan can be edited, by removing an
+       operation or adding a fault, without changing every other choice.
+    3. During a run the simulator draws from `Dice`, whose numbers depend on the virtual time rather than on the number
+       of earlier draws. Removing one message therefore leaves the delays and losses of the others unchanged, which
+       makes failing runs shrinkable.
+    4. Only a stream's `random()` is used, because Python guarantees only that sequence across versions. The helpers
+       below build everything else on it.
 
 >>> a, b = Streams(7), Streams(7)
 >>> a.stream("network").random() == b.stream("network").random()
@@ -36,44 +36,45 @@ MAX_SEED = 2**63 - 1
 
 
 def fresh_seed() -> int:
-    """A seed that nobody chose, short enough to type: below 10^9."""
+    """Return a random seed below 10^9, which is short enough to type."""
     return int.from_bytes(os.urandom(8), "big") % 1_000_000_000
 
 
 class HasRandom(Protocol):
-    """Whatever draws numbers in [0, 1)."""
+    """A random number generator."""
 
     def random(self) -> float:
-        """The next number."""
+        """Return the next number in [0, 1)."""
 
 
 class HasTime(Protocol):
-    """Whatever tells virtual time."""
+    """A virtual clock."""
 
     now_us: int
 
 
 def _lanes(*numbers: int) -> int:
-    """Numbers of 64 bits side by side in one integer, with room for their products."""
-    return sum(number << 128 * place for place, number in enumerate(numbers))
+    """Pack 64-bit numbers into one integer, in 128-bit lanes that leave room for their products."""
+    return sum(number << 128 * lane for lane, number in enumerate(numbers))
 
 
-_MASK, _MOMENT, _STEP = 0xFFFFFFFFFFFFFFFF, 0x9E3779B97F4A7C15, 0xD1B54A32D192ED03
-_MIX_1, _MIX_2 = 0xBF58476D1CE4E5B9, 0x94D049BB133111EB
-_UNIT = 2.0**-53
-_MASK_2, _MOMENT_2, _STEP_2 = (_lanes(one, one) for one in (_MASK, _MOMENT, _STEP))
-_MASK_4, _MOMENT_4, _STEP_4 = (_lanes(one, one, one, one) for one in (_MASK, _MOMENT, _STEP))
-_SELDOM = 1 << 57  # one number of 128 is smaller
-_SELDOM_2 = _lanes(0, _SELDOM)
+# The 64-bit mask, and the multipliers of the time and of the draw count. Suffixes _2 and _4 count lanes.
+_MASK, _TIME, _STEP = 0xFFFFFFFFFFFFFFFF, 0x9E3779B97F4A7C15, 0xD1B54A32D192ED03
+_MIX_1, _MIX_2 = 0xBF58476D1CE4E5B9, 0x94D049BB133111EB  # the multipliers of SplitMix64
+_UNIT = 2.0**-53  # scales 53 random bits to [0, 1)
+_MASK_2, _TIME_2, _STEP_2 = (_lanes(value, value) for value in (_MASK, _TIME, _STEP))
+_MASK_4, _TIME_4, _STEP_4 = (_lanes(value, value, value, value) for value in (_MASK, _TIME, _STEP))
+_TAIL = 1 << 57  # a random 64-bit number is below this with probability 1/128
+_TAIL_2 = _lanes(0, _TAIL)
 _unpack_4 = struct.Struct("<" + "Q8x" * 4).unpack
 
 
 class Dice:
-    """Numbers in [0, 1) fixed by a key, the virtual time, and how many were drawn before at that very time.
+    """A random number generator that hashes a key, the virtual time, and the number of draws at that time.
 
-    The mixing is that of SplitMix64 (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014).
-    `random` defines the numbers. The other methods mix several of them side by side in one integer, since Python takes
-    hardly longer for a long one.
+    The hash is that of SplitMix64 (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014). `random`
+    defines the sequence. The other methods compute several of its numbers at once in the lanes of one big integer, which
+    takes Python hardly longer than one.
     """
 
     __slots__ = ("_at_us", "_clock", "_drawn", "_key", "_keys_2", "_keys_4")
@@ -83,12 +84,12 @@ class Dice:
         self._key, self._keys_2, self._keys_4 = keys[0], _lanes(*keys[:2]), _lanes(*keys)
         self._clock = clock
         self._at_us = -1
-        self._drawn = 0  # at that moment
+        self._drawn = 0  # the number of draws at the time `_at_us`
 
     def random(self) -> float:
-        """The next number of this moment."""
+        """Return the next number in [0, 1)."""
         now_us = self._clock.now_us
-        x = self._key + now_us * _MOMENT
+        x = self._key + now_us * _TIME
         if now_us == self._at_us:
             x += self._drawn * _STEP
             self._drawn += 1
@@ -100,9 +101,9 @@ class Dice:
         return ((x ^ x >> 31) >> 11) * _UNIT
 
     def skewed(self, mean: float) -> float:
-        """What `skewed` makes of the next two numbers."""
+        """Return the same as the module's `skewed(self, mean)`, faster."""
         now_us = self._clock.now_us
-        x = self._keys_2 + now_us * _MOMENT_2
+        x = self._keys_2 + now_us * _TIME_2
         if now_us == self._at_us:
             x += self._drawn * _STEP_2
             self._drawn += 2
@@ -113,33 +114,33 @@ class Dice:
         x = ((x ^ x >> 27) & _MASK_2) * _MIX_2 & _MASK_2
         r = (((x ^ x >> 31) & _MASK) >> 11) * _UNIT
         delay = 2.78 * mean * r * r
-        return delay * 10.0 if x < _SELDOM_2 else delay  # the last step of the mixing leaves the high bits
+        return delay * 10.0 if x < _TAIL_2 else delay  # the last step of the mixing leaves the high bits
 
     def passage(self, loss: float, mean: float, duplicate: float) -> float | None:
-        """The next four numbers as a chance of loss, a skewed delay and a chance of a duplicate.
+        """Draw four numbers for a message: whether it is lost, its skewed delay, and whether it is duplicated.
 
-        Returns the delay. If one of the chances comes true, it returns None and has drawn nothing.
+        Return the delay. If the message is lost or duplicated, return None and consume no numbers.
         """
-        lost, share, seldom, twice = self._next_four()
-        if (lost >> 11) * _UNIT < loss or (twice >> 11) * _UNIT < duplicate:
+        loss_bits, delay_bits, tail_bits, duplicate_bits = self._next_four()
+        if (loss_bits >> 11) * _UNIT < loss or (duplicate_bits >> 11) * _UNIT < duplicate:
             return None
         self._drawn += 4
-        r: float = (share >> 11) * _UNIT
+        r: float = (delay_bits >> 11) * _UNIT
         delay = 2.78 * mean * r * r
-        return delay * 10.0 if seldom < _SELDOM else delay
+        return delay * 10.0 if tail_bits < _TAIL else delay
 
     def flight(self, mean: float, loss: float) -> tuple[float, bool]:
-        """The next three numbers as a skewed delay, and whether a chance of loss comes true."""
-        share, seldom, lost, _ = self._next_four()
+        """Draw three numbers for a message, and return its skewed delay and whether it is lost."""
+        delay_bits, tail_bits, loss_bits, _ = self._next_four()
         self._drawn += 3
-        r: float = (share >> 11) * _UNIT
+        r: float = (delay_bits >> 11) * _UNIT
         delay = 2.78 * mean * r * r
-        return delay * 10.0 if seldom < _SELDOM else delay, (lost >> 11) * _UNIT < loss
+        return delay * 10.0 if tail_bits < _TAIL else delay, (loss_bits >> 11) * _UNIT < loss
 
     def _next_four(self) -> tuple[int, ...]:
-        """With 64 bits each; the caller counts those that it uses."""
+        """Peek at the next four numbers, of 64 bits each. The caller adds those that it uses to `_drawn`."""
         now_us = self._clock.now_us
-        x = self._keys_4 + now_us * _MOMENT_4
+        x = self._keys_4 + now_us * _TIME_4
         if now_us == self._at_us:
             x += self._drawn * _STEP_4
         else:
@@ -157,11 +158,11 @@ class Streams:
         self.seed = seed
 
     def stream(self, name: str) -> random.Random:
-        """A new generator at the start of the stream of that name."""
+        """Return a new generator at the start of the named stream."""
         return random.Random(int.from_bytes(self._digest(name)[:16], "big"))
 
     def dice(self, name: str, clock: HasTime) -> Dice:
-        """The dice of that name on a virtual clock."""
+        """Return the named time-based generator for a virtual clock."""
         return Dice(int.from_bytes(self._digest(name)[:8], "big"), clock)
 
     def _digest(self, name: str) -> bytes:
@@ -169,24 +170,24 @@ class Streams:
 
 
 def below(rng: HasRandom, n: int) -> int:
-    """An integer in [0, n)."""
+    """Return an integer in [0, n)."""
     return int(rng.random() * n)
 
 
 def between(rng: HasRandom, low: float, high: float) -> float:
-    """A float in [low, high)."""
+    """Return a float in [low, high)."""
     return low + (high - low) * rng.random()
 
 
 def pick(rng: HasRandom, items: Sequence[T]) -> T:
-    """One of the items, each as likely."""
+    """Return a uniformly chosen item."""
     return items[int(rng.random() * len(items))]
 
 
 def skewed(rng: HasRandom, mean: float) -> float:
-    """A non-negative delay with the given mean: mostly short, at most three means, once in 128 ten times that.
+    """Return a delay with the given mean: usually short and under three means, but multiplied by 10 once in 128.
 
-    Built from multiplication alone: a logarithm may differ in its last bit from one machine to the next.
+    It uses only multiplication, because a logarithm may differ in its last bit between machines.
     """
     r = rng.random()
     delay = 2.78 * mean * r * r
@@ -194,7 +195,7 @@ def skewed(rng: HasRandom, mean: float) -> float:
 
 
 def seed_range(text: str) -> tuple[int, int]:
-    """The seeds that a text such as 0:1000 or 20 names."""
+    """Parse a count such as 20 or a range such as 0:1000, and return the first seed and the exclusive end."""
     match = re.fullmatch(r"(?:(\d+):)?(\d+)", text)
     first, last = (int(match[1] or 0), int(match[2])) if match else (0, 0)
     if not first < last <= MAX_SEED:

@@ -1,4 +1,4 @@
-"""Settings in a file may be spelled as their flags are.
+"""Normalize the names of settings, which a file may also spell like their flags.
 
 >>> canonical({"rate": 50, "time-limit": "2m", "fault": "kill", "option": ["cas=false"]})
 {'rate_hz': 50, 'time_limit_s': '2m', 'faults': ['kill'], 'workload_options': {'cas': False}}
@@ -14,7 +14,7 @@ from splitbrain.harness.config.credentials.masking import register_arguments
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError
 
-#: The settings that are tables of options, each with the place that lists them.
+#: The settings that are tables of options, each with the command or page that documents the options.
 OPTION_LISTS = {"workload_options": "splitbrain workloads", "system_options": "docs/raft.md"}
 _NAMES = {
     spelling: name
@@ -36,10 +36,13 @@ def canonical(values: Mapping[str, Any]) -> dict[str, Any]:
             raise ConfigError(f"{other} and {key} are the same setting; remove one", setting=name_of(key))
     if "date" in keys and isinstance(values[keys["date"]], date):  # TOML needs no quotes around one
         values = {**values, keys["date"]: values[keys["date"]].isoformat()}
-    return {name: values[key] if key == name else _of_flag(name, values[key]) for name, key in keys.items()}
+    return {
+        name: values[key] if key == name else _from_flag_value(name, values[key])
+        for name, key in keys.items()
+    }
 
 
-def _of_flag(name: str, value: Any) -> Any:
+def _from_flag_value(name: str, value: Any) -> Any:
     """Convert one argument of a repeatable flag, or a list of them, to the value of its setting."""
     if SETTINGS[name].type in (tuple, dict) and isinstance(value, str):
         value = [value]

@@ -19,7 +19,7 @@ from splitbrain.harness.config.seeds import MAX_SEED
 
 OPERATIONS_MAX = 5_000_000
 FILE_NAME_BYTES_MAX = 255
-LATE_MAX = 10
+LATE_MAX = 10  # the maximum of --search
 SCENARIO_S_MAX = 1_000_000
 SCENARIO_LIMITS_S = (1e-9, SCENARIO_S_MAX)
 VIA = ("nodes", "leader", "lb", "mixed", "own")
@@ -35,14 +35,14 @@ class Setting:
 
     Attributes:
         name: its name in `Config` and in TOML files, which ends with its unit.
-        metavar: what the flag's argument is called; None for a switch.
+        metavar: the name of the flag's argument in the help; None for a switch.
         limits: the lowest and the highest value.
-        is_size: a run allocates memory in proportion to it, and cannot be planned unless it is positive.
+        is_size: whether a run's memory grows with the value, which must then be positive.
         scope: whether it applies to a workload on a cluster, to a scenario, or to both.
         path: what the value names on disk (`harness.config.paths`): a file, a directory of programs, or user code
             by an import spec. An `output` is written and not read, so it is relative to the current directory.
-        owner: what it describes. A saved failure keeps the settings of its test, and is rechecked with today's
-            system and machine.
+        owner: whether it describes the system, the machine or the test. A saved failure is rechecked with its saved
+            test settings, and with the current system and machine settings.
     """
 
     name: str

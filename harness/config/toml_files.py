@@ -29,7 +29,7 @@ def read_toml(file: Path) -> dict[str, Any]:
     """Read a TOML file, in whatever encoding it was saved.
 
     Raises:
-        ConfigError: it cannot be read, is none, or is beyond a limit.
+        ConfigError: it cannot be read, is not TOML, or exceeds a limit.
     """
     source = f"config file {file}"
     try:
@@ -64,7 +64,10 @@ def _has_nul(value: Any) -> bool:
 
 
 def _too_deep_line(text: str) -> int | None:
-    """Check before parsing: tomllib recurses for brackets, and needs quadratic memory for a dotted key."""
+    """Return the first line that nests too deeply, or None.
+
+    This runs before parsing, because tomllib recurses on brackets and needs quadratic memory for a dotted key.
+    """
     bare = _STRING_OR_COMMENT.sub(_newlines, text)
     dotted = next((key for key in _KEY_OR_VALUE.finditer(bare) if key[0].count(".") > CONFIG_DEPTH_MAX), None)
     if dotted is not None:
@@ -78,9 +81,9 @@ def _newlines(match: re.Match[str]) -> str:
 
 def _depth(value: Any) -> int:
     depth, level = 0, [value]
-    while level := [one for one in level if isinstance(one, dict | list)]:
+    while level := [item for item in level if isinstance(item, dict | list)]:
         depth += 1
-        level = [member for one in level for member in (one.values() if isinstance(one, dict) else one)]
+        level = [member for item in level for member in (item.values() if isinstance(item, dict) else item)]
     return depth
 
 
@@ -94,18 +97,18 @@ def line_of(file: Path, setting: str | None, table: str | None = None) -> str:
     """
     if not file.is_file():  # a pipe cannot be read again
         return ""
-    inside = table is None
+    in_table = table is None
     text = read_document(file, str(file), CONFIG_BYTES_MAX).decode()
     # A string on one line may be a quoted key, so it stays.
     text = _STRING_OR_COMMENT.sub(lambda match: _newlines(match) or match[0], text)
     for number, line in enumerate(text.split("\n"), 1):
         bare = re.sub(r"[\s\"']", "", line.partition("#")[0])
         if bare.startswith("["):
-            inside = table is not None and bare.endswith(f".{table}]")
-            if inside and setting is None:
+            in_table = table is not None and bare.endswith(f".{table}]")
+            if in_table and setting is None:
                 return f" (line {number})"
         elif (
-            inside
+            in_table
             and setting
             and (key := re.match(r"([^=.]+)[=.]", bare))
             and name_of(key[1]) == name_of(setting)

@@ -1,7 +1,8 @@
-"""Validates a configuration against the table of settings.
+"""Validate a configuration against the table of settings.
 
-Flags, files and decorators are rejected for any mistake (`validate`). Releases did not apply the limits to a `Config`
-that a program built, so there a mistake is a warning, unless no run is possible with it (`require_runnable`).
+Any mistake in flags, files or decorators is an error (`validate`). Earlier releases did not apply the limits to a
+`Config` built by a program, so there a mistake is only a warning, unless it makes a run impossible
+(`require_runnable`).
 """
 
 from __future__ import annotations
@@ -158,9 +159,8 @@ def _values(config: Config) -> Iterator[tuple[Setting, Any]]:
     values = msgspec.structs.asdict(config)
     if config.system.startswith(MAELSTROM):
         del values["hosts"]  # they are only the names of the nodes
-        if (
-            config.rate_hz == 0 and not config.liveness
-        ):  # Maelstrom's tutorial watches an election without load
+        # Maelstrom's tutorial observes an election without any load.
+        if config.rate_hz == 0 and not config.liveness:
             del values["rate_hz"]
     yield from ((SETTINGS[name], value) for name, value in values.items())
     for name, row in SCENARIO_SETTINGS.items():

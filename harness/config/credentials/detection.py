@@ -1,4 +1,4 @@
-"""Recognizes secrets by the name of their setting, or by their place in a URL, connection string or command line."""
+"""Detect secrets by the name of their setting, or by their position in a URL, connection string or command line."""
 
 from __future__ import annotations
 
@@ -41,10 +41,11 @@ def embedded_secrets(text: str) -> list[str]:
     >>> embedded_secrets("postgres://app:p@ss@db/x?sslpassword=abc"), embedded_secrets("host=db password='a b'")
     (['p@ss', 'p', 'abc'], ['a b'])
     """
-    return [*_user_info(text), *_named_values(text)]
+    return [*_url_credentials(text), *_named_values(text)]
 
 
-def _user_info(text: str) -> Iterator[str]:
+def _url_credentials(text: str) -> Iterator[str]:
+    """Yield the credentials before the @ of each URL in the text."""
     if bare := _BARE_USER_INFO.match(text):
         yield bare[1]
     for match in filter(None, map(_USER_INFO.match, text.split("://")[1:])):
@@ -55,6 +56,7 @@ def _user_info(text: str) -> Iterator[str]:
 
 
 def _named_values(text: str) -> Iterator[str]:
+    """Yield the values in `name=value`, `--name value` and `Bearer value` whose names indicate a secret."""
     position = 0
     while name := _NAME.search(text, position):
         position = name.end()

@@ -1,4 +1,8 @@
-"""Removes the secrets that this process knows from text and files that other programs wrote."""
+"""Mask known secrets in text and files that other programs wrote.
+
+Secrets are collected in a process-wide registry (`register`). Masking also finds their common spellings: URL-encoded,
+quoted for Python, a shell or SQL, and escaped in up to three levels of JSON.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from typing import Any
 from splitbrain.harness.config.credentials.detection import embedded_secrets, is_secret
 
 MASK = "***"
-#: A shorter secret is not masked: it occurs by chance, and its masks would spell it out.
+#: Shorter secrets are not masked: they occur by chance, and the masked positions would reveal them.
 SECRET_CHARS_MIN = 4
 _CHUNK_BYTES = 1 << 20
 _ESCAPED_BYTES_MAX = 18  # of one character: a surrogate pair in JSON that is nested three times
@@ -24,7 +28,7 @@ _known: set[str] = set()
 def register(value: Any) -> None:
     """Mask this value, and the credentials inside it, from now on."""
     text = str(value)
-    _known.update(one for one in (text, *embedded_secrets(text)) if len(one) >= SECRET_CHARS_MIN)
+    _known.update(secret for secret in (text, *embedded_secrets(text)) if len(secret) >= SECRET_CHARS_MIN)
 
 
 def register_secrets(settings: Mapping[str, Any]) -> None:
@@ -54,7 +58,7 @@ def mask(text: str) -> str:
 
 
 def mask_bytes(data: bytes, secrets: Iterable[str] | None = None) -> bytes:
-    """Overwrite secrets, by default the registered ones, with as many asterisks, so that lengths and offsets hold."""
+    """Overwrite secrets, by default the registered ones, with one asterisk per byte, which preserves offsets."""
     return _replace(data, frozenset(_known if secrets is None else secrets), lambda found: b"*" * len(found))
 
 
@@ -73,7 +77,7 @@ def _encoded(text: str) -> bytes:
 
 
 def mask_value(name: str, value: Any) -> Any:
-    """Return the value of a setting for an error message, which may come before its secrets are registered.
+    """Return a setting's value with secrets masked, for an error message; they need not be registered yet.
 
     >>> mask_value("versions", [{"options": {"password": ["x"], "user": "app"}}, "token=abc"])
     [{'options': {'password': ['***'], 'user': 'app'}}, '***']
@@ -87,7 +91,7 @@ def mask_value(name: str, value: Any) -> Any:
 
 
 def read_tail(path: Path, size: int) -> list[str]:
-    """Return the lines in the last bytes of a log, masked before they are cut; none if it cannot be read."""
+    """Return the lines in a log's last `size` bytes, masking also a secret that the cut splits; [] if unreadable."""
     margin = _longest_bytes(known())
     try:
         with path.open("rb") as file:
@@ -121,6 +125,7 @@ def mask_file(path: Path, secrets: Iterable[str]) -> None:
 
 
 def _longest_bytes(secrets: frozenset[str]) -> int:
+    """Return an upper bound on the length of any spelling of the secrets."""
     return _ESCAPED_BYTES_MAX * max(map(len, _spellings(secrets)), default=0)
 
 
@@ -137,6 +142,7 @@ def _in_json(text: str) -> re.Pattern[bytes]:
 
 
 def _char_pattern(char: str, backslash_width: int) -> str:
+    """Return a regular expression for one character, literal or in any JSON escape."""
     units = char.encode("utf-16-be", "surrogatepass").hex(" ", 2).split()
     forms = ["".join(rf"\\\\{{0,3}}u(?i:{unit})" for unit in units)]
     if char in _SHORT_ESCAPES:
@@ -148,8 +154,13 @@ def _char_pattern(char: str, backslash_width: int) -> str:
 @functools.lru_cache(maxsize=1)
 def _spellings(secrets: frozenset[str]) -> list[str]:
     """Return the ways in which programs print these secrets, apart from JSON's escapes; the longest first."""
-    found = {one for secret in secrets for one in _spellings_of(secret) if len(one) >= SECRET_CHARS_MIN}
-    return sorted(found, key=lambda one: (-len(one), one))
+    spellings = {
+        spelling
+        for secret in secrets
+        for spelling in _spellings_of(secret)
+        if len(spelling) >= SECRET_CHARS_MIN
+    }
+    return sorted(spellings, key=lambda spelling: (-len(spelling), spelling))
 
 
 def _spellings_of(secret: str) -> Iterator[str]:

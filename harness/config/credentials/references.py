@@ -34,7 +34,7 @@ def conceal(name: str, value: Any) -> Any:
         return value
     reference = f"env:SPLITBRAIN_SECRET_{re.sub('[^A-Z0-9]+', '_', name.upper()).strip('_')}"
     content = os.fsencode(str(value))
-    copies = (one for one in user_state.names(_RECORDS) if user_state.read(_RECORDS, one) == content)
+    copies = (record for record in user_state.names(_RECORDS) if user_state.read(_RECORDS, record) == content)
     copy = next(copies, None) or os.urandom(6).hex()
     return f"{reference}@{copy}" if user_state.write(_RECORDS, copy, content) else reference
 

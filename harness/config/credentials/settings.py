@@ -1,4 +1,7 @@
-"""The settings of a configuration that may be secret: options, a scenario's argument, a Maelstrom node's arguments."""
+"""Conceal and look up the secrets of a whole configuration.
+
+Secrets can occur in system and workload options, a scenario's argument, and the arguments of a Maelstrom node.
+"""
 
 from __future__ import annotations
 
