@@ -1,13 +1,13 @@
-"""Worker processes on other machines: a Dask cluster, through the interface of `concurrent.futures`.
+"""Run the seeds of a sweep on a Dask cluster, through the interface of `concurrent.futures`.
 
-Rules of this module
-    1. Dask is an extra: it is imported when it is asked for.
-    2. A task that was lost with its worker is run elsewhere by Dask's scheduler; one that has lost several workers
-       fails with `KilledWorker`, which is the result of its seed. If the scheduler or all workers are gone, the sweep
-       ends and can be resumed.
-    3. Every worker needs the caller's source code. That is checked before the sweep, and again with each task, because
-       workers may join later.
-    4. Failing runs come back into the caller's store; see `harness.campaign.remote` for the workers' side.
+Rules
+    1. Dask is an optional dependency, imported only when it is used.
+    2. If a worker dies, Dask's scheduler reruns its task elsewhere. A task that has lost several workers fails with
+       `KilledWorker`, which becomes the result of its seed. If the scheduler or all workers are gone, the sweep ends
+       and can be resumed.
+    3. Every worker needs the same source code as the caller. That is checked before the sweep, and again with each
+       task, because workers may join later.
+    4. Failing runs are copied into the caller's store; `harness.campaign.remote` is the workers' side.
 """
 
 from __future__ import annotations
@@ -118,6 +118,7 @@ class DaskWorkers:
         return executor
 
     def _require_worker(self) -> None:
+        """Raise `CutShort` if no worker has been seen for `NO_WORKER_S_MAX`."""
         with contextlib.suppress(OSError, TimeoutError):
             if self._client.scheduler is not None and self._client.nthreads(
                 callback_timeout=CONNECT_TIMEOUT_S
@@ -141,7 +142,7 @@ def unpack(parcel: Parcel) -> Result:
             plan = replace(plan, config=with_secrets_of(paths.with_files_of(plan.config, config), config))
             run_dir = store.create(Path(config.store), plan)
             _extract(parcel.archive, run_dir)
-            _rename(run_dir, result.run_dir)
+            _rewrite_run_dir(run_dir, result.run_dir)
             page.save(run_dir)
     except (SetupError, ConfigError, OSError) as error:
         return replace(result, run_dir=None, evidence=(*result.evidence, f"the run is not stored: {error}"))
@@ -150,6 +151,7 @@ def unpack(parcel: Parcel) -> Result:
 
 
 def _extract(archive: bytes, run_dir: Path) -> None:
+    """Extract the regular files of an archive, skipping any that would land outside `run_dir`."""
     with tarfile.open(fileobj=io.BytesIO(archive)) as tar:
         for member in tar:
             file = run_dir / member.name
@@ -160,7 +162,7 @@ def _extract(archive: bytes, run_dir: Path) -> None:
                 file.write_bytes(content.read())
 
 
-def _rename(run_dir: Path, old: str) -> None:
+def _rewrite_run_dir(run_dir: Path, old: str) -> None:
     """Replace the worker's temporary directory in the results and the report."""
     results = read_results(run_dir)
     results.run_dir = str(run_dir)
@@ -175,15 +177,14 @@ def connect(address: str) -> Iterator[DaskWorkers]:
     """Yield the workers of the cluster with that scheduler.
 
     Raises:
-        ConfigError: the package is missing, nothing answers at that address, or a worker lacks this splitbrain.
+        ConfigError: Dask is not installed, the scheduler is unreachable, or a worker lacks this version of splitbrain.
     """
     try:
         from distributed import Client  # noqa: PLC0415 - an optional extra
     except ImportError:
         raise ConfigError(f"--dask needs the package distributed; {install_command('dask')}") from None
-    logging.getLogger("distributed.client").setLevel(
-        logging.CRITICAL
-    )  # it logs tracebacks of a lost scheduler
+    # The client logs tracebacks when it loses the scheduler.
+    logging.getLogger("distributed.client").setLevel(logging.CRITICAL)
     try:
         client: Any = Client(address, timeout=CONNECT_TIMEOUT_S)  # type: ignore[no-untyped-call]
     except (OSError, TimeoutError, ValueError) as error:
@@ -194,17 +195,17 @@ def connect(address: str) -> Iterator[DaskWorkers]:
         threads = sum(client.nthreads().values())
         if not threads:
             raise ConfigError(f"dask {address}: it has no workers; start some with `dask worker {address}`")
-        _greet(client, address)
+        _check_worker_versions(client, address)
         yield DaskWorkers(client, address, threads)
     finally:
-        with contextlib.suppress(OSError, TimeoutError):  # a scheduler that is gone cannot be told good-bye
+        with contextlib.suppress(OSError, TimeoutError):  # the scheduler may be gone
             client.close(timeout=CONNECT_TIMEOUT_S)
 
 
-def _greet(client: Any, address: str) -> None:
+def _check_worker_versions(client: Any, address: str) -> None:
     try:
         by_worker = client.run(version, callback_timeout=HELLO_TIMEOUT_S)
-    except Exception as error:  # noqa: BLE001 - whatever a worker says to it
+    except Exception as error:  # noqa: BLE001 - a worker may raise anything
         raise ConfigError(
             f"dask {address}: its workers cannot run splitbrain ({error!r}); install it where they run"
         ) from None

@@ -28,7 +28,7 @@ from splitbrain.harness.verdict.signature import CRASH
 
 #: The checks that need more than the history.
 INTERNAL_CHECKS = frozenset({"invariants", "liveness", CRASH})
-SURVIVAL_SHARE = 1 / 6  # of the budget, for mutants that are to survive it
+SURVIVAL_SHARE = 1 / 6  # the fraction of the budget that is spent on an equivalent mutant
 
 State = Literal["dead", "missed", "survived", "killed", "failed"]
 
@@ -54,8 +54,8 @@ class Detection(msgspec.Struct, frozen=True):
 
     Attributes:
         seconds: CPU time up to and including that run.
-        by: the check that failed.
-        command: repeats the run.
+        by: the name of the check that failed.
+        command: the command that repeats the run.
     """
 
     seed: int
@@ -69,7 +69,7 @@ class HuntResult(msgspec.Struct, frozen=True):
     """The outcome for one mutant.
 
     Attributes:
-        first: None if no run failed.
+        first: the first run that failed any check; None if none did.
         by_history: the first run whose history alone shows the bug.
         size: the operations and faults of the shrunk first failure.
         trouble: the error, if the hunt itself failed.
@@ -86,7 +86,7 @@ class HuntResult(msgspec.Struct, frozen=True):
 
     @property
     def state(self) -> State:
-        """A bug should be dead, and an equivalent mutant should have survived."""
+        """`dead` or `missed` for a bug; `survived` or, wrongly, `killed` for an equivalent mutant; else `failed`."""
         if self.trouble:
             return "failed"
         if self.is_equivalent:
@@ -95,47 +95,51 @@ class HuntResult(msgspec.Struct, frozen=True):
 
 
 def hunt(mutant: Mutant) -> HuntResult:
-    """Run seeds until the bug is found, by whatever means and by the history alone, or the budget is spent."""
+    """Run seeds until the history alone shows the bug, or the budget is spent; then shrink the first failure."""
     started_s = time.process_time()
     budget_s = mutant.budget_s * (SURVIVAL_SHARE if mutant.is_equivalent else 1)
     first: Detection | None = None
     by_history: Detection | None = None
     runs = 0
     failing: Task | None = None
-    passed_s = first_s = 0.0
+    elapsed_s = first_run_s = 0.0
     task = Task(mutant.config, 0, keep=False, stated=("bug",))
 
     def tasks() -> Iterator[Task]:
         nonlocal task
         for seed in itertools.count():
             task = replace(
-                task, seed=seed, monitors_invariants=first is None, cpu_limit_s=budget_s - passed_s
+                task, seed=seed, monitors_invariants=first is None, cpu_limit_s=budget_s - elapsed_s
             )
             yield task
 
     for result in run_tasks(tasks()):
         seed = result.seed
         runs += 1
-        before_s, passed_s = passed_s, time.process_time() - started_s
+        before_s, elapsed_s = elapsed_s, time.process_time() - started_s
         if result.broken:
             workload = config_of(task).workload
             if first is None:
                 first, failing = (
-                    Detection(seed, round(passed_s, 2), result.broken[0], workload, result.command),
+                    Detection(seed, round(elapsed_s, 2), result.broken[0], workload, result.command),
                     task,
                 )
-                first_s = passed_s - before_s
-            outside = [name for name in result.broken if name not in INTERNAL_CHECKS]
-            if outside:
-                by_history = Detection(seed, round(passed_s, 2), outside[0], workload, result.command)
+                first_run_s = elapsed_s - before_s
+            history_checks = [name for name in result.broken if name not in INTERNAL_CHECKS]
+            if history_checks:
+                by_history = Detection(seed, round(elapsed_s, 2), history_checks[0], workload, result.command)
                 break
-        if passed_s >= budget_s or (mutant.is_equivalent and first is not None):
+        if elapsed_s >= budget_s or (mutant.is_equivalent and first is not None):
             break
-    size = _size(failing, mutant.shrink_s) if failing is not None and first_s < mutant.shrink_s else None
-    return HuntResult(mutant.name, mutant.is_equivalent, first, by_history, runs, round(passed_s, 2), size)
+    size = (
+        _shrunk_size(failing, mutant.shrink_s)
+        if failing is not None and first_run_s < mutant.shrink_s
+        else None
+    )
+    return HuntResult(mutant.name, mutant.is_equivalent, first, by_history, runs, round(elapsed_s, 2), size)
 
 
-def _size(task: Task, seconds: float) -> tuple[int, int] | None:
+def _shrunk_size(task: Task, seconds: float) -> tuple[int, int] | None:
     """Shrink a failure, and return its numbers of operations and faults."""
     plan = plans.draw(config_of(task), task.seed)
     shrunk = shrink(plan, Budget(seconds=seconds, clock=time.process_time))
@@ -151,7 +155,7 @@ def failed(mutant: Mutant, why: str) -> HuntResult:
 
 
 def _median_size(bugs: Sequence[HuntResult]) -> tuple[int, int] | None:
-    sizes = [one.size for one in bugs if one.size is not None]
+    sizes = [bug.size for bug in bugs if bug.size is not None]
     if not sizes:
         return None
     operations, faults = (sorted(column)[len(sizes) // 2] for column in zip(*sizes, strict=True))
@@ -160,16 +164,16 @@ def _median_size(bugs: Sequence[HuntResult]) -> tuple[int, int] | None:
 
 def summary(results: Sequence[HuntResult]) -> dict[str, Any]:
     """Count how many bugs were found, by which means and how soon."""
-    bugs = [one for one in results if not one.is_equivalent]
-    dead = sorted(one.first.seconds for one in bugs if one.first is not None)
+    bugs = [result for result in results if not result.is_equivalent]
+    detection_times_s = sorted(result.first.seconds for result in bugs if result.first is not None)
     return {
         "bugs": len(bugs),
-        "dead": len(dead),
-        "by_history": sum(one.by_history is not None for one in bugs),
-        "median_seconds": dead[len(dead) // 2] if dead else None,
-        "slowest_seconds": dead[-1] if dead else None,
+        "dead": len(detection_times_s),
+        "by_history": sum(result.by_history is not None for result in bugs),
+        "median_seconds": detection_times_s[len(detection_times_s) // 2] if detection_times_s else None,
+        "slowest_seconds": detection_times_s[-1] if detection_times_s else None,
         "median_size": _median_size(bugs),
-        "missed": [one.name for one in bugs if one.first is None],
+        "missed": [result.name for result in bugs if result.first is None],
         "equivalent": len(results) - len(bugs),
-        "killed": [one.name for one in results if one.state == "killed"],
+        "killed": [result.name for result in results if result.state == "killed"],
     }

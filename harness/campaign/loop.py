@@ -43,7 +43,7 @@ class Campaign:
         stated: the settings that the user set, if the task does not list them.
         is_single_run: the user asked for one particular seed. It is judged alone, by the rules of a run.
         stops_at_failure: start no seed after one that is not valid. Seeds start in order, so the lowest is found.
-        until_s: start no seed after so many seconds.
+        until_s: start no seed after this many seconds.
         tally: the results so far, and their verdict.
     """
 
@@ -94,7 +94,7 @@ def run_tasks(
     """Yield results as they arrive. A disagreement of the checkers ends the loop: no verdict can be trusted.
 
     Args:
-        tasks: asked for the next task when a worker is free.
+        tasks: consumed lazily, as workers become free.
         workers: None runs the tasks in this process.
         work: runs one task.
         idle: called about twice a second while the workers are busy.

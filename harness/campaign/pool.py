@@ -1,13 +1,11 @@
-"""Seeds over worker processes, whatever becomes of the workers.
+"""Run tasks on worker processes, and survive the death of a worker.
 
-Theory of operation
-    At most two tasks for each worker are under way. When a worker dies, the executor loses all that is under way and
-    is of no more use: a new one is made, and the tasks that were lost are tried again one at a time. Then it is known
-    whose task it is when a worker dies again, and that task is given up with a result that says so.
+By default at most two tasks per worker are in flight. When a worker dies, the executor breaks and loses all tasks in
+flight. The pool then creates a new executor and retries those *suspects* one at a time. If a worker dies again, its
+task is the culprit, and gets a result that reports this.
 
-Rules of this module
-    1. Every task gives exactly one result, in whatever order.
-    2. Any executor that gives `concurrent.futures.Future` will do, local or not.
+Every task yields exactly one result, in any order. Any executor that returns `concurrent.futures.Future` works, local
+or remote.
 """
 
 from __future__ import annotations
@@ -39,30 +37,31 @@ from splitbrain.harness.process.interrupts import UNINTERRUPTED, answer, held, p
 JOBS_MAX = 10_000
 POLL_S = 0.5
 PARENT_POLL_S = 1.0
-HEAL_TIMEOUT_S = 30.0
+HEAL_TIMEOUT_S = 30.0  # the time that a stopping worker has to heal its nodes
 END_TIMEOUT_S = HEAL_TIMEOUT_S + 5.0
 DIED_TWICE = "the worker process died twice (out of memory, or killed)"
 
-# Windows has neither.
-TOLD: int = getattr(signal, "SIGUSR1", signal.SIGTERM)
+# Windows has neither signal. The parent sends the first one to stop a worker.
+STOP_SIGNAL: int = getattr(signal, "SIGUSR1", signal.SIGTERM)
 HANGUP: int = getattr(signal, "SIGHUP", signal.SIGTERM)
 
 T = TypeVar("T")
 R = TypeVar("R")
 MakeExecutor = Callable[[], Executor]
 
-# Kept: simulations replace the functions of the module.
+# Saved at import, because simulations patch the module `time`.
 _now_s = time.monotonic
-_told: SimpleQueue[None] = SimpleQueue()  # and no event, whose lock a second signal would wait for
+# A queue rather than an Event, on whose lock a nested signal handler would deadlock.
+_stop_requests: SimpleQueue[None] = SimpleQueue()
 
 
 class Workers(NamedTuple):
-    """Where tasks run.
+    """A local pool of workers.
 
     Attributes:
-        jobs: how many run at a time.
+        jobs: the number of tasks that run at a time.
         make: the factory of the executor.
-        queued: how many more tasks wait for each worker, so that it is never idle.
+        queued: the number of extra tasks queued for each worker, so that it is never idle.
     """
 
     jobs: int
@@ -82,7 +81,7 @@ class Workers(NamedTuple):
 
 
 def job_count(jobs: int | None, default: int | None = None) -> int:
-    """Validate `--jobs`; without it and without a default, one for each core."""
+    """Validate and return `--jobs`. If it is None, return `default`, or else the number of cores."""
     if jobs is None:
         return default or os.cpu_count() or 1
     if not 1 <= jobs <= JOBS_MAX:
@@ -91,12 +90,12 @@ def job_count(jobs: int | None, default: int | None = None) -> int:
 
 
 def local_workers(jobs: int, *, queued: int = 1) -> Workers:
-    """Return so many worker processes on this machine."""
+    """Return a pool of `jobs` worker processes on this machine."""
     return Workers(jobs, local(jobs), queued)
 
 
 def local(jobs: int) -> MakeExecutor:
-    """Worker processes on this machine; they leave Ctrl-C to their parent, and end when it is gone."""
+    """Return a factory of local executors, whose workers ignore Ctrl-C and exit when their parent is gone."""
     parent = os.getpid()
     # A worker watches its parent process, which must not be the fork server that Python 3.14 uses by default.
     context = get_context("fork" if get_start_method() == "forkserver" else None)
@@ -104,15 +103,15 @@ def local(jobs: int) -> MakeExecutor:
 
 
 class _Processes(ProcessPoolExecutor):
-    """Worker processes that can be ended in the middle of their work."""
+    """A process pool whose workers can be stopped in the middle of a task."""
 
     def end(self) -> None:
-        """Tell them to end, and wait until they are gone; one that does not listen is killed."""
+        """Signal the workers to stop and wait for them; kill any that are still running after `END_TIMEOUT_S`."""
         workers = {worker.sentinel: worker for worker in (self._processes or {}).values()}
         for worker in workers.values():
             if worker.pid is not None and not connection.wait([worker.sentinel], 0):
                 with contextlib.suppress(ProcessLookupError):
-                    os.kill(worker.pid, TOLD)
+                    os.kill(worker.pid, STOP_SIGNAL)
         deadline_s = _now_s() + END_TIMEOUT_S
         while workers and _now_s() < deadline_s:
             for gone in connection.wait(list(workers), POLL_S):
@@ -122,35 +121,35 @@ class _Processes(ProcessPoolExecutor):
 
 
 def begin_worker(parent: int) -> None:
-    """Make this process leave Ctrl-C to its parent, and end cleanly when it is told to or the parent is gone."""
+    """Initialize a worker: leave Ctrl-C to the parent, and exit cleanly on a stop signal or the parent's death."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)
-    for number in {signal.SIGTERM, TOLD, HANGUP}:
-        if number != HANGUP or signal.getsignal(number) is not signal.SIG_IGN:  # as `nohup` has it
-            signal.signal(number, _on_told)
-    threading.Thread(target=_end_with, args=(parent,), daemon=True).start()
+    for number in {signal.SIGTERM, STOP_SIGNAL, HANGUP}:
+        if number != HANGUP or signal.getsignal(number) is not signal.SIG_IGN:  # respect `nohup`
+            signal.signal(number, _on_stop_signal)
+    threading.Thread(target=_exit_when_stopped, args=(parent,), daemon=True).start()
 
 
-def _on_told(_number: int, _frame: FrameType | None) -> None:
-    _told.put(None)
+def _on_stop_signal(_number: int, _frame: FrameType | None) -> None:
+    _stop_requests.put(None)
 
 
-def _end_with(parent: int) -> None:
-    """End when told to, or with the parent, without which a worker would wait for work for ever.
+def _exit_when_stopped(parent: int) -> None:
+    """Wait for a stop signal or the parent's death, then exit. An orphaned worker would wait for tasks forever.
 
-    A run that handles SIGTERM is interrupted first, and heals its nodes.
+    A run that has its own SIGTERM handler is interrupted first, so that it heals its nodes.
     """
     while os.getppid() == parent:
         with contextlib.suppress(Empty):
-            _told.get(timeout=PARENT_POLL_S)
+            _stop_requests.get(timeout=PARENT_POLL_S)
             break
     deadline_s = _now_s() + HEAL_TIMEOUT_S
-    never = threading.Event()  # and not `time.sleep`, which simulations replace
-    interrupted: object = _on_told
+    never = threading.Event()  # to sleep on, since simulations patch `time.sleep`
+    interrupted: object = _on_stop_signal
     while _now_s() < deadline_s:
         handler = signal.getsignal(signal.SIGTERM)
-        if handler is _on_told and UNINTERRUPTED.acquire(timeout=0.1):
+        if handler is _on_stop_signal and UNINTERRUPTED.acquire(timeout=0.1):
             break
-        if handler is not _on_told and handler is not interrupted:
+        if handler is not _on_stop_signal and handler is not interrupted:
             interrupted = handler
             os.kill(os.getpid(), signal.SIGTERM)
         never.wait(0.02)
@@ -161,18 +160,18 @@ def results(
     tasks: Iterable[T], jobs: int, make: MakeExecutor, queued: int = 1, *, work: Callable[[T], R],
     failed: Callable[[T, str], R], idle: Callable[[], None],
 ) -> Generator[R, None, None]:  # fmt: skip
-    """Results as they come.
+    """Run tasks on workers, and yield their results as they arrive.
 
-    However the iterator ends, its workers are gone then; what they were doing is given up.
+    However the iterator ends, the workers are stopped and their unfinished tasks are abandoned.
 
     Args:
-        tasks: what to do; it is asked for the next task when a worker is free.
-        jobs: how many workers there are.
-        make: makes them.
+        tasks: consumed lazily, as workers become free.
+        jobs: the number of workers.
+        make: the factory of the executor.
         queued: see `Workers`.
-        work: does a task.
-        failed: the result of a task that raised, or whose worker died.
-        idle: called about twice a second while no result comes.
+        work: runs one task.
+        failed: builds the result of a task that raised, or whose worker died.
+        idle: called about twice a second while no result arrives.
     """
     pool = _Pool(iter(tasks), jobs * (1 + queued), make, work, failed)
     try:
@@ -181,19 +180,21 @@ def results(
             if not done:
                 idle()
     finally:
-        came = _closed(pool)
-    answer(came)  # where something else ended the iterator, nothing is left to be interrupted
+        signals = _close_uninterrupted(pool)
+    answer(signals)  # skipped if an exception ended the iterator, since nothing is left to interrupt
 
 
-def _closed(pool: _Pool[Any, Any]) -> list[int]:
-    """Close it, whatever signals come; they are given back."""
+def _close_uninterrupted(pool: _Pool[Any, Any]) -> list[int]:
+    """Close the pool without being interrupted, and return the signals that arrived meanwhile."""
     while True:
-        with contextlib.suppress(KeyboardInterrupt), held() as came:  # one may come before they are held
+        with contextlib.suppress(KeyboardInterrupt), held() as signals:  # Ctrl-C may arrive before it is held
             pool.close()
-            return came
+            return signals
 
 
 class _Pool(Generic[T, R]):
+    """The state of `results`: the executor, the tasks in flight, and the suspects that wait to be retried."""
+
     def __init__(
         self,
         tasks: Iterator[T],
@@ -203,80 +204,79 @@ class _Pool(Generic[T, R]):
         failed: Callable[[T, str], R],
     ) -> None:
         self._tasks = tasks
-        self._under_way_max = in_flight_max
+        self._in_flight_max = in_flight_max
         self._make = make
         self._work = work
         self._failed = failed
         self._executor = make()
-        self._under_way: dict[Future[R], T] = {}
+        self._in_flight: dict[Future[R], T] = {}
         self._suspects: deque[T] = deque()
-        self._alone: T | None = None  # a suspect that is under way with nothing beside it
+        self._alone: T | None = None  # the suspect that is running in isolation
         self._exhausted = False
 
     def step(self) -> list[R] | None:
-        """Submit what there is room for, wait a while; None when all is done."""
+        """Submit tasks up to the limit, wait briefly, and return the new results; None when all tasks are done."""
         alone = bool(self._suspects) or self._alone is not None
         try:
             self._submit(alone=alone)
         except BrokenExecutor:
             return self._recover()
-        if not self._under_way:
+        if not self._in_flight:
             return None
-        with postponed():  # or locks of the futures might never be given back
-            done, _ = wait(self._under_way, timeout=POLL_S, return_when=FIRST_COMPLETED)
+        with postponed():  # an interrupt could leave the futures' locks held
+            done, _ = wait(self._in_flight, timeout=POLL_S, return_when=FIRST_COMPLETED)
         finished: list[R] = []
         for future in done:
             error = CancelledError() if future.cancelled() else future.exception()
             if isinstance(error, BrokenExecutor | CancelledError):
                 return finished + self._recover()
-            task = self._under_way.pop(future)
+            task = self._in_flight.pop(future)
             self._alone = None
             finished.append(future.result() if error is None else self._failed(task, repr(error)))
         return finished
 
     def _submit(self, *, alone: bool) -> None:
         if alone:
-            if not self._under_way and self._suspects:
+            if not self._in_flight and self._suspects:
                 self._alone = self._suspects.popleft()
-                self._begin(self._alone)
+                self._submit_one(self._alone)
             return
-        while len(self._under_way) < self._under_way_max and not self._exhausted:
+        while len(self._in_flight) < self._in_flight_max and not self._exhausted:
             task = next(self._tasks, None)
             if task is None:
                 self._exhausted = True
                 return
-            self._begin(task)
+            self._submit_one(task)
 
-    def _begin(self, task: T) -> None:
-        with postponed():  # the first task starts the workers, and none may be started that nobody knows
-            self._under_way[self._executor.submit(self._work, task)] = task
+    def _submit_one(self, task: T) -> None:
+        with postponed():  # the first task starts the workers, and an interrupt could leave one untracked
+            self._in_flight[self._executor.submit(self._work, task)] = task
 
     def _recover(self) -> list[R]:
-        """A worker has died: a new executor; what was under way is tried again, or given up if it was alone."""
-        lost: list[R] = []
-        finished = {f: t for f, t in self._under_way.items() if _succeeded(f)}
-        lost += [future.result() for future in finished]
-        rest = [task for future, task in self._under_way.items() if future not in finished]
-        if self._alone is not None and rest == [self._alone]:
-            lost.append(self._failed(self._alone, DIED_TWICE))
+        """Replace the broken executor. Queue the lost tasks as suspects, but fail one that was running alone."""
+        ready: list[R] = []
+        finished = {f: t for f, t in self._in_flight.items() if _succeeded(f)}
+        ready += [future.result() for future in finished]
+        unfinished = [task for future, task in self._in_flight.items() if future not in finished]
+        if self._alone is not None and unfinished == [self._alone]:
+            ready.append(self._failed(self._alone, DIED_TWICE))
         else:
-            self._suspects.extend(rest)
+            self._suspects.extend(unfinished)
         self._alone = None
         self.close()
-        self._under_way.clear()
+        self._in_flight.clear()
         self._executor = self._make()
-        return lost
+        return ready
 
     def close(self) -> None:
-        """Workers are waited for: an interpreter that ended meanwhile would wait for them, and hang if interrupted."""
+        """Shut down the executor and wait for local workers. Waiting at interpreter exit would hang on an interrupt."""
         if isinstance(self._executor, _Processes):
-            if not all(
-                future.done() for future in self._under_way
-            ):  # none is cancelled: the executor trips on it
+            # Do not cancel the futures: the executor mishandles that.
+            if not all(future.done() for future in self._in_flight):
                 self._executor.end()
             self._executor.shutdown()
             return
-        busy = [future for future in self._under_way if not future.done() and not future.cancel()]
+        busy = [future for future in self._in_flight if not future.done() and not future.cancel()]
         self._executor.shutdown(wait=not busy)
 
 

@@ -1,4 +1,4 @@
-"""The side of a Dask worker: tasks run in child processes, and failing runs travel back as archives.
+"""The worker's side of a Dask sweep: run tasks in child processes, and return failing runs as archives.
 
 A simulation patches the standard library and handles signals, so it needs a process of its own. Each worker thread has
 one child (`python -m splitbrain.harness.campaign.remote`), with pickles on its standard input and output; Dask's
@@ -29,7 +29,7 @@ from splitbrain.harness.campaign import pool
 from splitbrain.harness.record import files
 from splitbrain.harness.subjects.base import Result, Task, failed
 
-RUN_BYTES_MAX = 256 << 20  # of the files of one run; the largest are left out
+RUN_BYTES_MAX = 256 << 20  # the size limit of a returned run; its largest files are left out to meet it
 
 
 class Parcel(NamedTuple):
@@ -47,6 +47,8 @@ class Parcel(NamedTuple):
 
 
 class _Child:
+    """A child process that runs the tasks of one sweep, one at a time."""
+
     def __init__(self, sweep: str) -> None:
         self.sweep = sweep
         self._process = subprocess.Popen(  # noqa: S603 - this module
@@ -129,7 +131,7 @@ def pack(work: Callable[[Task], Result], task: Task) -> Parcel:
 
 
 def serve(parent: int) -> None:
-    """Be the child of a worker thread, until the worker is gone."""
+    """Run as the child of a worker thread: execute the tasks on standard input until it closes."""
     pool.begin_worker(parent)
     with os.fdopen(os.dup(0), "rb") as requests, os.fdopen(os.dup(1), "wb") as responses:
         os.dup2(os.open(os.devnull, os.O_RDONLY), 0)  # user code must not reach the pipes

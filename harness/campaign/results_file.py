@@ -1,9 +1,8 @@
-"""The results file of a sweep: a header, then a line a seed, appended as they come.
+"""The results file of a sweep: a JSON header, then one line for each seed, appended as results arrive.
 
-Rules of this module
-    1. A line is written with one system call when its result is there: whatever dies later, it stays.
-    2. A sweep resumes from its file alone: configuration and seeds stand in the header. A last line that was torn
-       when the sweep was killed is dropped, and its seed is run again.
+Each line is written with a single system call, so it survives if the process is killed later. The header holds the
+configuration and the seeds, so a sweep can resume from this file alone. A torn last line is dropped on resuming, and
+its seed is run again.
 """
 
 from __future__ import annotations
@@ -26,17 +25,16 @@ from splitbrain.harness.record.store import unwritable
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result
 from splitbrain.harness.verdict.stored import signature_of
 
-SAME_SECOND_MAX = 1000
+SAME_SECOND_MAX = 1000  # the number of file names to try for sweeps that start in the same second
 
 
 class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """What a sweep was asked to do: seeds `first` to `last` - 1 of a configuration; for `stated` see `Task`.
-
-    Files of version 0.1.0 may say that the sweep was `guided`: it goes on with the seeds that are left. They do not say
-    for how long it was to run.
+    """The definition of a sweep: seeds `first` to `last` - 1 of a configuration.
 
     Attributes:
-        until_s: seconds after which it ends, each time that it is resumed; None for no such limit.
+        guided: set only in files of version 0.1.0. Such a sweep resumes with its remaining seeds.
+        stated: see `Task`.
+        until_s: the time limit of each session of the sweep; None for no limit. Unset in files of version 0.1.0.
     """
 
     config: Config
@@ -51,7 +49,7 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ResultsFile:
-    """An open results file; a context manager."""
+    """An open results file, used as a context manager. `done` holds the results from before it was resumed."""
 
     def __init__(self, path: Path, header: Header, done: tuple[Result, ...] = ()) -> None:
         self.path = path
@@ -60,7 +58,6 @@ class ResultsFile:
         self._fd = os.open(path, os.O_WRONLY | os.O_APPEND)
 
     def append(self, result: Result) -> None:
-        """Add a line."""
         try:
             os.write(self._fd, msgspec.json.encode(result) + b"\n")
         except OSError as error:
@@ -76,7 +73,7 @@ class ResultsFile:
 
 
 def create(directory: Path, header: Header) -> ResultsFile:
-    """A new file in the store.
+    """Create a results file in the store.
 
     Raises:
         SetupError: the store cannot be written.
@@ -101,20 +98,20 @@ def create(directory: Path, header: Header) -> ResultsFile:
 
 
 def resume(path: Path) -> ResultsFile:
-    """An existing file, to go on with.
+    """Open an existing results file, to continue its sweep.
 
     Raises:
-        ConfigError: it cannot be read, or is no results file.
+        ConfigError: the file cannot be read, or is not a results file.
     """
     try:
         data = path.read_bytes()
-        whole = data[: data.rfind(b"\n") + 1]
-        lines = whole.splitlines()
+        complete = data[: data.rfind(b"\n") + 1]
+        lines = complete.splitlines()
         header = msgspec.json.decode(lines[0] if lines else b"", type=Header)
         header = msgspec.structs.replace(header, config=paths.located(header.config, path))
         done = _migrated([msgspec.json.decode(line, type=Result) for line in lines[1:]], header.config.system)
-        if len(whole) < len(data):
-            os.truncate(path, len(whole))
+        if len(complete) < len(data):
+            os.truncate(path, len(complete))
         return ResultsFile(path, header, done)
     except OSError as error:
         raise ConfigError(f"sweep {path}: {error.strerror}; give the results file of a sweep") from None

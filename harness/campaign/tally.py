@@ -2,7 +2,8 @@
 
 A campaign is invalid if any seed is. Otherwise it is valid only if it tested what it was asked to. It is unknown if
 
-    - a seed is unknown, except for a thin one (`Result.is_thin`) among enough others;
+    - a seed is unknown. *Thin* seeds (`Result.is_thin`), in which too few operations succeeded, count only if they are
+      the majority;
     - no seed ran, or it was interrupted;
     - a required kind of fault took effect in no seed (`harness.config.requirements`);
     - faults hit the leader, and no seed had a failover (`harness.verdict.exercise`);
@@ -35,8 +36,8 @@ class Group:
     """The seeds with one signature.
 
     Attributes:
-        first: the result of the lowest of them.
-        run_dir: of any of them that was stored.
+        first: the result of the lowest seed.
+        run_dir: the directory of any of these seeds that was stored.
     """
 
     first: Result
@@ -55,12 +56,14 @@ class Tally:
         requires_properties: every `splitbrain.sometimes` must hold in some seed.
         requires_failover: faults that hit the leader must cause a failover in some seed.
         exercise: the sum of what the seeds exercised.
-        server_versions: those that the seeds ran against.
+        server_versions: the versions that the seeds ran against.
         thin: how many of the unknown seeds are thin.
         stored: how many results have a run directory.
-        without_faults: in how many seeds no fault was injected.
+        without_faults: the number of seeds in which no fault was injected.
         reached: the state coverage of all seeds.
-        effects: for each kind of fault, "" if it took effect in some seed, else why it did not.
+        effects: for each kind of fault, "" if it took effect in some seed, else the reason why it did not.
+        properties: for each `splitbrain.sometimes`, whether it held in some seed.
+        groups: the seeds that were not valid, by signature.
     """
 
     required_faults: tuple[str, ...] = ()

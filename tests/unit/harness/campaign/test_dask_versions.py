@@ -23,11 +23,11 @@ def client_of(**versions):
 def test_one_worker_with_other_code_and_the_same_version_number_is_rejected():
     client = client_of(first=dask.version(), second=version_with(source_sha256="f" * 64))
     with pytest.raises(ConfigError, match=r"worker second has splitbrain .*fffffff"):
-        dask._greet(client, "scheduler")
+        dask._check_worker_versions(client, "scheduler")
 
 
 def test_the_same_code_from_another_commit_is_accepted():
-    dask._greet(client_of(first=version_with(commit="0" * 40)), "scheduler")
+    dask._check_worker_versions(client_of(first=version_with(commit="0" * 40)), "scheduler")
 
 
 def test_a_worker_that_joins_later_with_other_code_runs_no_seed():
