@@ -1,14 +1,14 @@
-"""The store as a whole: which runs there are, which stay, and how they get elsewhere.
+"""Management of a store, which is a folder of run directories (`harness.record.store`).
 
-Theory of operation
-    A store is a folder of run directories (`harness.record.store`). `listing` reads what each run came to, and keeps
-    that in an index beside them, since a thousand results take a second to read. `packing` compresses a run; its files
-    open by their names all the same (`checkers.formats.unpack.stored`). `prune` decides what goes, `verify` reads
-    everything, and `export` makes one archive.
+    listing   lists the runs and their verdicts, with an index, since reading a thousand results takes a second
+    packing   compresses a run; its files still open by their plain names (`checkers.formats.unpack.stored`)
+    prune     decides which runs to remove
+    verify    checks a run for corruption
+    export    writes runs to one archive
 
 Rules
-    1. A failure is never removed, and a run that goes on is never touched.
-    2. Whatever is not a run directory is not ours: it is neither listed nor removed.
-    3. The index is only a cache. A row of it counts as long as the run's files have the times and the size that they
-       had, and a store that cannot be written to is read without one.
+    1. Pruning keeps failures (only `prune.fit` drops duplicates of one), and never touches a run in progress.
+    2. Anything that is not a run directory is neither listed nor removed.
+    3. The index is only a cache. An entry is valid while the run's modification times and size are unchanged. A
+       read-only store is read without an index.
 """

@@ -1,4 +1,4 @@
-"""Which runs a store has, and what each came to."""
+"""List and find the runs in a store. A cached index avoids reading every run's results each time."""
 
 from __future__ import annotations
 
@@ -18,25 +18,25 @@ from splitbrain.harness.record.files import PACKED
 from splitbrain.harness.record.results import read_results
 
 INDEX = ".index.json"
-VERSION = 2
+VERSION = 2  # of the index format
 WHY_CHARS = 200
 _STARTED = re.compile(r"(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)(?=-|\Z)")
-_OF_A_RUN = frozenset({files.PLAN, files.PLAN + PACKED, files.RESULTS})
+_RUN_FILES = frozenset({files.PLAN, files.PLAN + PACKED, files.RESULTS})
 
 State = Literal["valid", "invalid", "unknown", "running", "unfinished", "damaged"]
 STATES: tuple[State, ...] = ("valid", "invalid", "unknown", "running", "unfinished", "damaged")
 
 
 class Row(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A run, as a list shows it.
+    """The summary of a run in a listing.
 
     Attributes:
-        name: of its directory.
-        state: its verdict; `running`; `unfinished`, where it was killed; `damaged`, where its results cannot be read.
-        started: seconds since 1970.
-        signature: failures of one kind share it.
-        why: the first line of what a check said that was not valid.
-        size: of all its files.
+        name: the name of its directory.
+        state: its verdict; or `running`, `unfinished` (it was killed), or `damaged` (its results are unreadable).
+        started: a Unix timestamp.
+        signature: the failure signature, which failures of the same kind share.
+        why: the first line of the message of the check that decided a verdict other than valid.
+        size: the total size of its files, in bytes.
     """
 
     name: str
@@ -57,15 +57,15 @@ class Row(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
     @property
     def day(self) -> str:
-        """When it started, for people."""
+        """The start time in UTC, formatted for display."""
         return f"{dt.datetime.fromtimestamp(self.started, dt.UTC):%Y-%m-%d %H:%M}"
 
 
-#: The times of the directory and of its results, and the size of these.
+#: What shows that a run has changed: the modification times of its directory and its results, and the results' size.
 _Stamp = tuple[int, int, int]
 
 
-#: What is known of each run, by its name.
+#: An in-memory index, keyed by the run's name.
 Memory = dict[str, tuple[_Stamp, Row]]
 
 
@@ -78,10 +78,10 @@ _read_index = msgspec.json.Decoder(_Index).decode
 
 
 def folder_of(directory: Path) -> Path:
-    """The store that people mean: that folder, or the runs in the folder of a night.
+    """Return the store that a directory stands for: itself, or its `runs` folder if it belongs to a nightly run.
 
     Raises:
-        ConfigError: there is no such folder.
+        ConfigError: the directory does not exist.
     """
     if not directory.is_dir():
         raise ConfigError(
@@ -92,18 +92,18 @@ def folder_of(directory: Path) -> Path:
 
 
 def rows(directory: Path, memory: Memory | None = None) -> list[Row]:
-    """All runs of a store, the newest first.
+    """Return all runs in a store, newest first.
 
     Args:
         directory: the store.
-        memory: takes the place of an index that is written down, for who asks again and again.
+        memory: an index that is updated in place of the index file, for callers that list repeatedly.
 
     Raises:
-        ConfigError: the folder cannot be read.
+        ConfigError: the directory cannot be read.
     """
-    known = memory or _known(directory)
-    found: dict[str, tuple[_Stamp, Row]] = {}
-    unsettled: list[Row] = []
+    cached = memory or _load_index(directory)
+    index: dict[str, tuple[_Stamp, Row]] = {}
+    incomplete: list[Row] = []
     try:
         with os.scandir(directory) as entries:
             names = [entry.name for entry in entries if entry.is_dir(follow_symlinks=False)]
@@ -114,17 +114,17 @@ def rows(directory: Path, memory: Memory | None = None) -> list[Row]:
         try:
             stamp = _stamp(run_dir)
         except OSError:
-            if (row := _without_results(directory / name)) is not None:
-                unsettled.append(row)
+            if (row := _incomplete_row(directory / name)) is not None:
+                incomplete.append(row)
             continue
-        old = known.get(name)
-        found[name] = old if old is not None and old[0] == stamp else (stamp, _row(directory / name))
+        old = cached.get(name)
+        index[name] = old if old is not None and old[0] == stamp else (stamp, _read_row(directory / name))
     if memory is not None:
         memory.clear()
-        memory.update(found)
-    elif found != known:
-        _keep(directory, found)
-    return sorted((*(row for _, row in found.values()), *unsettled), key=_newest_first, reverse=True)
+        memory.update(index)
+    elif index != cached:
+        _save_index(directory, index)
+    return sorted((*(row for _, row in index.values()), *incomplete), key=_newest_first, reverse=True)
 
 
 def _newest_first(row: Row) -> tuple[float, str]:
@@ -136,32 +136,32 @@ def _stamp(run_dir: str) -> _Stamp:
     return os.stat(run_dir).st_mtime_ns, results.st_mtime_ns, results.st_size  # noqa: PTH116
 
 
-def _known(directory: Path) -> dict[str, tuple[_Stamp, Row]]:
+def _load_index(directory: Path) -> dict[str, tuple[_Stamp, Row]]:
     try:
         index = _read_index((directory / INDEX).read_bytes())
-    except (OSError, ValueError, RecursionError):  # there is none, or it is damaged: all is read again
+    except (OSError, ValueError, RecursionError):  # missing or corrupt, so every run is read again
         return {}
     return index.rows if index.version == VERSION else {}
 
 
-def _keep(directory: Path, found: dict[str, tuple[_Stamp, Row]]) -> None:
+def _save_index(directory: Path, index: dict[str, tuple[_Stamp, Row]]) -> None:
     with contextlib.suppress(OSError):  # a store that is read-only or full is read without an index
-        files.write_whole(directory / INDEX, msgspec.json.encode(_Index(VERSION, found)))
+        files.write_whole(directory / INDEX, msgspec.json.encode(_Index(VERSION, index)))
 
 
-def _without_results(run_dir: Path) -> Row | None:
-    """A run that goes on or was killed; None for a folder that is no run, such as a saved failure."""
+def _incomplete_row(run_dir: Path) -> Row | None:
+    """Return the row of a running or killed run; None for any other folder, such as a saved failure."""
     try:
         names = set(os.listdir(run_dir))  # noqa: PTH208 - names only
     except OSError:
         return None
-    if not names & _OF_A_RUN or files.FAILURE in names:
+    if not names & _RUN_FILES or files.FAILURE in names:
         return None
     state: State = "running" if files.is_under_way(run_dir) else "unfinished"
     return Row(name=run_dir.name, state=state, started=_started(run_dir), size=size_of(run_dir))
 
 
-def _row(run_dir: Path) -> Row:
+def _read_row(run_dir: Path) -> Row:
     started, size = _started(run_dir), size_of(run_dir)
     try:
         results = read_results(run_dir)
@@ -184,7 +184,7 @@ def _row(run_dir: Path) -> Row:
 
 
 def _started(run_dir: Path) -> float:
-    """As its name says, else as the file system does."""
+    """Return the start time from the directory's name, or else its modification time."""
     match = _STARTED.match(run_dir.name)
     if match is not None:
         with contextlib.suppress(ValueError):
@@ -197,12 +197,12 @@ def _started(run_dir: Path) -> float:
 
 
 def files_of(run_dir: Path) -> Iterator[Path]:
-    """All files of a run, in order."""
+    """Yield all files of a run, sorted by path."""
     yield from sorted(Path(entry.path) for entry in _entries(run_dir))
 
 
 def size_of(run_dir: Path) -> int:
-    """Bytes of all its files; one that vanishes meanwhile counts nothing."""
+    """Return the total size of a run's files, ignoring any that vanish meanwhile."""
     size = 0
     for entry in _entries(run_dir):
         try:  # noqa: SIM105 - a long list has thousands of files
@@ -213,7 +213,7 @@ def size_of(run_dir: Path) -> int:
 
 
 def _entries(run_dir: Path) -> Iterator[os.DirEntry[str]]:
-    """Its files, also those in folders of it, in no order."""
+    """Yield the regular files under a directory, recursively and in no particular order."""
     folders = [str(run_dir)]
     while folders:
         with contextlib.suppress(OSError), os.scandir(folders.pop()) as entries:
@@ -225,21 +225,21 @@ def _entries(run_dir: Path) -> Iterator[os.DirEntry[str]]:
 
 
 def find(store: Path, wanted: str) -> Path:
-    """The run directory that people mean: a path, `latest`, a name in the store, or a part of just one.
+    """Return the run directory that the user means by a path, `latest`, a name, or a unique part of a name.
 
     Args:
-        store: as for `folder_of`; who gives a path needs none.
-        wanted: what they typed.
+        store: as for `folder_of`. It need not exist if `wanted` is a path.
+        wanted: the user's text.
 
     Raises:
-        ConfigError: there is none, or more than one.
+        ConfigError: no run matches, or several do.
     """
     is_name = wanted not in ("", ".", "..") and "/" not in wanted
     if is_name and store.is_dir() and (folder_of(store) / wanted).is_dir():
         return folder_of(store) / wanted
     path = Path(wanted)
     if path.is_dir():
-        if not any((path / name).is_file() for name in (*_OF_A_RUN, files.HISTORY, files.HISTORY + PACKED)):
+        if not any((path / name).is_file() for name in (*_RUN_FILES, files.HISTORY, files.HISTORY + PACKED)):
             raise ConfigError(
                 f"run {wanted!r}: the directory holds no run; name a run inside it, or give the folder of "
                 "runs as --store"
@@ -250,24 +250,26 @@ def find(store: Path, wanted: str) -> Path:
             f"run {wanted!r}: no such directory; `splitbrain store list` names the runs of a store"
         )
     directory = folder_of(store)
-    fits = [row.name for row in rows(directory) if wanted in row.name]
-    if len(fits) == 1:
-        return directory / fits[0]
-    found = f"{len(fits)} runs match that name, such as {fits[0]}" if fits else "there is no such run"
-    raise ConfigError(f"run {wanted!r}: {found} in {directory}; `splitbrain store list` shows the runs")
+    matches = [row.name for row in rows(directory) if wanted in row.name]
+    if len(matches) == 1:
+        return directory / matches[0]
+    problem = (
+        f"{len(matches)} runs match that name, such as {matches[0]}" if matches else "there is no such run"
+    )
+    raise ConfigError(f"run {wanted!r}: {problem} in {directory}; `splitbrain store list` shows the runs")
 
 
 def matching(found: Iterable[Row], words: Sequence[str], states: Sequence[str] = ()) -> list[Row]:
-    """The rows that have all these words anywhere, in one of these states."""
+    """Return the rows that contain all the words, ignoring case, and are in one of `states` if any are given."""
     wanted = [word.casefold() for word in words]
     return [
         row
         for row in found
-        if (not states or row.state in states) and all(word in _text(row) for word in wanted)
+        if (not states or row.state in states) and all(word in _searchable_text(row) for word in wanted)
     ]
 
 
-def _text(row: Row) -> str:
+def _searchable_text(row: Row) -> str:
     parts = (
         row.name,
         row.state,
@@ -282,7 +284,7 @@ def _text(row: Row) -> str:
 
 
 def shown_size(size: int) -> str:
-    """A size for people.
+    """Format a number of bytes for display.
 
     >>> shown_size(999), shown_size(1_250_000), shown_size(37_000_000_000)
     ('999 B', '1.2 MB', '37 GB')

@@ -1,9 +1,8 @@
-"""A run directory in a tenth of its size, file by file.
+"""Compress a run directory file by file, to about a tenth of its size.
 
-Rules of this module
-    1. What a list and a person read first stays as it is: the results, the report, the story.
-    2. A file goes only after its compressed form is whole and on disk, with the time of the original. Whoever is killed
-       meanwhile leaves both, and the plain one counts.
+The files that listings and users read first (`PLAIN`) stay uncompressed. An original is removed only after its
+compressed copy is complete, synced, and has the same modification time. If the process is killed in between, both
+files remain, and readers use the original.
 """
 
 from __future__ import annotations
@@ -21,27 +20,27 @@ from splitbrain.harness.record.files import PACKED
 
 PLAIN = frozenset({files.RESULTS, files.REPORT, files.STORY, files.PAGE})
 PACKED_SUFFIXES = (PACKED, ".zst", ".xz", ".bz2", ".png")
-SIZE_MIN = 4096  # the file system's block: there is nothing to gain below
+SIZE_MIN = 4096  # a smaller file already fits in one block of the file system
 LEVEL = 6
-_COLUMNS = ".columns"  # a cache that earlier releases wrote
+_COLUMNS = ".columns"  # a cache that earlier releases wrote; it is deleted instead
 
 
 def files_to_pack(run_dir: Path) -> list[Path]:
-    """Those that are worth it."""
-    return [file for file in files_of(run_dir) if _is_worth_it(file)]
+    """Return the files of a run that `pack` would compress or delete."""
+    return [file for file in files_of(run_dir) if _should_pack(file)]
 
 
-def _is_worth_it(file: Path) -> bool:
+def _should_pack(file: Path) -> bool:
     if file.suffix == _COLUMNS:
         return True
     return file.name not in PLAIN and file.suffix not in PACKED_SUFFIXES and file.stat().st_size > SIZE_MIN
 
 
 def pack(run_dir: Path) -> int:
-    """Compress what is worth it; how many bytes that has saved.
+    """Compress the large files of a run, and return the number of bytes saved.
 
     Raises:
-        SetupError: the directory cannot be written; what was there is there still.
+        SetupError: the directory cannot be written. No data is lost.
     """
     saved = 0
     try:
@@ -51,7 +50,7 @@ def pack(run_dir: Path) -> int:
                 file.unlink()
                 saved += size
             else:
-                saved += size - _pack(file)
+                saved += size - _pack_file(file)
     except OSError as error:
         raise SetupError(
             f"run {run_dir}: cannot be compressed ({error.strerror}); free some space, or make the directory writable"
@@ -59,21 +58,22 @@ def pack(run_dir: Path) -> int:
     return saved
 
 
-def _pack(file: Path) -> int:
+def _pack_file(file: Path) -> int:
+    """Replace a file with its compressed copy, and return the size of the copy."""
     packed = file.with_name(file.name + PACKED)
-    beside = file.with_name(f".{packed.name}.{os.getpid()}")
+    temporary = file.with_name(f".{packed.name}.{os.getpid()}")
     times = file.stat()
     try:
-        beside.unlink(missing_ok=True)  # it may be a link
-        with file.open("rb") as plain, beside.open("wb") as raw:
+        temporary.unlink(missing_ok=True)  # it may be a link
+        with file.open("rb") as plain, temporary.open("wb") as raw:
             with gzip.GzipFile(file.name, "wb", LEVEL, raw, times.st_mtime) as out:
                 shutil.copyfileobj(plain, out, 1 << 20)
             raw.flush()
             os.fsync(raw.fileno())
-        os.utime(beside, ns=(times.st_atime_ns, times.st_mtime_ns))
-        beside.replace(packed)
+        os.utime(temporary, ns=(times.st_atime_ns, times.st_mtime_ns))
+        temporary.replace(packed)
     finally:
         with contextlib.suppress(OSError):
-            beside.unlink(missing_ok=True)
+            temporary.unlink(missing_ok=True)
     file.unlink()
     return packed.stat().st_size

@@ -1,10 +1,10 @@
-"""Which runs go when a store is tidied up.
+"""Remove and compress old runs in a store.
 
-Rules of this module
-    1. A failure stays, and so does a run that goes on. Of the others the newest stay: so many that passed, and as many
-       that have no verdict.
-    2. A size is reached by the removal of more of these, the oldest first. Where the failures alone are larger, they
-       stay, and whoever asked is told.
+`tidy` never removes a failure or a run in progress. Of the other runs it keeps a given number of the newest that
+passed, and the same number of those without a verdict. To meet a size limit it removes more of these, oldest first. If
+the failures alone exceed the limit they stay, and the result shows the remaining size.
+
+`fit` is stricter: it also removes failures that have the same signature as another.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ _UNITS = {"": 1, "k": 10**3, "m": 10**6, "g": 10**9, "t": 10**12}
 
 
 class Tidied(NamedTuple):
-    """What was done, or is to be done.
+    """The result of `tidy`, or what it would be in a dry run.
 
     Attributes:
-        gone: the runs that are removed.
-        packed: those that are compressed.
-        kept: all that stay.
-        free: bytes that this makes free; of a compressed run nobody knows them before.
+        gone: the removed runs.
+        packed: the compressed runs.
+        kept: all remaining runs.
+        free: the number of bytes freed. A dry run cannot predict what compression saves.
     """
 
     gone: Sequence[Row]
@@ -42,7 +42,7 @@ class Tidied(NamedTuple):
 
     @property
     def size(self) -> int:
-        """Of what stays."""
+        """The total size of the remaining runs."""
         return sum(row.size for row in self.kept)
 
 
@@ -54,14 +54,14 @@ def tidy(
     pack_after_s: float,
     dry_run: bool = False,
 ) -> Tidied:
-    """Remove and compress runs of a store. What is old is compressed before runs go for the sake of the size.
+    """Remove all but the newest `passes` runs, compress the old ones, then remove more to meet `size_max`.
 
     Raises:
         SetupError: a run cannot be compressed or removed.
     """
     rows = listing.rows(directory)
     size_before = sum(row.size for row in rows)
-    gone = _removed(directory, _beyond(rows, passes), dry_run=dry_run)
+    gone = _remove(directory, _surplus_by_count(rows, passes), dry_run=dry_run)
     packed = [row for row in rows if row not in gone and _is_old(row, pack_after_s)]
     packed = [row for row in packed if files_to_pack(directory / row.name)]
     if not dry_run:
@@ -71,7 +71,7 @@ def tidy(
         rows = listing.rows(directory)
     kept = [row for row in rows if row not in gone]
     if size_max is not None:
-        more = _removed(directory, _too_much(kept, size_max), dry_run=dry_run)
+        more = _remove(directory, _surplus_by_size(kept, size_max), dry_run=dry_run)
         kept = [row for row in kept if row not in more]
         gone = [*gone, *more]
     if gone and not dry_run:
@@ -80,52 +80,52 @@ def tidy(
 
 
 def fit(directory: Path, size_max: int, chosen: Collection[str] = ()) -> int:
-    """Compress all runs, and remove some until the rest fits; the size that is left.
+    """Compress all runs, remove runs until the store fits in `size_max`, and return the remaining size.
 
-    First those without a verdict go, then failures of which another run has the same signature. One run of each failure
-    stays, however large it is: one whose name is among the chosen, or else the newest.
+    Runs that did not fail go first, then failures that share their signature with another run. One run of each failure
+    stays regardless of its size: one whose name is in `chosen`, or else the newest.
 
     Raises:
         SetupError: a run cannot be compressed or removed.
     """
-    with contextlib.suppress(SetupError):  # on a full disk there is room once something is removed
+    with contextlib.suppress(SetupError):  # on a full disk, this succeeds only after the removals below
         _pack_all(directory)
     rows = listing.rows(directory)
     failures = [row for row in reversed(rows) if row.state == "invalid" or row.name in chosen]
     failures.sort(key=lambda row: row.name in chosen)
-    last = {(row.system, row.workload, row.signature): row for row in failures}
-    others = [row for row in rows if row.state != "running" and row not in last.values()]
+    representatives = {(row.system, row.workload, row.signature): row for row in failures}
+    others = [row for row in rows if row.state != "running" and row not in representatives.values()]
     size = sum(row.size for row in rows)
-    for row in sorted(others, key=lambda one: (one.state == "invalid", one.started, one.name)):
+    for row in sorted(others, key=lambda run: (run.state == "invalid", run.started, run.name)):
         if size <= size_max:
             break
-        size -= sum(one.size for one in _removed(directory, [row], dry_run=False))
+        size -= sum(run.size for run in _remove(directory, [row], dry_run=False))
     _pack_all(directory)
     return sum(row.size for row in listing.rows(directory))
 
 
 def _pack_all(directory: Path) -> None:
-    """Every run that is over; of several that cannot be compressed the last is told."""
-    trouble = None
+    """Compress every finished run. If some fail, continue, and raise the last error at the end."""
+    last_error = None
     for row in listing.rows(directory):
         try:
             if row.state != "running":
                 pack(directory / row.name)
         except SetupError as error:
-            trouble = error
-    if trouble is not None:
-        raise trouble
+            last_error = error
+    if last_error is not None:
+        raise last_error
 
 
-def _beyond(rows: Sequence[Row], passes: int) -> Iterator[Row]:
-    """All but the newest that passed, and the newest without a verdict."""
+def _surplus_by_count(rows: Sequence[Row], passes: int) -> Iterator[Row]:
+    """Yield the removable runs beyond the newest `passes` valid ones and the newest `passes` without a verdict."""
     for is_valid in (True, False):
-        mine = [row for row in rows if not is_safe(row) and (row.state == "valid") is is_valid]
-        yield from mine[passes:]
+        group = [row for row in rows if not is_safe(row) and (row.state == "valid") is is_valid]
+        yield from group[passes:]
 
 
-def _too_much(rows: Sequence[Row], size_max: int) -> Iterator[Row]:
-    """The oldest, until the rest fits."""
+def _surplus_by_size(rows: Sequence[Row], size_max: int) -> Iterator[Row]:
+    """Yield the oldest removable runs until the rest fit in `size_max`."""
     size = sum(row.size for row in rows)
     for row in reversed(rows):
         if size <= size_max:
@@ -136,23 +136,24 @@ def _too_much(rows: Sequence[Row], size_max: int) -> Iterator[Row]:
 
 
 def _is_old(row: Row, after_s: float) -> bool:
-    """A run of next year was made while the clock was wrong."""
+    """Whether a finished run is old enough to compress. A start far in the future, from a wrong clock, counts too."""
     return row.state != "running" and abs(time.time() - row.started) >= after_s
 
 
 def is_safe(row: Row) -> bool:
-    """Whether nothing removes it."""
+    """Whether the run is protected from removal by `tidy`."""
     return row.state in ("invalid", "running")
 
 
-def _removed(directory: Path, rows: Iterable[Row], *, dry_run: bool) -> list[Row]:
+def _remove(directory: Path, rows: Iterable[Row], *, dry_run: bool) -> list[Row]:
+    """Delete the runs, unless this is a dry run, and return those that were deleted."""
     rows = list(rows)
     if dry_run:
         return rows
     gone = []
     for row in rows:
         run_dir = directory / row.name
-        if store.is_under_way(run_dir):  # since a moment ago
+        if store.is_under_way(run_dir):  # it has started since the listing
             continue
         store.discard(run_dir)
         if run_dir.exists():
@@ -162,19 +163,19 @@ def _removed(directory: Path, rows: Iterable[Row], *, dry_run: bool) -> list[Row
 
 
 def bytes_of(text: str, what: str) -> int:
-    """A size as people type it.
+    """Parse a size such as 500MB, and return it in bytes. `what` names it in the error message.
 
     >>> bytes_of("500MB", "size"), bytes_of("1.5 GB", "size"), bytes_of("2GiB", "size")
     (500000000, 1500000000, 2147483648)
 
     Raises:
-        ConfigError: it is none.
+        ConfigError: the text is not a positive size.
     """
     match = re.fullmatch(r"(\d{1,30}(?:\.\d+)?)\s*([kmgt]?)(i?)b?", text.strip().lower())
     factor = _UNITS[match[2]] if match else 0
     if match and match[3]:
         factor = 1024 ** " kmgt".index(match[2] or " ")
-    found = int(float(match[1]) * factor) if match else 0
-    if found <= 0:
+    size = int(float(match[1]) * factor) if match else 0
+    if size <= 0:
         raise ConfigError(f"{what} is {text!r}; give a size as in 500MB or 10GB")
-    return found
+    return size

@@ -1,8 +1,7 @@
-"""Whether runs are whole: everything is read, and the history compared with the digest that the run has noted.
+"""Check a stored run for corruption: read every file, and compare the history with its recorded digest.
 
-Rules of this module
-    1. Reading goes line by line, so that memory does not grow with the history.
-    2. Each fault is a sentence with the file. The first `FAULTS_MAX` of a run are told.
+The history is read line by line, so memory use does not grow with it. Each problem is a message that names the file,
+and at most `FAULTS_MAX` are reported for a run.
 """
 
 from __future__ import annotations
@@ -31,29 +30,32 @@ _decode = msgspec.json.Decoder(Op).decode
 
 
 def faults(run_dir: Path) -> list[str]:
-    """What is damaged; nothing where the run is whole."""
-    return list(itertools.islice(_faults(run_dir), FAULTS_MAX))
+    """Return a message for each problem in a run directory; an empty list if it is intact."""
+    return list(itertools.islice(_problems(run_dir), FAULTS_MAX))
 
 
-def _faults(run_dir: Path) -> Iterator[str]:
+def _problems(run_dir: Path) -> Iterator[str]:
     try:
         plans.read(run_dir / store.PLAN)
     except ConfigError as error:
         yield str(error)
-    results = yield from _results(run_dir)
-    yield from _history(run_dir / store.HISTORY, results)
+    results = yield from _check_results(run_dir)
+    yield from _check_history(run_dir / store.HISTORY, results)
     if unpack.stored(run_dir / store.LOG).is_file():
         try:
             read_log(run_dir / store.LOG)
         except HistoryError as error:
             yield str(error)
-    read = {unpack.stored(run_dir / name) for name in (store.PLAN, store.RESULTS, store.HISTORY, store.LOG)}
+    checked = {
+        unpack.stored(run_dir / name) for name in (store.PLAN, store.RESULTS, store.HISTORY, store.LOG)
+    }
     for file in files_of(run_dir):
-        if file not in read:
-            yield from _other(file)
+        if file not in checked:
+            yield from _check_readable(file)
 
 
-def _results(run_dir: Path) -> Generator[str, None, Results | None]:
+def _check_results(run_dir: Path) -> Generator[str, None, Results | None]:
+    """Yield the problems of the results file, and return the results if they are readable."""
     try:
         results = find_results(run_dir)
     except ConfigError as error:
@@ -65,7 +67,7 @@ def _results(run_dir: Path) -> Generator[str, None, Results | None]:
     return results
 
 
-def _history(file: Path, results: Results | None) -> Iterator[str]:
+def _check_history(file: Path, results: Results | None) -> Iterator[str]:
     digest = hashlib.sha256()
     number = 0
     try:
@@ -85,13 +87,13 @@ def _history(file: Path, results: Results | None) -> Iterator[str]:
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         yield f"{file.name}: line {number} is not an operation ({error})"
     else:
-        noted = results.history_sha256 if results is not None else None
-        if noted and digest.hexdigest() != noted:
+        recorded = results.history_sha256 if results is not None else None
+        if recorded and digest.hexdigest() != recorded:
             yield f"{file.name} was modified after the run: its digest differs from that in {store.RESULTS}"
 
 
-def _other(file: Path) -> Iterator[str]:
-    """What is only looked at, such as logs of nodes."""
+def _check_readable(file: Path) -> Iterator[str]:
+    """Check that any other file, such as a node's log, can be read and decompressed."""
     try:
         with unpack.open_lines(file) as lines:
             while lines.read(1 << 20):

@@ -90,14 +90,14 @@ def test_a_folder_of_artifacts_keeps_a_run_of_each_failure(store, made):
 
 
 def test_on_a_full_disk_runs_are_compressed_once_there_is_room(store, monkeypatch):
-    pack = packing._pack
+    pack = packing._pack_file
 
     def on_a_full_disk(file):
         if len(names(store)) > 1:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
         return pack(file)
 
-    monkeypatch.setattr(packing, "_pack", on_a_full_disk)
+    monkeypatch.setattr(packing, "_pack_file", on_a_full_disk)
     size = prune.fit(store, 1)
     bad = store / "20260101T000000-bad"
     assert names(store) == ["bad"]
