@@ -1,15 +1,14 @@
-"""The store as pages: runs, failures, nights; what `splitbrain serve` shows.
+"""The web interface of `splitbrain serve`, which shows stored runs, failures and nightly runs.
 
-Theory of operation
-    `site` finds out what the folders hold that people name: runs, nights, saved failures. `app` answers requests with
-    the templates; `history` and `trends` make what takes more than a look into a file.
+`site` reads the runs, nightly reports and saved failures in the given folders. `app` handles requests by rendering
+templates. `history` pages through a history, and `trends` draws charts of nightly runs.
 
 Rules
-    1. It only reads. There is no request that changes anything, and no file of a store is written.
-    2. What runs, systems and users say is text. Templates escape everything, a strict Content-Security-Policy stands
-       behind them, and files of a run are sent as plain text.
-    3. Only names that a listing has lead to files: none comes from a request.
-    4. A request whose Host is not one of ours is refused, so that no page elsewhere can read the store through the
-       browser of its owner.
-    5. Pages need no script. Memory does not grow with the length of a history.
+    1. The server is read-only: no request changes anything, and no file in a store is written.
+    2. Text from runs, systems and users is untrusted. Templates escape everything, a strict Content-Security-Policy is
+       the second defence, and the files of a run are served as plain text.
+    3. A name in a request is only looked up in a directory listing, and never used as a path.
+    4. A request with an unknown Host header is rejected, so that another site cannot read the store through the
+       user's browser (DNS rebinding).
+    5. Pages need no JavaScript, and memory use does not grow with the length of a history.
 """

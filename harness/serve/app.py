@@ -1,4 +1,7 @@
-"""What a browser asks for, and what it gets; see `harness.serve`."""
+"""The Starlette application of `splitbrain serve`: routes, page handlers and security middleware.
+
+`harness.serve` lists the security rules.
+"""
 
 from __future__ import annotations
 
@@ -40,11 +43,11 @@ POLICY = (
     "default-src 'none'; style-src 'self'; img-src 'self' data:; form-action 'self'; base-uri 'none'; "
     "frame-ancestors 'none'"
 )
-EACH_PAGE = 100
-PAGES_KEPT = 8
+EACH_PAGE = 100  # runs on one page of the list
+PAGES_KEPT = 8  # rendered reports in the cache
 FAULTS_SHOWN = 200
 CHUNK_BYTES = 1 << 18
-REFRESH_S = 3
+REFRESH_S = 3  # how often the page of a run in progress reloads
 _CONFIG = re.compile(r'"config":\s*')
 SORTS: dict[str, Callable[[Run], Any]] = {
     "started": lambda run: run.row.started,
@@ -58,22 +61,22 @@ SORTS: dict[str, Callable[[Run], Any]] = {
 
 
 class Guard:
-    """Rules 2 and 4 of the package, before and after everything else."""
+    """ASGI middleware that rejects requests for unknown hosts, and adds security headers to every response."""
 
     def __init__(self, app: ASGIApp, hosts: Collection[str]) -> None:
         self.app = app
         self.hosts = frozenset(host.casefold() for host in hosts)
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer, or refuse."""
+        """Pass the request on if its Host header is allowed; otherwise respond with status 421."""
         if scope["type"] != "http":
             await self.app(scope, receive, send)
             return
 
         async def send_safely(message: Message) -> None:
             if message["type"] == "http.response.start":
-                there = {name for name, _ in message["headers"]}
-                more = {
+                present = {name for name, _ in message["headers"]}
+                defaults = {
                     b"content-security-policy": POLICY.encode(),
                     b"x-content-type-options": b"nosniff",
                     b"referrer-policy": b"no-referrer",
@@ -81,30 +84,30 @@ class Guard:
                 }
                 message["headers"] = [
                     *message["headers"],
-                    *(one for one in more.items() if one[0] not in there),
+                    *(header for header in defaults.items() if header[0] not in present),
                 ]
             await send(message)
 
-        given = dict(scope["headers"]).get(b"host", b"").decode("latin-1")
-        if _host_of(given) in self.hosts:
+        host = dict(scope["headers"]).get(b"host", b"").decode("latin-1")
+        if _host_of(host) in self.hosts:
             await self.app(scope, receive, send_safely)
             return
         refusal = PlainTextResponse(
-            f"host {given!r} is not served here; open http://localhost, or allow it with --allow-host\n",
+            f"host {host!r} is not served here; open http://localhost, or allow it with --allow-host\n",
             421,
         )
         await refusal(scope, receive, send_safely)
 
 
-def _host_of(given: str) -> str:
+def _host_of(header: str) -> str:
     try:
-        return urlsplit(f"//{given}").hostname or ""
+        return urlsplit(f"//{header}").hostname or ""
     except ValueError:
         return ""
 
 
 def make_app(site: Site, hosts: Collection[str]) -> Guard:
-    """The application, for requests to these hosts."""
+    """Build the application for a site, accepting only requests for these hosts."""
     pages = _Pages(site)
     routes = [
         Route("/", pages.runs),
@@ -122,6 +125,8 @@ def make_app(site: Site, hosts: Collection[str]) -> Guard:
 
 
 class _Pages:
+    """The request handlers, one for each route."""
+
     def __init__(self, site: Site) -> None:
         self.site = site
         self.templates = Environment(
@@ -132,76 +137,80 @@ class _Pages:
         self.templates.filters["failure"] = describe
         self.templates.filters["proof"] = describe_proof
         self.templates.filters["in_short"] = lambda story: "\n".join(reports.in_short(story.splitlines()))
-        # Of a long history it takes seconds; a row is another one as soon as the run is.
+        # Rendering a long history takes seconds. The row is part of the key, so a changed run misses the cache.
         self._page = functools.lru_cache(PAGES_KEPT)(lambda run_dir, _row: page_of(run_dir))
 
-    def _show(self, name: str, request: Request, status: int = 200, **values: Any) -> Response:
+    def _render(self, name: str, request: Request, status: int = 200, **values: Any) -> Response:
         here = {"path": request.url.path, "folders": [str(folder) for folder in self.site.folders]}
         return HTMLResponse(printable(self.templates.get_template(name).render(here=here, **values)), status)
 
     def refuse(self, request: Request, error: Exception) -> Response:
-        """What is not there, or not to be had so."""
+        """Render the error page for an `HTTPException`."""
         assert isinstance(error, HTTPException), "it is registered for these"
-        return self._show("error.html", request, error.status_code, why=error.detail)
+        return self._render("error.html", request, error.status_code, why=error.detail)
 
     def style(self, _request: Request) -> Response:
-        """One style sheet for all pages."""
         sheet = Path(__file__).with_name("static") / "style.css"
         return Response(sheet.read_bytes(), media_type="text/css", headers={"cache-control": "max-age=60"})
 
     # -- lists ---------------------------------------------------------------------------------------------------
 
     def runs(self, request: Request) -> Response:
-        """All runs, with search, filter and order."""
-        asked = request.query_params
-        words, state = asked.get("q", ""), asked.get("state", "")
-        sort = asked.get("sort", "-started")
+        """Render the list of runs, searched, filtered, sorted and paginated."""
+        params = request.query_params
+        words, state = params.get("q", ""), params.get("state", "")
+        sort = params.get("sort", "-started")
         key = sort.removeprefix("-")
         if key not in SORTS:
             key, sort = "started", "-started"
         runs = self.site.runs()
-        fits = {
+        matching_ids = {
             id(row)
             for row in listing.matching((run.row for run in runs), words.split(), [state] if state else [])
         }
-        found = [run for run in runs if id(run.row) in fits]
-        found.sort(key=SORTS[key], reverse=sort.startswith("-"))
-        page = _number(request, "page", 1)
-        shown = found[(page - 1) * EACH_PAGE : page * EACH_PAGE]
+        matches = [run for run in runs if id(run.row) in matching_ids]
+        matches.sort(key=SORTS[key], reverse=sort.startswith("-"))
+        page = _int_param(request, "page", 1)
+        shown = matches[(page - 1) * EACH_PAGE : page * EACH_PAGE]
 
         def address(**changed: Any) -> str:
             values = {"q": words, "state": state, "sort": sort, "page": 1} | changed
             return "/?" + urlencode({name: value for name, value in values.items() if value not in ("", 1)})
 
-        heads = [
-            (title, address(sort=name if sort == f"-{name}" else f"-{name}"), _arrow(sort, name), name)
+        columns = [
+            (
+                title,
+                address(sort=name if sort == f"-{name}" else f"-{name}"),
+                _sort_direction(sort, name),
+                name,
+            )
             for name, title in _TITLES.items()
         ]
-        pages = range(1, -(-len(found) // EACH_PAGE) + 1)
-        return self._show(
-            "runs.html", request, runs=shown, found=len(found), total=len(runs), words=words, state=state, sort=sort,
-            states=STATES, heads=heads, page=page, pages=[(number, address(page=number)) for number in pages],
+        pages = range(1, -(-len(matches) // EACH_PAGE) + 1)
+        return self._render(
+            "runs.html", request, runs=shown, found=len(matches), total=len(runs), words=words, state=state, sort=sort,
+            states=STATES, heads=columns, page=page, pages=[(number, address(page=number)) for number in pages],
         )  # fmt: skip
 
     def failures(self, request: Request) -> Response:
-        """Failures that are alike, with the story of one."""
-        return self._show("failures.html", request, groups=self.site.groups())
+        """Render the failures, grouped by signature, with a timeline for each group."""
+        return self._render("failures.html", request, groups=self.site.groups())
 
     def nights(self, request: Request) -> Response:
-        """How things went over time."""
+        """Render the list of nightly runs, with charts of their trends."""
         nights = self.site.nights()[-NIGHTS_SHOWN:]
         drawn = charts(nights) if nights else []
-        return self._show(
+        return self._render(
             "nights.html", request, nights=nights[::-1], charts=drawn, goes_on=self.site.night_goes_on()
         )
 
     def night(self, request: Request) -> Response:
-        """One night."""
+        """Render one nightly run."""
         nights = {night.name: night for night in self.site.nights()}
         night = nights.get(request.path_params["name"])
         if night is None:
             raise HTTPException(404, "there is no such nightly run")
-        return self._show(
+        return self._render(
             "night.html", request, night=night, goes_on=not night.ended and self.site.night_goes_on()
         )
 
@@ -211,29 +220,29 @@ class _Pages:
         run = self.site.run(request.path_params["store"], request.path_params["name"])
         if run is None:
             raise HTTPException(404, "there is no such run; it may have been removed")
-        return _contained(run)
+        return _require_contained(run)
 
     def run(self, request: Request) -> Response:
-        """The verdict and all figures; of a run that goes on, how far it is."""
+        """Render a run's verdict and statistics, or its progress if it is still running."""
         run = self._run(request)
         if run.row.state == "running":
             lines = history.tail(run.directory)
             limit_s = _settings(run).get("time_limit_s", 0)
-            response = self._show("running.html", request, run=run, lines=lines, limit_s=limit_s)
+            response = self._render("running.html", request, run=run, lines=lines, limit_s=limit_s)
             response.headers["refresh"] = str(REFRESH_S)
             return response
         names = [
-            (one.relative_to(run.directory).as_posix(), one.stat().st_size)
-            for one in listing.files_of(run.directory)
+            (path.relative_to(run.directory).as_posix(), path.stat().st_size)
+            for path in listing.files_of(run.directory)
         ]
         has_plot = unpack.stored(run.directory / files.PLOT).is_file()
-        return self._show(
+        return self._render(
             "run.html", request, run=run, results=_results(run), files=names, has_plot=has_plot,
             faults_shown=FAULTS_SHOWN,
         )  # fmt: skip
 
     def report(self, request: Request) -> Response:
-        """The page that a run has for itself."""
+        """Render the run's standalone HTML report."""
         run = self._run(request)
         try:
             text = self._page(run.directory, run.row)
@@ -244,44 +253,48 @@ class _Pages:
         )
 
     def history(self, request: Request) -> Response:
-        """What clients asked and were told, a page at a time."""
+        """Render one page of a run's history, optionally filtered by key and process."""
         run = self._run(request)
-        asked = request.query_params
-        key, process = asked.get("key", ""), asked.get("process", "")
+        params = request.query_params
+        key, process = params.get("key", ""), params.get("process", "")
         try:
-            page = history.page(run.directory, _number(request, "from", 0), key, process)
+            page = history.page(run.directory, _int_param(request, "from", 0), key, process)
         except (OSError, HistoryError) as error:
             raise HTTPException(404, f"the history cannot be read: {error}") from None
         more = None
         if page.next is not None:
             more = "?" + urlencode({"from": page.next, "key": key, "process": process})
-        return self._show(
+        return self._render(
             "history.html", request, run=run, lines=page.lines, more=more, key=key, process=process
         )
 
     def file(self, request: Request) -> Response:
-        """A file as text; the picture as a picture."""
+        """Serve a file of a run as plain text, or the plot as a sandboxed SVG image."""
         run = self._run(request)
         wanted = request.path_params["file"]
-        there = {one.relative_to(run.directory).as_posix(): one for one in listing.files_of(run.directory)}
-        file = there.get(wanted) or there.get(wanted + files.PACKED)
+        available = {
+            path.relative_to(run.directory).as_posix(): path for path in listing.files_of(run.directory)
+        }
+        file = available.get(wanted) or available.get(wanted + files.PACKED)
         if file is None:
             raise HTTPException(404, "the run has no such file")
-        kind = "image/svg+xml" if wanted == files.PLOT else "text/plain; charset=utf-8"
+        media_type = "image/svg+xml" if wanted == files.PLOT else "text/plain; charset=utf-8"
         policy = "default-src 'none'; style-src 'unsafe-inline'; sandbox"
-        return StreamingResponse(_chunks(file), media_type=kind, headers={"content-security-policy": policy})
+        return StreamingResponse(
+            _chunks(file), media_type=media_type, headers={"content-security-policy": policy}
+        )
 
     def compare(self, request: Request) -> Response:
-        """Two runs side by side."""
+        """Render two runs side by side."""
         chosen = request.query_params.getlist("run")
         runs = [run for path in chosen for run in self.site.runs() if run.path == path][:2]
         if len(runs) != 2:
             raise HTTPException(400, "choose two runs in the list")
-        sides = [_facts(_contained(run)) for run in runs]
+        sides = [_facts(_require_contained(run)) for run in runs]
         names = dict.fromkeys(name for side in sides for name in side)
         rows = [(name, *(side.get(name, "") for side in sides)) for name in names]
         plots = [unpack.stored(run.directory / files.PLOT).is_file() for run in runs]
-        return self._show(
+        return self._render(
             "compare.html",
             request,
             runs=runs,
@@ -303,7 +316,8 @@ _FIGURES = {
 }  # fmt: skip
 
 
-def _contained(run: Run) -> Run:
+def _require_contained(run: Run) -> Run:
+    """Return the run, or respond with status 403 if it contains a link that leads outside its directory."""
     try:
         links.require_contained(run.directory)
     except SplitbrainError as error:
@@ -311,13 +325,14 @@ def _contained(run: Run) -> Run:
     return run
 
 
-def _arrow(sort: str, name: str) -> str:
+def _sort_direction(sort: str, name: str) -> str:
     if sort.removeprefix("-") != name:
         return ""
     return "descending" if sort.startswith("-") else "ascending"
 
 
-def _number(request: Request, name: str, least: int) -> int:
+def _int_param(request: Request, name: str, least: int) -> int:
+    """Return an integer query parameter, whose default and minimum is `least`."""
     try:
         return max(least, int(request.query_params.get(name, least)))
     except ValueError:
@@ -339,18 +354,18 @@ def _results(run: Run) -> Results | None:
 
 
 def _settings(run: Run) -> dict[str, Any]:
-    """They stand at the head of the plan, which may go on for a million operations."""
+    """Return the run's settings, parsing only the start of its plan, which may hold a million operations."""
     try:
         with unpack.open_lines(run.directory / files.PLAN) as plan:
             head = plan.read(CHUNK_BYTES).decode("utf-8", "replace")
-        found = json.JSONDecoder().raw_decode(_CONFIG.split(head, maxsplit=1)[1])[0]
+        settings = json.JSONDecoder().raw_decode(_CONFIG.split(head, maxsplit=1)[1])[0]
     except (OSError, HistoryError, ValueError, IndexError, RecursionError):
         return {}
-    return found if isinstance(found, dict) else {}
+    return settings if isinstance(settings, dict) else {}
 
 
 def _facts(run: Run) -> dict[str, str]:
-    """Settings and figures, for people to compare."""
+    """Return a run's statistics and settings as text, for the comparison page."""
     results = _results(run)
     facts: dict[str, Any] = {"verdict": run.row.state, "started": run.row.day, "what failed": run.row.why}
     if results is not None:

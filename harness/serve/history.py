@@ -1,4 +1,4 @@
-"""A page of a history, and the end of one that is still written, without the rest in memory."""
+"""Read one page of a history, or the tail of one that is still being written, without loading the whole file."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ _encode = msgspec.json.Encoder().encode
 
 
 class Line(NamedTuple):
-    """A line as a table shows it."""
+    """One event of a history, formatted as a table row."""
 
     number: int
     time: str
@@ -35,10 +35,10 @@ class Line(NamedTuple):
 
 
 class Page(NamedTuple):
-    """Some lines of a history.
+    """A page of history lines.
 
     Attributes:
-        next: the number of the line with which the next page begins; None on the last one.
+        next: the number of the first line of the next page; None on the last page.
     """
 
     lines: list[Line]
@@ -46,28 +46,28 @@ class Page(NamedTuple):
 
 
 def page(run_dir: Path, start: int, key: str, process: str) -> Page:
-    """Lines from that number on, of that key and process where one is given.
+    """Return up to `LINES` lines from line `start` on, filtered by key and process unless those are empty.
 
     Raises:
         OSError, HistoryError: the history cannot be read.
     """
-    found: list[Line] = []
+    lines: list[Line] = []
     needles = [_encode(key)[1:-1]] if key else []
     if process:
         needles.append(b'"process":' + (process.encode() if process.isdecimal() else _encode(process)))
     with unpack.open_lines(run_dir / files.HISTORY) as file:
         for number, line in _candidates(file, start, needles):
-            shown = _line(number, line)
-            if shown is None or (key and shown.key != key) or (process and shown.process != process):
+            parsed = _parse_line(number, line)
+            if parsed is None or (key and parsed.key != key) or (process and parsed.process != process):
                 continue
-            if len(found) == LINES:
-                return Page(found, number)
-            found.append(shown)
-    return Page(found, None)
+            if len(lines) == LINES:
+                return Page(lines, number)
+            lines.append(parsed)
+    return Page(lines, None)
 
 
 def _candidates(file: IO[bytes], start: int, needles: Sequence[bytes]) -> Iterator[tuple[int, bytes]]:
-    """Lines that have all of these somewhere. Blocks without are passed over, which takes a tenth of the time."""
+    """Yield the numbered lines that contain all needles. Skipping blocks that lack one is ten times as fast."""
     number, rest = 0, b""
     while chunk := file.read(BLOCK_BYTES):
         block, newline, rest = (rest + chunk).rpartition(b"\n")
@@ -75,14 +75,14 @@ def _candidates(file: IO[bytes], start: int, needles: Sequence[bytes]) -> Iterat
             continue
         lines = block.count(b"\n") + 1
         if number + lines > start and all(needle in block for needle in needles):
-            for place, line in enumerate(block.split(b"\n"), number):
-                if place >= start and all(needle in line for needle in needles):
-                    yield place, line
+            for line_number, line in enumerate(block.split(b"\n"), number):
+                if line_number >= start and all(needle in line for needle in needles):
+                    yield line_number, line
         number += lines
 
 
 def tail(run_dir: Path) -> list[Line]:
-    """The last lines of a history that is being written."""
+    """Return the last lines of a history that is still being written."""
     try:
         with (run_dir / files.HISTORY).open("rb") as file:
             size = file.seek(0, 2)
@@ -90,10 +90,10 @@ def tail(run_dir: Path) -> list[Line]:
             last = deque(file.read(TAIL_BYTES).split(b"\n")[:-1], maxlen=20)
     except OSError:
         return []
-    return [line for raw in last if (line := _line(0, raw)) is not None]
+    return [line for raw in last if (line := _parse_line(0, raw)) is not None]
 
 
-def _line(number: int, raw: bytes) -> Line | None:
+def _parse_line(number: int, raw: bytes) -> Line | None:
     try:
         op = _decode(raw)
     except (msgspec.MsgspecError, UnicodeDecodeError):  # the header, or a line that is being written
@@ -101,7 +101,5 @@ def _line(number: int, raw: bytes) -> Line | None:
     value = "" if op.value is None else _encode(op.value).decode("utf-8", "replace")
     if len(value) > VALUE_CHARS:
         value = f"{value[:VALUE_CHARS]}... ({len(value)} characters)"
-    shown = "" if op.key is None else op.key if isinstance(op.key, str) else _encode(op.key).decode()
-    return Line(
-        number, f"{op.time_ns / 1e9:.6f}", str(op.process), op.type, op.f, shown, value, op.error or ""
-    )
+    key = "" if op.key is None else op.key if isinstance(op.key, str) else _encode(op.key).decode()
+    return Line(number, f"{op.time_ns / 1e9:.6f}", str(op.process), op.type, op.f, key, value, op.error or "")

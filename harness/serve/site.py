@@ -1,4 +1,7 @@
-"""What there is to be shown: the runs, the nights and the saved failures in the folders that people name."""
+"""The data behind the web interface: the runs, nightly runs and saved failures in the served folders.
+
+A *night* is one run of `splitbrain nightly`.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ NIGHTS_SHOWN = 60
 
 
 class Run(msgspec.Struct, frozen=True):
-    """A run, and the address of its page."""
+    """A stored run. `store` is the index of its store in `Site.stores`."""
 
     row: Row
     store: int
@@ -30,12 +33,12 @@ class Run(msgspec.Struct, frozen=True):
 
     @property
     def path(self) -> str:
-        """Of its page."""
+        """The URL path of the run's page."""
         return f"/run/{self.store}/{self.row.name}"
 
 
 class Finding(msgspec.Struct, frozen=True):
-    """A finding of a night; see `harness.nightly.reports.to_json`."""
+    """A failure in a nightly report; see `harness.nightly.reports.to_json`."""
 
     name: str
     suite: str
@@ -48,7 +51,7 @@ class Finding(msgspec.Struct, frozen=True):
 
 
 class Suite(msgspec.Struct, frozen=True):
-    """A suite of a night."""
+    """The results of one suite in a nightly report."""
 
     name: str
     valid: bool | str
@@ -62,7 +65,7 @@ class Suite(msgspec.Struct, frozen=True):
 
 
 class Night(msgspec.Struct, frozen=True):
-    """A night, as its file has it."""
+    """A nightly report, as stored in its JSON file."""
 
     valid: bool | str
     seed: int
@@ -77,17 +80,17 @@ class Night(msgspec.Struct, frozen=True):
 
     @property
     def shown(self) -> str:
-        """When it began, for people; two may have begun on one day."""
+        """The start time for display. It includes the time of day, since one day may have several runs."""
         return self.started[:16].replace("T", " ") or self.day
 
     @property
     def name(self) -> str:
-        """One of its own."""
+        """A unique name, used in URLs."""
         return f"{self.started or self.day}-{self.seed}"
 
 
 class Group(msgspec.Struct):
-    """Failures with one signature."""
+    """The runs and saved failures that have the same signature."""
 
     signature: str
     runs: list[Run]
@@ -95,7 +98,7 @@ class Group(msgspec.Struct):
 
     @property
     def last(self) -> str:
-        """When it was seen last."""
+        """The date on which the failure was last seen."""
         return max([run.row.day for run in self.runs] + [failure.since for _, failure, _ in self.saved])
 
 
@@ -104,10 +107,10 @@ _read_failure = msgspec.json.Decoder(Failure).decode
 
 
 class Site:
-    """All of it, looked up anew for each page.
+    """The contents of the served folders, read again for each request.
 
     Raises:
-        ConfigError: a folder does not exist, or there is none.
+        ConfigError: a folder does not exist, or none was given and no default folder exists.
     """
 
     def __init__(self, folders: Sequence[Path]) -> None:
@@ -118,45 +121,41 @@ class Site:
             )
         self.folders = folders
         self.stores = [listing.folder_of(folder) for folder in folders]
-        self._memories: list[listing.Memory] = [{} for _ in self.stores]
+        self._indexes: list[listing.Memory] = [{} for _ in self.stores]
         self._lock = threading.Lock()
 
     def runs(self) -> list[Run]:
-        """Of all stores, the newest first."""
-        found = []
+        """Return the runs of all stores, newest first."""
+        runs = []
         with self._lock:
-            for number, (store, memory) in enumerate(zip(self.stores, self._memories, strict=True)):
-                found += [Run(row, number, store / row.name) for row in listing.rows(store, memory)]
-        return sorted(found, key=lambda run: (run.row.started, run.row.name), reverse=True)
+            for number, (store, memory) in enumerate(zip(self.stores, self._indexes, strict=True)):
+                runs += [Run(row, number, store / row.name) for row in listing.rows(store, memory)]
+        return sorted(runs, key=lambda run: (run.row.started, run.row.name), reverse=True)
 
     def run(self, store: int, name: str) -> Run | None:
-        """That one, if there is one."""
+        """Return the run with this name in the store with this index, or None."""
         return next((run for run in self.runs() if (run.store, run.row.name) == (store, name)), None)
 
     def nights(self) -> list[Night]:
-        """In order of time."""
-        found = {}
+        """Return the nightly reports, oldest first."""
+        by_name = {}
         for folder in self.folders:
             for file in (folder / reports.VALUES, *sorted((folder / reports.NIGHTS).glob("*.json"))):
                 try:
                     night = _read_night(file.read_bytes())
-                except (
-                    OSError,
-                    ValueError,
-                    RecursionError,
-                ):  # there is none, or it is damaged: the others are shown
+                except (OSError, ValueError, RecursionError):  # skip a missing or corrupt report
                     continue
-                found[night.name] = night
-        return [found[name] for name in sorted(found)]
+                by_name[night.name] = night
+        return [by_name[name] for name in sorted(by_name)]
 
     def night_goes_on(self) -> bool:
-        """Whether one is at work on one of the folders."""
+        """Whether a nightly run is in progress in one of the folders."""
         return any(
             files.is_under_way(folder) for folder in self.folders if (folder / reports.VALUES).is_file()
         )
 
     def saved(self) -> Iterator[tuple[str, Failure, str]]:
-        """Name, facts and story of each saved failure."""
+        """Yield the name, metadata and timeline of each saved failure."""
         for folder in self.folders:
             for file in sorted(folder.glob(f"*/{files.FAILURE}")):
                 try:
@@ -167,24 +166,24 @@ class Site:
                     OSError,
                     ValueError,
                     RecursionError,
-                ):  # `splitbrain nightly` tells what is wrong with it
+                ):  # `splitbrain nightly` reports these
                     continue
-                yield file.parent.name, failure, _text(file.with_name(files.STORY))
+                yield file.parent.name, failure, _read_story(file.with_name(files.STORY))
 
     def groups(self) -> list[Group]:
-        """Failures by their signature, the one that was seen last first."""
-        found: dict[str, Group] = defaultdict(lambda: Group("", [], []))
+        """Return the failures grouped by signature, most recently seen first."""
+        by_signature: dict[str, Group] = defaultdict(lambda: Group("", [], []))
         for run in self.runs():
             if run.row.state == "invalid":
-                found[run.row.signature].runs.append(run)
+                by_signature[run.row.signature].runs.append(run)
         for name, failure, story in self.saved():
-            found[failure.signature].saved.append((name, failure, story))
-        for signature, group in found.items():
+            by_signature[failure.signature].saved.append((name, failure, story))
+        for signature, group in by_signature.items():
             group.signature = signature
-        return sorted(found.values(), key=lambda group: group.last, reverse=True)
+        return sorted(by_signature.values(), key=lambda group: group.last, reverse=True)
 
 
-def _text(file: Path) -> str:
+def _read_story(file: Path) -> str:
     try:
         with file.open("rb") as opened:
             return opened.read(STORY_BYTES).decode("utf-8", "replace")
