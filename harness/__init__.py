@@ -1,1 +1,1 @@
-"""Harness: runs a test from configuration to verdict."""
+"""The test harness, which takes a run from its configuration to a verdict."""

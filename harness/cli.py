@@ -1,7 +1,7 @@
 """The command line: `splitbrain COMMAND ...`.
 
 Exit codes: 0 valid, 1 invalid, 2 unknown, 254 bad arguments, config or input file, 255 internal or set-up error.
-Whatever the user can get wrong ends in one sentence on standard error, never in a traceback.
+A user's mistake produces a one-line message on standard error, never a traceback.
 """
 
 from __future__ import annotations
@@ -41,11 +41,11 @@ _ALLOCATIONS_PER_COLLECTION = 500_000
 LATEST = Path("latest")  # in place of a run directory: the newest run of the default store
 
 #: These commands report an interruption themselves once they have recorded something.
-_OF_ONE_RUN = frozenset({"run", "replay"})
+_SINGLE_RUN_COMMANDS = frozenset({"run", "replay"})
 
 
 class _Parser(argparse.ArgumentParser):
-    """argparse leaves with 2 on bad usage, which is our `unknown`."""
+    """A parser that exits with `EXIT_BAD_INPUT` on bad usage; argparse's own code, 2, would mean `unknown`."""
 
     _words: Sequence[str] = ()
 
@@ -124,7 +124,10 @@ def _parser_of_command(names: Sequence[str], *, owns_process: bool) -> argparse.
 
 
 def _collect_garbage_rarely() -> None:
-    """A check makes many objects and few cycles. Collecting at exit would also visit all of networkx."""
+    """Tune the garbage collector for a check, which creates many objects and few cycles.
+
+    Freezing at exit skips a last collection that would visit all of networkx.
+    """
     gc.set_threshold(_ALLOCATIONS_PER_COLLECTION)
     atexit.register(gc.freeze)
 
@@ -134,10 +137,10 @@ def _listing(group: str) -> str:
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run a command; returns its exit code."""
+    """Run a command and return its exit code."""
     given = sys.argv[1:] if argv is None else list(argv)
     for stream in (sys.stdout, sys.stderr):
-        if isinstance(stream, io.TextIOWrapper):  # a letter that the terminal does not have is escaped
+        if isinstance(stream, io.TextIOWrapper):  # escape characters that the terminal cannot encode
             stream.reconfigure(errors="backslashreplace")
     try:
         with terminated_as_interrupted():
@@ -151,9 +154,11 @@ def main(argv: Sequence[str] | None = None) -> int:
             with escaped_output():
                 code: int = args.main(args)
     except SplitbrainError as error:
-        return _say(str(error), error.exit_code)
+        return _report_error(str(error), error.exit_code)
     except KeyboardInterrupt:
-        return _say(NOT_BEGUN if _OF_ONE_RUN.intersection(given[:1]) else "interrupted", EXIT_UNKNOWN)
+        return _report_error(
+            NOT_BEGUN if _SINGLE_RUN_COMMANDS.intersection(given[:1]) else "interrupted", EXIT_UNKNOWN
+        )
     except BrokenPipeError:
         # The reader of our output has gone (`splitbrain bugs | head`): there is no way to report it.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
@@ -168,15 +173,17 @@ def _on_unexpected(error: Exception, *, as_json: bool) -> int:
         traceback.clear_frames(error.__traceback__)  # frees what the command held
         if as_json:
             sys.stdout.write(out_of_memory.JSON_LINE)
-        return _say(out_of_memory.MESSAGE, EXIT_UNKNOWN)
+        return _report_error(out_of_memory.MESSAGE, EXIT_UNKNOWN)
     if isinstance(error, splitbrain.HistoryError):  # here, since importing it takes longer than `--help`
-        return _say(str(error), EXIT_BAD_INPUT)
+        return _report_error(str(error), EXIT_BAD_INPUT)
     EscapingStream(sys.stderr).write(_masked(traceback.format_exc()))
-    return _say(f"internal error: {error!r}; this is a bug in splitbrain, please report it", EXIT_INTERNAL)
+    return _report_error(
+        f"internal error: {error!r}; this is a bug in splitbrain, please report it", EXIT_INTERNAL
+    )
 
 
-def _say(sentence: str, code: int) -> int:
-    write_error(f"splitbrain: {_masked(sentence)}")
+def _report_error(message: str, code: int) -> int:
+    write_error(f"splitbrain: {_masked(message)}")
     return code
 
 

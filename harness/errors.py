@@ -1,7 +1,7 @@
-"""Errors, named for who must act. A violated guarantee is never an error: it is a verdict.
+"""The exceptions and exit codes of the harness. A violated guarantee is never an exception: it is a verdict.
 
-Every message is one sentence that names the thing, the value and the remedy; the command line prints it as it is
-and leaves with the class's exit code.
+The class shows what needs fixing: the input, the environment or splitbrain itself. Every message is one sentence that
+names the item, its value and the remedy. The command line prints it unchanged and exits with the class's `exit_code`.
 """
 
 from __future__ import annotations
@@ -49,13 +49,13 @@ class SetupError(SplitbrainError):
 
 
 class CutShort(SplitbrainError):
-    """A run could not go on after it had begun; what was recorded so far is kept and checked."""
+    """An error that ends a run early. The history recorded so far is kept and checked."""
 
     exit_code = EXIT_UNKNOWN
 
 
 class NodeCrash(CutShort):
-    """A node ended by itself, and the run cannot go on without it."""
+    """An unexpected exit of a node, without which the run cannot continue."""
 
     def __init__(self, message: str, node: str = "", incarnation: int = 1) -> None:
         super().__init__(message)
@@ -63,7 +63,7 @@ class NodeCrash(CutShort):
 
 
 class InternalError(SplitbrainError):
-    """We must act: something that cannot happen has happened."""
+    """A bug in splitbrain."""
 
 
 class DisagreementError(InternalError):
@@ -79,7 +79,7 @@ class DisagreementError(InternalError):
 
 
 class Interrupted(SplitbrainError):
-    """The user pressed Ctrl-C; what was recorded so far is kept and checked."""
+    """An interruption by Ctrl-C. The history recorded so far is kept and checked."""
 
     exit_code = EXIT_UNKNOWN
 

@@ -70,11 +70,11 @@ _unpack_4 = struct.Struct("<" + "Q8x" * 4).unpack
 
 
 class Dice:
-    """A random number generator that hashes a key, the virtual time, and the number of draws at that time.
+    """A generator whose numbers are hashes of a key, the virtual time, and the count of draws at that time.
 
     The hash is that of SplitMix64 (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014). `random`
-    defines the sequence. The other methods compute several of its numbers at once in the lanes of one big integer, which
-    takes Python hardly longer than one.
+    defines the sequence. The other methods compute several of its numbers at once in the lanes of one big integer,
+    which takes Python hardly longer than one.
     """
 
     __slots__ = ("_at_us", "_clock", "_drawn", "_key", "_keys_2", "_keys_4")

@@ -1,1 +1,1 @@
-"""The harness's own process: the signals, the lack of memory and the platforms that it must handle."""
+"""Concerns of the harness's own process: signals, running out of memory, platform support, and output in CI."""

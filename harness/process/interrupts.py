@@ -1,4 +1,4 @@
-"""Ctrl-C, SIGTERM and a closed terminal (SIGHUP), for what is to end cleanly and keep what it has."""
+"""Context managers for signals: end cleanly on Ctrl-C, SIGTERM and SIGHUP, defer those, and run CPU timers."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from types import FrameType
 from typing import Any, Literal
 
-# Kept: in a simulated world the functions of the module are those of the programs in it.
+# Saved at import, because a simulation replaces these functions for the programs inside it.
 _set_handler = signal.signal
 _set_timer = getattr(signal, "setitimer", None)
 _main_thread, _current_thread = threading.main_thread, threading.current_thread
@@ -19,19 +19,19 @@ _TIMERS = {"SIGPROF": "ITIMER_PROF", "SIGVTALRM": "ITIMER_VIRTUAL"}
 UNINTERRUPTED = threading.RLock()
 
 
-def _asked_to_end() -> list[int]:
-    """The signals that ask a program to end; not one that is to be ignored, as `nohup` has it with SIGHUP."""
-    asked: list[int] = [signal.SIGTERM]
+def _termination_signals() -> list[int]:
+    """Return SIGTERM, and SIGHUP unless it is ignored, as it is under `nohup`."""
+    signals: list[int] = [signal.SIGTERM]
     if hasattr(signal, "SIGHUP") and signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:
-        asked.append(signal.SIGHUP)
-    return asked
+        signals.append(signal.SIGHUP)
+    return signals
 
 
 @contextlib.contextmanager
 def interruptible(interrupt: Callable[[], None]) -> Iterator[None]:
-    """The first Ctrl-C, SIGTERM or SIGHUP calls `interrupt`; a second Ctrl-C ends the program.
+    """Call `interrupt` on the first Ctrl-C, SIGTERM or SIGHUP; a second Ctrl-C raises `KeyboardInterrupt`.
 
-    In a worker process, which ignores Ctrl-C otherwise, a second one does nothing: it would break into the healing.
+    A worker process, which normally ignores Ctrl-C, ignores the second one too, since it would disrupt the healing.
     """
     is_ignored = signal.getsignal(signal.SIGINT) is signal.SIG_IGN
     is_interrupted = False
@@ -44,7 +44,9 @@ def interruptible(interrupt: Callable[[], None]) -> Iterator[None]:
             interrupt()
 
     try:
-        previous = {number: _set_handler(number, on_signal) for number in (signal.SIGINT, *_asked_to_end())}
+        previous = {
+            number: _set_handler(number, on_signal) for number in (signal.SIGINT, *_termination_signals())
+        }
     except ValueError:  # not the main thread: a library user handles signals
         yield
         return
@@ -57,20 +59,20 @@ def interruptible(interrupt: Callable[[], None]) -> Iterator[None]:
 
 @contextlib.contextmanager
 def held() -> Iterator[list[int]]:
-    """Nothing that asks the program to end breaks into the block; gives the signals that came meanwhile.
+    """Block the handlers of Ctrl-C, SIGTERM and SIGHUP, and yield a list that collects the signals that arrive.
 
-    Signals that the program does not handle do what they always do.
+    A signal without a Python handler keeps its default action.
     """
-    came: list[int] = []
-    handled = {number: signal.getsignal(number) for number in (*_asked_to_end(), signal.SIGINT)}
+    received: list[int] = []
+    handled = {number: signal.getsignal(number) for number in (*_termination_signals(), signal.SIGINT)}
     previous = {number: handler for number, handler in handled.items() if callable(handler)}
-    if _current_thread() is not _main_thread():  # where no signal is handled
-        yield came
+    if _current_thread() is not _main_thread():  # only the main thread handles signals
+        yield received
         return
     try:
         for number in reversed(previous):
-            _set_handler(number, lambda number, _frame: came.append(number))
-        yield came
+            _set_handler(number, lambda number, _frame: received.append(number))
+        yield received
     finally:
         for number, handler in previous.items():
             _set_handler(number, handler)
@@ -78,24 +80,24 @@ def held() -> Iterator[list[int]]:
 
 @contextlib.contextmanager
 def postponed() -> Iterator[None]:
-    """What asks the program to end during the block is heard after it."""
-    came: list[int] = []
+    """Defer Ctrl-C, SIGTERM and SIGHUP until the end of the block."""
+    received: list[int] = []
     try:
-        with held() as came:
+        with held() as received:
             yield
     finally:
-        answer(came)
+        answer(received)
 
 
 def answer(came: list[int]) -> None:
-    """Hand the first of the signals that were held to the program; the others say the same."""
+    """Deliver the first of the signals that `held` collected. The rest are redundant: all request termination."""
     if came:
         signal.raise_signal(came[0])
 
 
 @contextlib.contextmanager
 def interrupted_after(processor_s: float | None, interrupt: Callable[[], None]) -> Iterator[None]:
-    """Call `interrupt` when this process has worked for so long; never where there is no such timer, or for None."""
+    """Call `interrupt` after `processor_s` of CPU time; never if it is None, or the platform has no such timer."""
     if processor_s is None:
         yield
         return
@@ -110,13 +112,13 @@ def called_after(
     first_s: float,
     again_s: float = 0.0,
 ) -> Iterator[None]:
-    """Call back when this process has worked for so long, never where there is no such timer.
+    """Call a function after an amount of CPU time; never without `setitimer`, or outside the main thread.
 
     Args:
-        number: the signal. Each has a timer of its own, and the processor time of the system counts for SIGPROF only.
-        call: is given the frame that runs then, and may raise there.
-        first_s: processor time until the first call.
-        again_s: and from each to the next; 0 for one call only.
+        number: the signal. Each has its own timer; only SIGPROF includes system time.
+        call: receives the interrupted frame, and may raise an exception into it.
+        first_s: the CPU time until the first call.
+        again_s: the CPU time between later calls; 0 for a single call.
     """
     if _set_timer is None or _current_thread() is not _main_thread():
         yield
@@ -133,10 +135,12 @@ def called_after(
 
 @contextlib.contextmanager
 def terminated_as_interrupted() -> Iterator[None]:
-    """SIGTERM and SIGHUP end a command as Ctrl-C does, so that nothing is left; the rest is for the command to do."""
+    """Make SIGTERM and SIGHUP raise `KeyboardInterrupt`, so that a command cleans up as it does on Ctrl-C."""
     try:
-        previous = {number: _set_handler(number, signal.default_int_handler) for number in _asked_to_end()}
-    except ValueError:  # not the main thread: whoever called handles signals
+        previous = {
+            number: _set_handler(number, signal.default_int_handler) for number in _termination_signals()
+        }
+    except ValueError:  # not the main thread: the caller handles signals
         yield
         return
     try:

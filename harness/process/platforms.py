@@ -1,4 +1,4 @@
-"""Reject what needs Linux or macOS, on Windows; see docs/install.md."""
+"""Reject features that need Linux or macOS when running on Windows; see docs/install.md."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import sys
 
 from splitbrain.harness.errors import ConfigError
 
-#: Commands that need nothing of Unix; `run` only in the message-level simulator, its default.
+#: The commands that work on Windows; `run` only with its default, the message-level simulator.
 PORTABLE_COMMANDS = ("check", "run")
 
 
