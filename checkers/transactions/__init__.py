@@ -1,6 +1,6 @@
 """The transactions of a history, their micro-operations, and the anomalies found among them.
 
-Rules of this module
+Input rules
     1. A transaction is a call whose value is a list of micro-operations ``[f, key, value]``, with ``f`` one of ``r``,
        ``append`` and ``w`` (Jepsen's ``:r`` and so on too). Any ``f`` of the operation is taken (``txn`` in ours).
     2. A single ``append``, ``read`` (or ``r``) or ``write`` (or ``w``) counts as a transaction of one step. The
@@ -9,8 +9,8 @@ Rules of this module
     3. The reads of an indeterminate transaction are unknown; its writes are taken from its invocation.
     4. Keys are compared like values (`checkers.history.values`): ``1`` and ``1.0`` are one key, while ``true`` and
        ``"1"`` are others. If the operation itself has a key, that qualifies the keys of its steps.
-    5. Each value is written to a key once, since a value says which write is seen. A client may write it again after a
-       definite failure (`without_retried`).
+    5. Each value is written to a key only once, so that it identifies the write that a read observed. A client may
+       write it again after a definite failure (`without_retried`).
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ Micro = tuple[str, Any, Any]  # f, key, value
 #: The canonical name of each micro-operation, which may also occur as an operation of its own.
 SINGLE = {"r": "r", "read": "r", "w": "w", "write": "w", "append": "append"}
 EVIDENCE_LINES = 20
-#: The end of the cause of a verdict on a history that breaks rule 5; `checkers.workloads.repeated_values` takes those.
+#: Ends the `cause` of a verdict on a history that breaks rule 5; `checkers.workloads.repeated_values` handles those.
 NOT_UNIQUE = "must be unique"
-_EXAMPLES = 3
-_CHARS = 40
+_EXAMPLES_MAX = 3
+_STRING_CHARS_MAX = 40
 
 
 class OtherKey(msgspec.Struct, frozen=True):
@@ -54,7 +54,7 @@ class Transaction(msgspec.Struct, frozen=True, gc=False):
 
     @property
     def committed(self) -> bool:
-        """Whether it certainly happened."""
+        """Whether the transaction is known to have committed."""
         return self.call.status == "ok"
 
 
@@ -90,7 +90,7 @@ class Anomalies:
         """Count an anomaly, and keep it if its kind needs more examples."""
         self.counts[anomaly.name] = self.counts.get(anomaly.name, 0) + 1
         kept = self.examples.setdefault(anomaly.name, [])
-        if len(kept) < _EXAMPLES:
+        if len(kept) < _EXAMPLES_MAX:
             kept.append(anomaly)
 
 
@@ -111,27 +111,29 @@ def ops_of(call: Call, history: History) -> tuple[Micro, ...]:
     """
     if call.f in SINGLE:
         f = SINGLE[call.f]
-        return ((f, _key(call.key), call.result if f == "r" and call.status == "ok" else call.argument),)
+        return (
+            (f, _canonical_key(call.key), call.result if f == "r" and call.status == "ok" else call.argument),
+        )
     value = completed_steps(call) if call.status == "ok" else call.argument
     if not isinstance(value, list | tuple):
-        raise _no_transaction(call, value, history)
+        raise _not_a_transaction(call, value, history)
     ops = []
     for op in value:
         try:
-            f, key, what = op
+            f, key, argument = op
             name = SINGLE[f] if f in SINGLE else SINGLE[f.removeprefix(":")]
         except (TypeError, ValueError, AttributeError, KeyError):
-            raise _no_transaction(call, op, history) from None
-        ops.append((name, _key(key if call.key is None else [call.key, key]), what))
+            raise _not_a_transaction(call, op, history) from None
+        ops.append((name, _canonical_key(key if call.key is None else [call.key, key]), argument))
     return tuple(ops)
 
 
-def _key(key: Any) -> int | str | OtherKey:
-    known = hashable(key)
-    return known if type(known) is int or type(known) is str else OtherKey(known)
+def _canonical_key(key: Any) -> int | str | OtherKey:
+    canonical = hashable(key)
+    return canonical if type(canonical) is int or type(canonical) is str else OtherKey(canonical)
 
 
-def _no_transaction(call: Call, value: Any, history: History) -> HistoryError:
+def _not_a_transaction(call: Call, value: Any, history: History) -> HistoryError:
     return HistoryError(
         f"{history.where(call.invoke.index)}: {call.f} of {show(hashable(value), 60)} is not a transaction: "
         'give a list of ["r", key, value], ["append", key, value] or ["w", key, value]'
@@ -140,26 +142,26 @@ def _no_transaction(call: Call, value: Any, history: History) -> HistoryError:
 
 def without_retried(transactions: Sequence[Transaction]) -> list[Transaction]:
     """Remove failed writes that were retried, so that each value belongs to one attempt."""
-    taken = {
+    written = {
         (key, hashable(value))
-        for one in transactions
-        if one.call.status != "fail"
-        for f, key, value in one.ops
+        for transaction in transactions
+        if transaction.call.status != "fail"
+        for f, key, value in transaction.ops
         if f != "r"
     }
-    left = []
-    for one in transactions:
-        if one.call.status == "fail":
+    result = []
+    for transaction in transactions:
+        if transaction.call.status == "fail":
             ops = []
-            for f, key, value in one.ops:
-                wrote = (key, hashable(value))
-                if f == "r" or wrote not in taken:
+            for f, key, value in transaction.ops:
+                write = (key, hashable(value))
+                if f == "r" or write not in written:
                     ops.append((f, key, value))
                 if f != "r":
-                    taken.add(wrote)
-            one = Transaction(one.call, tuple(ops))  # noqa: PLW2901 - replaced by its shortened copy
-        left.append(one)
-    return left
+                    written.add(write)
+            transaction = Transaction(transaction.call, tuple(ops))  # noqa: PLW2901 - replaced by its shortened copy
+        result.append(transaction)
+    return result
 
 
 def shown(transaction: Transaction) -> str:
@@ -180,7 +182,7 @@ def _shown_op(op: Micro, *, known: bool) -> str:
 def show_value(value: Any) -> str:
     """Format a value for a message. A long list keeps its end, and a long string its beginning."""
     if isinstance(value, str):
-        return value if len(value) <= _CHARS else value[: _CHARS - 3] + "..."
+        return value if len(value) <= _STRING_CHARS_MAX else value[: _STRING_CHARS_MAX - 3] + "..."
     if type(value) in (list, tuple) and len(value) > 8:
-        return f"[... {', '.join(show_value(one) for one in value[-6:])}]"
-    return show(hashable(value), 8 * _CHARS)
+        return f"[... {', '.join(show_value(item) for item in value[-6:])}]"
+    return show(hashable(value), 8 * _STRING_CHARS_MAX)

@@ -1,16 +1,15 @@
 """Transactional causal consistency, as Biswas and Enea define it (OOPSLA 2019).
 
-Theory of operation
-    A transaction causes the next one of its process, those that read from it, and whatever these cause. If T reads a
-    key from W, every other cause of T that wrote the key must commit before W. The history is causally consistent if
-    these constraints and the causal order together have no cycle. A vector clock holds the causes of a transaction, and
-    of each process only the last writer of the key among them needs a constraint. A list shows its writers, so there
-    the rule is direct: a read contains every append to its key among its causes.
+The *causes* of a transaction are the previous transaction of its process, the transactions that it read from, and
+their causes in turn. If T reads a key from W, every other cause of T that wrote the key must commit before W. The
+history is causally consistent if these constraints and the causal order together have no cycle. A vector clock holds
+the causes of a transaction, and in each process only the last of them that wrote the key needs a constraint. A list
+shows all its writers, so there the rule is direct: a read must contain every append to its key among its causes.
 
-Rules of this module
-    1. The single reads have been checked, so values are unique and every read has one writer. Lists have also passed
-       `BASE`, which checks the order of their elements.
-    2. A transaction of unknown outcome counts only if it was read from, and does not cause the next of its process.
+Assumptions
+    1. Individual reads have already been checked, so values are unique and every read has one writer. Lists have also
+       passed the model `BASE`, which checks the order of their elements.
+    2. An indeterminate transaction counts only if it was read from, and is not a cause of its process's next one.
 """
 
 from __future__ import annotations
@@ -38,14 +37,14 @@ from splitbrain.checkers.verdict import Verdict
 MODEL = "causal"
 #: Causal consistency implies this model, and rules out the same anomalies of single reads.
 BASE = "strong-session-read-atomic"
-#: Transactions times processes.
+#: The size limit of the vector clocks, in transactions times processes.
 CLOCK_ENTRIES_MAX = 50_000_000
 
 _ANOMALY = "causality-violation"
 
 
 def is_consistent(versions: Versions) -> bool:
-    """Whether the columns alone show causal consistency, by rule 1; if not, `with_causality` decides and explains."""
+    """Whether the fast check on columns proves causal consistency. If not, `with_causality` decides and explains."""
     if versions.lists or 1 in versions.anomalous:
         return False
     check = CausalCheck(versions)
@@ -53,7 +52,7 @@ def is_consistent(versions: Versions) -> bool:
 
 
 def with_causality(verdict: Verdict, history: History) -> Verdict:
-    """Turn a valid verdict by rule 1 into the verdict of causal consistency."""
+    """Check causal consistency of a history that passed the earlier checks, and return the updated verdict."""
     order = _CausalOrder(without_retried(transactions_of(history)))
     if len(order.nodes) * len(order.sessions) > CLOCK_ENTRIES_MAX:
         cause = (
@@ -83,6 +82,11 @@ def with_causality(verdict: Verdict, history: History) -> Verdict:
 
 
 class _CausalOrder:
+    """The causal order as a graph, whose nodes are indexes into `transactions`.
+
+    `effects` holds each node's direct successors. A session is a process; each indeterminate transaction gets its own.
+    """
+
     def __init__(self, transactions: Sequence[Transaction]) -> None:
         self.transactions = transactions
         self.writers: dict[tuple[Any, Hashable], int] = {
@@ -122,14 +126,14 @@ class _CausalOrder:
                 self.writes.setdefault(key, {}).setdefault(session, []).append(node)
 
     def _reads(self, node: int) -> Iterator[tuple[Any, Any, list[int]]]:
-        """Yield the key and value of each read that shows other transactions, and the writers that it shows."""
+        """Yield (key, value, writers) for each read, except those after the transaction's own register write."""
         written = set()
         for f, key, value in self.transactions[node].ops:
             if f == "w":
                 written.add(key)
             elif f == "r" and key not in written:
                 values = (value or ()) if self.is_of_lists else (value,)
-                writers = (self.writers.get((key, hashable(one)), node) for one in values)
+                writers = (self.writers.get((key, hashable(element)), node) for element in values)
                 yield key, value, [writer for writer in writers if writer != node]
 
     def violation(self) -> tuple[list[int], list[str]] | None:
@@ -156,6 +160,7 @@ class _CausalOrder:
     def _explained(
         self, cycle: list[int], constraints: dict[tuple[int, int], tuple[int, Any]]
     ) -> tuple[list[int], list[str]]:
+        """Return the transactions involved in a cycle, and a reason for each of its edges."""
         members, reasons = list(cycle), []
         for first, second in zip(cycle, [*cycle[1:], cycle[0]], strict=True):
             if (first, second) in constraints:
@@ -183,6 +188,7 @@ class _CausalOrder:
                 clocks[effect] = list(map(max, clocks[effect], clock)) if effect in clocks else list(clock)
 
     def _last_writers(self, key: Any, clock: Sequence[int]) -> Iterator[int]:
+        """Yield, for each session, the last transaction within the vector clock that wrote the key."""
         for session, writers in self.writes.get(key, {}).items():
             count = bisect_right(writers, clock[session])
             if count:

@@ -1,9 +1,11 @@
 """The transaction checker's entry points, shared by lists and registers.
 
-Theory of operation
-    Anomalies of single reads are found first. Then a search decides whether any version order satisfies the requested
-    models. If none does, the offending transactions are rechecked to find the weakest models that they violate. If one
-    does, the strongest model is checked too, and its anomalies are reported in a note as permitted.
+Anomalies of individual reads are found first. Then a search decides whether any version order satisfies the requested
+models. If none does, the offending transactions are rechecked to find the weakest models that they violate. If one
+does, the strongest model is checked too, and its anomalies are reported in a note as permitted.
+
+Each model maps to a `Level`: the kind of dependency cycle that it forbids, and whether process order (`extra` 1) or
+also real time (`extra` 2) adds edges.
 """
 
 from __future__ import annotations
@@ -60,6 +62,7 @@ from splitbrain.checkers.verdict.words import definitions
 if TYPE_CHECKING:
     from splitbrain.checkers.verdict.drawing import Figure
 
+#: The kind of cycle that each model forbids.
 _KINDS = {
     "read-uncommitted": Kind.UNCOMMITTED,
     "read-committed": Kind.COMMITTED,
@@ -72,7 +75,8 @@ _KINDS = {
     "repeatable-read": Kind.SERIAL,
     "serializable": Kind.SERIAL,
 }
-_NAMES = {
+#: The name of the anomaly for each kind of cycle.
+_ANOMALY_NAMES = {
     Kind.UNCOMMITTED: "G0",
     Kind.COMMITTED: "G1c",
     Kind.MONOTONIC: "OTV",
@@ -151,12 +155,12 @@ def check_transactions(
         cause = f"{joined} needs real-time order, which Plume's format does not record: choose a strong-session model"
         return Verdict(valid="unknown", checker=checker, model=joined, cause=cause)
     with collector_paused():
-        read = _read(history, data.write)
-        if isinstance(read, Verdict):
+        loaded = _load(history, data.write)
+        if isinstance(loaded, Verdict):
             return replace(
-                read, checker=checker, model=" and ".join(names) if causal.MODEL in names else model
+                loaded, checker=checker, model=" and ".join(names) if causal.MODEL in names else model
             )
-        transactions, versions = read
+        transactions, versions = loaded
         # Without real time, a serial order is slow to find.
         if has_real_time or not all(map(is_weak, levels)):
             versions.guess_order()
@@ -189,25 +193,25 @@ def check_models(
     Without `notes`, permitted anomalies are not reported. Without `searches`, only single reads are checked.
     """
     for model in models:
-        for one in models_in(model):
-            forbids(one)
+        for name in models_in(model):
+            forbids(name)
     with collector_paused():
-        read = _read(history, data.write)
-        if isinstance(read, Verdict):
-            return [replace(read, checker=checker, model=model) for model in models]
-        transactions, versions = read
+        loaded = _load(history, data.write)
+        if isinstance(loaded, Verdict):
+            return [replace(loaded, checker=checker, model=model) for model in models]
+        transactions, versions = loaded
         versions.guess_order()
-        known: _Known = {}
+        cache: _ViolationCache = {}
         return [
             _Check(
                 transactions,
-                versions.copy() if place < len(models) else versions,
+                versions.copy() if number < len(models) else versions,
                 models_in(model),
                 checker,
                 data,
-                known,
+                cache,
             ).verdict(notes=notes, allowed=allowed, seconds=seconds, searches=searches)
-            for place, model in enumerate(models, 1)
+            for number, model in enumerate(models, 1)
         ]
 
 
@@ -215,25 +219,26 @@ def _has_real_time(history: History) -> bool:
     return history.format != "plume"
 
 
-def _read(history: History, write: str) -> tuple[Sequence[Transaction], Versions] | Verdict:
+def _load(history: History, write: str) -> tuple[Sequence[Transaction], Versions] | Verdict:
     """Return the transactions and their versions, or the verdict if they cannot be checked."""
     from_columns = from_events(history, write) if prefers_columns(history) else None
-    read = from_columns or _read_objects(history, write)
-    if isinstance(read, Verdict):
-        return read
-    versions = versions_of(read[1], lists=write == "append")
+    loaded = from_columns or _load_from_objects(history, write)
+    if isinstance(loaded, Verdict):
+        return loaded
+    versions = versions_of(loaded[1], lists=write == "append")
     versions.initial, versions.has_real_time = history.initial, _has_real_time(history)
-    return read[0], versions
+    return loaded[0], versions
 
 
-def _read_objects(history: History, write: str) -> tuple[Sequence[Transaction], Columns] | Verdict:
+def _load_from_objects(history: History, write: str) -> tuple[Sequence[Transaction], Columns] | Verdict:
+    """Encode the history as columns by way of `Transaction` objects, or return an unknown verdict."""
     transactions = transactions_of(history)
-    if write == "append" and not any(f == "w" for one in transactions for f, _, _ in one.ops):
-        for one in transactions:
-            if one.committed and any(
-                f == "r" and not isinstance(v, list | tuple | None) for f, _, v in one.ops
+    if write == "append" and not any(f == "w" for transaction in transactions for f, _, _ in transaction.ops):
+        for transaction in transactions:
+            if transaction.committed and any(
+                f == "r" and not isinstance(v, list | tuple | None) for f, _, v in transaction.ops
             ):
-                raise unknown_form(one.call, "reads that return a list or null")
+                raise unknown_form(transaction.call, "reads that return a list or null")
     columns = columns_of(transactions, write, history.initial)
     if isinstance(columns, str):  # a retry may have repeated a value
         transactions = without_retried(transactions)
@@ -244,10 +249,12 @@ def _read_objects(history: History, write: str) -> tuple[Sequence[Transaction], 
 
 
 #: A cache of `broken_at`, by transactions and level.
-_Known = dict[tuple[tuple[int, ...], Level], Violation | None]
+_ViolationCache = dict[tuple[tuple[int, ...], Level], Violation | None]
 
 
 class _Check:
+    """One check of a history against some models: it collects anomalies in `findings`, and forms the verdict."""
+
     def __init__(
         self,
         transactions: Sequence[Transaction],
@@ -255,9 +262,9 @@ class _Check:
         models: Sequence[str],
         checker: str,
         data: type[Data],
-        known: _Known,
+        cache: _ViolationCache,
     ) -> None:
-        self.known = known
+        self.cache = cache
         self.transactions = transactions
         self.versions = versions
         self.models = models
@@ -276,10 +283,10 @@ class _Check:
     ) -> Verdict:
         """Check single reads, and then cycles."""
         self.meter.deadline_s = time.process_time() + seconds
-        wrong = indexes_of(self.versions.anomalous, 1)
-        for place in wrong:
-            self.data.check_reads(place)
-        if wrong:
+        anomalous = indexes_of(self.versions.anomalous, 1)
+        for index in anomalous:
+            self.data.check_reads(index)
+        if anomalous:
             self.data.check_keys()
         ruled_out = frozenset[str]().union(*map(forbids, self.models)) - allowed
         try:
@@ -287,13 +294,13 @@ class _Check:
         except OverBudget as error:
             if not (bad := self._forbidden(ruled_out)):
                 raise
-            verdict = self._judged(bad, None, ruled_out, allowed)
+            verdict = self._build_verdict(bad, None, ruled_out, allowed)
             note = f"the list of anomalies may be incomplete, because the check {error}"
             return replace(verdict, notes=(*verdict.notes, note))
 
     def _forbidden(self, ruled_out: frozenset[str]) -> dict[str, list[Anomaly]]:
         """Return the anomalies found so far that the models rule out."""
-        return {name: found for name, found in self.findings.examples.items() if name in ruled_out}
+        return {name: examples for name, examples in self.findings.examples.items() if name in ruled_out}
 
     def _verdict_by_cycles(
         self, ruled_out: frozenset[str], allowed: frozenset[str], *, notes: bool, searches: bool
@@ -309,8 +316,8 @@ class _Check:
                 undecided = bound
         bad = self._forbidden(ruled_out)
         if notes and searches and not bad and _STRONGEST not in levels:
-            self._look_for_allowed()
-        return self._judged(bad, undecided, ruled_out, allowed)
+            self._record_permitted()
+        return self._build_verdict(bad, undecided, ruled_out, allowed)
 
     def _verdict_allowing_cycles(self, ruled_out: frozenset[str], allowed: frozenset[str]) -> Verdict:
         """Check every level that is still ruled out, the weakest first.
@@ -322,7 +329,7 @@ class _Check:
         undecided: NotDecided | None = None
         hidden = ""
         for level in levels:
-            name = _NAMES[level.kind] + SUFFIXES[level.extra]
+            name = _ANOMALY_NAMES[level.kind] + SUFFIXES[level.extra]
             if name not in ruled_out or not ruled_out.isdisjoint(self.findings.examples):
                 continue
             try:
@@ -334,8 +341,8 @@ class _Check:
             hidden = hidden or (name if found else "")
         bad = self._forbidden(ruled_out)
         if not bad and not hidden:
-            self._look_for_allowed()
-        verdict = self._judged(bad, undecided, ruled_out, allowed)
+            self._record_permitted()
+        verdict = self._build_verdict(bad, undecided, ruled_out, allowed)
         if verdict.valid != "valid" or not hidden:
             return verdict
         cause = (
@@ -344,7 +351,7 @@ class _Check:
         )
         return replace(verdict, valid="unknown", cause=cause)
 
-    def _look_for_allowed(self) -> None:
+    def _record_permitted(self) -> None:
         """Record the anomalies that only stronger models forbid, within a tenth of the step limit."""
         try:
             self._explain(
@@ -377,36 +384,37 @@ class _Check:
         """Recheck the transactions of a violation, and return their violations of the weakest levels."""
         if len(violation.members) > PART_MAX // 2:
             return [replace(violation, level=_level_of_cycle(violation))]
-        found: list[Violation] = []
+        weakest: list[Violation] = []
         for extra in range(violation.level.extra + 1):
             for kind in Kind:
                 level = Level(kind, extra)
-                if kind > violation.level.kind or any(_implies(one.level, level) for one in found):
+                if kind > violation.level.kind or any(_implies(weaker.level, level) for weaker in weakest):
                     continue
-                same = (tuple(violation.members), level)
-                if same not in self.known:
+                cache_key = (tuple(violation.members), level)
+                if cache_key not in self.cache:
                     try:
-                        self.known[same] = broken_at(self.versions, level, violation.members, self.meter)
+                        self.cache[cache_key] = broken_at(self.versions, level, violation.members, self.meter)
                     except Undecided:
                         continue
-                broken = self.known[same]
+                broken = self.cache[cache_key]
                 if broken is not None:
-                    found.append(broken)
-        return found or [violation]
+                    weakest.append(broken)
+        return weakest or [violation]
 
     def _name(self, violation: Violation) -> str:
         level = violation.level
         if level.kind == Kind.UNCOMMITTED and not self.versions.lists:
             return "cyclic-versions"
-        return _NAMES[level.kind] + SUFFIXES[level.extra]
+        return _ANOMALY_NAMES[level.kind] + SUFFIXES[level.extra]
 
-    def _judged(
+    def _build_verdict(
         self,
         bad: dict[str, list[Anomaly]],
         undecided: NotDecided | None,
         ruled_out: frozenset[str],
         excused: frozenset[str],
     ) -> Verdict:
+        """Build the verdict. `bad` holds the forbidden anomalies; `excused` those that the option `allow` permits."""
         allowed = [name for name in self.findings.examples if name not in ruled_out]
         names = " and ".join(self.models)
         notes = [
@@ -433,7 +441,7 @@ class _Check:
         }
         if bad:
             weakest, others = violated(self.findings.examples)
-            at = sorted({one.at for found in bad.values() for one in found})
+            at = sorted({anomaly.at for found in bad.values() for anomaly in found})
             lines, figure = _evidence(bad, self.findings.counts, weakest)
             return Verdict(
                 valid="invalid",
@@ -453,11 +461,12 @@ class _Check:
         return Verdict(valid="valid", **common)
 
     def _cause(self, undecided: NotDecided) -> str:
+        """Explain why the search gave up, for an unknown verdict."""
         if time.process_time() > self.meter.deadline_s:
             return (
                 "the search for a valid order of the writes ran out of time; raise the limit with --seconds"
             )
-        spans = [self.transactions[place].call.span for place in undecided.members[:3]]
+        spans = [self.transactions[index].call.span for index in undecided.members[:3]]
         more = ", ..." if len(undecided.members) > 3 else ""
         subject = (
             f"{len(undecided.members)} transactions ({', '.join(spans)}{more})" if spans else "the history"
@@ -475,18 +484,20 @@ def _level_of_cycle(violation: Violation) -> Level:
     """
     if len(violation.proof) > 1:
         return violation.level
-    weakest = _by_steps(violation)
+    weakest = _level_from_edges(violation)
     return weakest if weakest.kind <= violation.level.kind else violation.level
 
 
-def _by_steps(violation: Violation) -> Level:
+def _level_from_edges(violation: Violation) -> Level:
     kinds = [edge.kind for edge in violation.proof[0].cycle]
     extra = 2 if REALTIME in kinds else int(PROCESS in kinds)
-    missed = kinds.count(RW)
-    if missed < 2:
-        return Level(Kind.VIEW if missed else Kind.COMMITTED, extra)
-    apart = all({one, other} != {RW} for one, other in zip(kinds, kinds[1:] + kinds[:1], strict=True))
-    return Level(Kind.SNAPSHOT if apart else Kind.SERIAL, extra)
+    rw_count = kinds.count(RW)
+    if rw_count < 2:
+        return Level(Kind.VIEW if rw_count else Kind.COMMITTED, extra)
+    is_nonadjacent = all(
+        {kind, following} != {RW} for kind, following in zip(kinds, kinds[1:] + kinds[:1], strict=True)
+    )
+    return Level(Kind.SNAPSHOT if is_nonadjacent else Kind.SERIAL, extra)
 
 
 def _implies(weaker: Level, level: Level) -> bool:
@@ -506,15 +517,17 @@ def _evidence(
     totals = ", ".join(f"{name} ({counts[name]})" for name in sorted(bad))
     models = "model" if len(weakest) == 1 else "models"
     lines = [f"anomalies found: {totals}; weakest consistency {models} violated: {', '.join(weakest)}"]
-    before: dict[tuple[str, ...], str] = {}
-    for name, found in sorted(bad.items(), key=lambda item: len(item[1][0].lines)):
-        example = min(found, key=lambda one: (len(one.lines), one.at))
-        new = [f"{name}: {example.lines[0]}", *(f"  {line}" for line in example.lines[1:])]
-        if example.lines in before:
-            new = [f"{name}: the {before[example.lines]} example above is also an example of {name}"]
-        before.setdefault(example.lines, name)
-        if len(lines) + len(new) <= EVIDENCE_LINES or len(lines) == 1:
-            lines += new[: EVIDENCE_LINES - len(lines)]
+    shown_as: dict[tuple[str, ...], str] = {}
+    for name, examples in sorted(bad.items(), key=lambda item: len(item[1][0].lines)):
+        example = min(examples, key=lambda anomaly: (len(anomaly.lines), anomaly.at))
+        example_lines = [f"{name}: {example.lines[0]}", *(f"  {line}" for line in example.lines[1:])]
+        if example.lines in shown_as:
+            example_lines = [
+                f"{name}: the {shown_as[example.lines]} example above is also an example of {name}"
+            ]
+        shown_as.setdefault(example.lines, name)
+        if len(lines) + len(example_lines) <= EVIDENCE_LINES or len(lines) == 1:
+            lines += example_lines[: EVIDENCE_LINES - len(lines)]
             figure = figure or example.figure
     return tuple(lines), figure
 

@@ -1,8 +1,6 @@
-"""Transactions as columns of integers, with the versions that they read and wrote.
+"""Encode transactions as columns of integers, with the versions that they read and wrote.
 
-Rules of this module
-    1. `checkers.compiled.passes` defines the encoding.
-    2. The reads of a transaction that did not commit are left out.
+`checkers.compiled.passes` defines the encoding. The reads of a transaction that did not commit are omitted.
 """
 
 from __future__ import annotations
@@ -68,7 +66,7 @@ class Columns(msgspec.Struct):
     _by_value: dict[int, dict[Any, int]] = msgspec.field(default_factory=dict)
 
     def number(self, key: Any) -> int:
-        """The number of a key."""
+        """Return the number of a key."""
         if not self._numbers:
             self._numbers = {name: n for n, name in enumerate(self.keys)}
         return self._numbers[key]
@@ -82,11 +80,13 @@ class Columns(msgspec.Struct):
     def version(self, transactions: Sequence[Transaction], number: int, value: Any) -> int | None:
         """Return the version of a key that has this canonical value, or None."""
         if not self._versions:
-            for version, of in enumerate(self.of):
-                self._versions.setdefault(of, []).append(version)
+            for version, key in enumerate(self.of):
+                self._versions.setdefault(key, []).append(version)
         if number not in self._by_value:
             versions = reversed(self._versions.get(number, ()))
-            self._by_value[number] = {hashable(self.value(transactions, one)): one for one in versions}
+            self._by_value[number] = {
+                hashable(self.value(transactions, candidate)): candidate for candidate in versions
+            }
         return self._by_value[number].get(value)
 
 
@@ -102,26 +102,32 @@ def columns_of(  # noqa: C901
     """
     processes: dict[int, int] = {}
     columns = Columns(
-        array("q", (_STATUS[one.call.status] for one in transactions)),
-        array("q", (one.call.call for one in transactions)),
-        array("q", (NEVER if one.call.ret is None else one.call.ret for one in transactions)),
-        array("q", (processes.setdefault(one.call.process, len(processes)) for one in transactions)),
+        array("q", (_STATUS[transaction.call.status] for transaction in transactions)),
+        array("q", (transaction.call.call for transaction in transactions)),
+        array(
+            "q",
+            (NEVER if transaction.call.ret is None else transaction.call.ret for transaction in transactions),
+        ),
+        array(
+            "q",
+            (processes.setdefault(transaction.call.process, len(processes)) for transaction in transactions),
+        ),
     )
     keys: dict[Any, int] = {}
     versions: dict[tuple[int, Any], int] = {}
-    first = None if write == "append" else hashable(initial)
-    for t, one in enumerate(transactions):
+    initial_value = None if write == "append" else hashable(initial)
+    for t, transaction in enumerate(transactions):
         last: dict[int, int] = {}
-        for f, key, value in one.ops:
-            if f == "r" and not one.committed:
+        for f, key, value in transaction.ops:
+            if f == "r" and not transaction.committed:
                 continue
             number = keys.setdefault(key, len(keys))
             if f == "r":
                 continue
             if f != write:
-                return _other_kind(one, f)
+                return _wrong_checker_message(transaction, f)
             version = (number, hashable(value))
-            if write == "w" and (version[1] is None or version[1] == first):
+            if write == "w" and (version[1] is None or version[1] == initial_value):
                 return f"{show_value(value)}, the initial value, is written to key {key}: values {NOT_UNIQUE}"
             if version in versions:
                 if write == "w":
@@ -131,31 +137,32 @@ def columns_of(  # noqa: C901
             columns.by.append(t)
             columns.of.append(number)
             columns.last.append(0)
-        for place in last.values():
-            columns.last[place] = 1
+        for last_version in last.values():
+            columns.last[last_version] = 1
     columns.keys = list(keys)
-    for one in transactions:
-        _operations(columns, one, keys, versions, first, lists=write == "append")
+    for transaction in transactions:
+        _append_operations(columns, transaction, keys, versions, initial_value, lists=write == "append")
     return columns
 
 
-def _other_kind(one: Transaction, f: str) -> str:
+def _wrong_checker_message(transaction: Transaction, f: str) -> str:
     if f == "w":
-        return f"{shown(one)}; this transaction writes registers, so use --checker rw-register"
-    return f"{shown(one)}; this transaction appends to lists, so use --checker list-append"
+        return f"{shown(transaction)}; this transaction writes registers, so use --checker rw-register"
+    return f"{shown(transaction)}; this transaction appends to lists, so use --checker list-append"
 
 
-def _operations(
+def _append_operations(
     columns: Columns,
-    one: Transaction,
+    transaction: Transaction,
     keys: dict[Any, int],
     versions: dict[tuple[int, Any], int],
-    first: Any,
+    initial_value: Any,
     *,
     lists: bool,
 ) -> None:
-    for f, key, value in one.ops:
-        if f == "r" and not one.committed:
+    """Append a transaction's micro-operations to the columns."""
+    for f, key, value in transaction.ops:
+        if f == "r" and not transaction.committed:
             continue
         number = keys[key]
         if f != "r":
@@ -167,9 +174,13 @@ def _operations(
             )
             size = len(columns.elements) - at
         else:
-            known = hashable(value)
+            canonical = hashable(value)
             kind, size = READ, 0
-            at = INITIAL if known is None or known == first else versions.get((number, known), NO_WRITER)
+            at = (
+                INITIAL
+                if canonical is None or canonical == initial_value
+                else versions.get((number, canonical), NO_WRITER)
+            )
         columns.op_kind.append(kind)
         columns.op_key.append(number)
         columns.op_at.append(at)

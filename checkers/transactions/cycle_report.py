@@ -1,4 +1,4 @@
-"""Explains a dependency cycle in text and as a figure: its transactions, and why each precedes the next."""
+"""Explain a dependency cycle in text and as a figure: its transactions, and why each precedes the next."""
 
 from __future__ import annotations
 
@@ -36,30 +36,30 @@ def cycle_anomaly(
     main = _rotated(proof[-1].cycle)
     others = (edge for step in reversed(proof[:-1]) for edge in step.cycle)
     members = list(dict.fromkeys(edge.first for edge in (*main, *others)))
-    names = {place: f"T{number}" for number, place in enumerate(members, 1)}
+    names = {index: f"T{number}" for number, index in enumerate(members, 1)}
     lines = [f"cycle {_arrows(main, names)}"]
     if len(members) > _MEMBERS_MAX:
         lines[0] = f"cycle {_arrows(main[:_MEMBERS_MAX], names).rpartition(' ')[0]} ... ({len(main)} steps)"
     if len(proof) > 1:
         lines[0] += " (the reads do not reveal the order of the writes, but every order gives a cycle)"
-    lines += [f"{names[place]} = {shown(transactions[place])}" for place in members[:_MEMBERS_MAX]]
-    known: set[Edge] = set()
+    lines += [f"{names[index]} = {shown(transactions[index])}" for index in members[:_MEMBERS_MAX]]
+    explained: set[Edge] = set()
     for edge in main[:_MEMBERS_MAX]:
-        known.add(edge)
+        explained.add(edge)
         condition = " (in the assumed order of writes)" if len(proof) > 1 and edge.kind in (WW, RW) else ""
         why = _explain_edge(edge, names, transactions, reason)
         lines.append(f"{names[edge.first]} precedes {names[edge.second]}: {why}{condition}")
     settled = [step for step in proof[:-1] if step.choice is not None]
     for step in settled[::-1][:_OTHERS_MAX]:
         lines += _explain_choice(
-            step, names, known, transactions, reason, key=_contested_key(step, transactions, keys)
+            step, names, explained, transactions, reason, key=_contested_key(step, transactions, keys)
         )
     if len(settled) > _OTHERS_MAX:
         lines.append(
             f"the order of {counted(len(settled) - _OTHERS_MAX, 'more pair')} of writes is derived in "
             "the same way (not shown)"
         )
-    at = max(transactions[place].call.complete.index for place in members)
+    at = max(transactions[index].call.complete.index for index in members)
     return Anomaly(name, at, tuple(lines), _figure(name, main, names, transactions, reason))
 
 
@@ -77,7 +77,7 @@ def _arrows(cycle: Sequence[Edge], names: dict[int, str]) -> str:
 def _contested_key(step: Step, transactions: Sequence[Transaction], keys: Sequence[Any]) -> Any:
     """Return a key that both transactions of the step's choice wrote, preferably one that its cycle depends on."""
     assert step.choice is not None
-    first, second = ([key for f, key, _ in transactions[place].ops if f != "r"] for place in step.choice)
+    first, second = ([key for f, key, _ in transactions[index].ops if f != "r"] for index in step.choice)
     in_cycle = [
         keys[edge.why] for edge in step.cycle if edge.kind in (WW, RW) and edge.second == step.choice[1]
     ]
@@ -87,7 +87,7 @@ def _contested_key(step: Step, transactions: Sequence[Transaction], keys: Sequen
 def _explain_choice(
     step: Step,
     names: dict[int, str],
-    known: set[Edge],
+    explained: set[Edge],
     transactions: Sequence[Transaction],
     reason: Reason,
     *,
@@ -95,7 +95,7 @@ def _explain_choice(
 ) -> list[str]:
     """Explain why one of two transactions wrote first: the opposite order also gives a cycle."""
     assert step.choice is not None
-    later, earlier = (names[place] for place in step.choice)
+    later, earlier = (names[index] for index in step.choice)
     lines = [
         (
             f"this example assumes that {earlier} wrote key {key} before {later} did. The opposite order "
@@ -103,8 +103,8 @@ def _explain_choice(
         )
     ]
     for edge in step.cycle:
-        if edge not in known and edge.kind not in (WW, RW):
-            known.add(edge)
+        if edge not in explained and edge.kind not in (WW, RW):
+            explained.add(edge)
             why = _explain_edge(edge, names, transactions, reason)
             lines.append(
                 f"in the alternative cycle, {names[edge.first]} precedes {names[edge.second]}: {why}"
@@ -140,14 +140,14 @@ def _figure(
     reason: Reason,
 ) -> Figure:
     """Draw the transactions of a cycle over time, under their names in the text, with an arrow for each step."""
-    members = sorted({place for edge in cycle for place in (edge.first, edge.second)})
+    members = sorted({index for edge in cycle for index in (edge.first, edge.second)})
     boxes = []
-    for place in members:
-        one = transactions[place]
-        text = shown(one).partition(": ")[2]
-        call = one.call
+    for index in members:
+        transaction = transactions[index]
+        text = shown(transaction).partition(": ")[2]
+        call = transaction.call
         boxes.append(
-            Box(call.invoke.index, str(call.process), text, call.status, call.call, call.ret, names[place])
+            Box(call.invoke.index, str(call.process), text, call.status, call.call, call.ret, names[index])
         )
     arrows = [
         Arrow(

@@ -1,14 +1,14 @@
 """The edges of a dependency cycle.
 
-Adya's names for anomalies say which kinds of edges are on a cycle:
+Adya's names for anomalies describe the kinds of edges on a cycle:
 
     G0              write dependencies only
-    G1c             write and read dependencies, at least one of the latter
-    G-single        exactly one anti-dependency (a read skew, a stale read)
-    G-nonadjacent   several, no two of them in a row (a long fork)
-    G2-item         several (a write skew)
+    G1c             write and read dependencies, with at least one read dependency
+    G-single        exactly one anti-dependency (read skew, or a stale read)
+    G-nonadjacent   several anti-dependencies, no two of them adjacent (long fork)
+    G2-item         several anti-dependencies (write skew)
 
-With the suffix "-process" or "-realtime" the cycle needs an edge of the order of a process, or of real time.
+The suffix "-process" or "-realtime" means that the cycle needs an edge of process order or real-time order.
 """
 
 from __future__ import annotations

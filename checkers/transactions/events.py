@@ -1,4 +1,4 @@
-"""Transactions read from the columns of events, without an object for each."""
+"""The fast path for reading transactions: straight from a history's event columns, without an object for each."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ from splitbrain.checkers.transactions.columns import Columns
 
 
 class LazyTransactions(Sequence[Transaction]):
-    """The transactions of a history; each is made when it is first needed."""
+    """The transactions of a history, each created on first access."""
 
     def __init__(self, history: History, pairs: Pairs) -> None:
         self._history = history
         self._pairs = pairs
         self._invocations, self._completions = pairs.invocation.column(), pairs.completion.column()
-        self._made: dict[int, Transaction] = {}
+        self._cache: dict[int, Transaction] = {}
 
     def __len__(self) -> int:
         return len(self._invocations)
 
     def __getitem__(self, number: Any) -> Any:
-        if number not in self._made:
-            self._made[number] = self._make(self._invocations[number], self._completions[number])
-        return self._made[number]
+        if number not in self._cache:
+            self._cache[number] = self._make(self._invocations[number], self._completions[number])
+        return self._cache[number]
 
     def _make(self, start: int, end: int) -> Transaction:
         first = self._history.lines[start]
@@ -45,14 +45,14 @@ class LazyTransactions(Sequence[Transaction]):
 
 
 def from_events(history: History, write: str) -> tuple[LazyTransactions, Columns] | None:
-    """Return the transactions and what `columns_of` would make of them; None if the history is unusual."""
+    """Return the transactions and the same columns as `columns_of`; None if the history needs the general path."""
     pairs = pairs_of(history) if history.client_fs().isdisjoint(SINGLE) else None
     if pairs is None:
         return None
     table = pairs.table
     initial = table.code(history.initial if write == "w" else None, 0)
-    found = TransactionColumns(table, STEP_WRITE if write == "w" else STEP_APPEND, initial)
-    if not is_scalar(initial) or not found.fill(pairs):
+    builder = TransactionColumns(table, STEP_WRITE if write == "w" else STEP_APPEND, initial)
+    if not is_scalar(initial) or not builder.fill(pairs):
         return None
     names = (
         "status",
@@ -67,8 +67,8 @@ def from_events(history: History, write: str) -> tuple[LazyTransactions, Columns
         "elements",
     )
     columns = Columns(
-        **{name: getattr(found, name).column() for name in (*names, "by", "last")},
-        of=found.versions.first.column(),
-        keys=[table.decode_value(code) for code in found.keys.second.column()],
+        **{name: getattr(builder, name).column() for name in (*names, "by", "last")},
+        of=builder.versions.first.column(),
+        keys=[table.decode_value(code) for code in builder.keys.second.column()],
     )
     return LazyTransactions(history, pairs), columns

@@ -1,18 +1,18 @@
-"""Dependency graphs: the kinds of edges, and the test for cycles.
+"""Dependency graphs: the kinds of edges, and the search for cycles.
 
-Theory of operation
-    Nodes are transactions; an edge says that one comes before another, and why:
+Nodes are transactions. An edge means that the first must precede the second, for one of these reasons:
 
-    WW   the second installed the next version after that of the first       (Adya's write dependency)
-    WR   the second read the version that the first installed                (read dependency)
-    RW   the first read a version, the second installed the next one         (anti-dependency)
-    PROCESS, REALTIME   the second came later in the same process, or began after the first had ended
+    WW         the second installed the version after the first's            (Adya's write dependency)
+    WR         the second read a version that the first installed            (read dependency)
+    RW         the first read a version, and the second installed the next   (anti-dependency)
+    PROCESS    the second came later in the same process
+    REALTIME   the second began after the first ended
 
-    A history is strictly serializable only if the graph has no cycle. Which weaker models it breaks depends on the
-    kinds of edges on the cycle (`checkers.transactions.cycles`).
+A history is strictly serializable only if the graph is acyclic. Which weaker models a cycle violates depends on its
+kinds of edges (`checkers.transactions.cycles`).
 
-    A correct history has no cycle, which `sorted_by` shows with one look at each edge. networkx is imported only to
-    find the cycles among the nodes that it cannot sort.
+Graphs are passed as `out`, a dict from each node to its successors. A topological sort (`sorted_by`) shows in linear
+time that a graph is acyclic. networkx is imported only to find cycles among the nodes that cannot be sorted.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ def sorted_by(out: dict[int, list[int]]) -> list[int]:
 
 
 def cyclic_components(out: dict[int, list[int]]) -> list[list[int]]:
-    """The strongly connected components of more than one node, sorted."""
+    """Return the strongly connected components with more than one node, sorted."""
     unsorted = _unsorted(out)
     if not unsorted:
         return []
@@ -50,7 +50,7 @@ def cyclic_components(out: dict[int, list[int]]) -> list[list[int]]:
 
 
 def find_cycle(out: dict[int, list[int]]) -> list[int]:
-    """The nodes of a short cycle; empty if the graph has none.
+    """Return the nodes of a short cycle; an empty list if the graph is acyclic.
 
     >>> find_cycle({0: [1], 1: [2], 2: [1, 3], 3: []})
     [1, 2]
@@ -65,7 +65,7 @@ def find_cycle(out: dict[int, list[int]]) -> list[int]:
 
 
 def path_finder(out: dict[int, list[int]]) -> Callable[[int, int], list[int]]:
-    """A function that returns a shortest path between two nodes; its first call builds the networkx graph."""
+    """Return a function that finds a shortest path between two nodes. Its first call builds the networkx graph."""
     graph: Any = None
 
     def shortest_path(source: int, target: int) -> list[int]:
@@ -80,5 +80,6 @@ def path_finder(out: dict[int, list[int]]) -> Callable[[int, int], list[int]]:
 
 
 def _unsorted(out: dict[int, list[int]]) -> dict[int, list[int]]:
+    """Return the subgraph of nodes that are on a cycle or reachable from one."""
     is_sorted = set(sorted_by(out))
     return {node: others for node, others in out.items() if node not in is_sorted}

@@ -1,25 +1,24 @@
-"""Consistency models of transactions, by the anomalies that they rule out.
+"""The consistency models of transactions, defined by the anomalies that they forbid.
 
-Theory of operation
-    A model is the set of anomalies that no history of it has. One model is stronger than another if it rules out
-    more, so the lattice of models need not be written down: it is the inclusion of these sets. The definitions are
-    those of Adya (thesis, 1999), Berenson et al. (1995) for lost update, Cerone, Bernardi and Gotsman (2015) for
-    read atomic, snapshot isolation and its parallel form, Bailis et al. (2013) for monotonic atomic view.
+A model is represented as its set of forbidden anomalies. A stronger model forbids a superset, so set inclusion gives
+the lattice of models. The definitions follow Adya (thesis, 1999); Berenson et al. (1995) for lost update; Cerone,
+Bernardi and Gotsman (2015) for read atomic, snapshot isolation and its parallel form; and Bailis et al. (2013) for
+monotonic atomic view.
 
     read-uncommitted             no cycle of writes (G0)
-    read-committed               no aborted, intermediate or circular information (G1a, G1b, G1c)
-    monotonic-atomic-view        and after reading one write of a transaction, a reader misses none of them (OTV)
-    read-atomic                  and a transaction sees its own writes (internal), and of another one all or nothing
+    read-committed               also no aborted reads, intermediate reads or circular information flow (G1a, G1b, G1c)
+    monotonic-atomic-view        also, after reading one write of a transaction, a reader misses none of them (OTV)
+    read-atomic                  also, a transaction sees its own writes (internal), and all or none of another's
                                  (fractured-read)
     cursor-stability             read-committed without lost updates
     consistent-view              read-committed without cycles of exactly one anti-dependency (G-single)
     parallel-snapshot-isolation  both read-atomic and consistent-view
-    snapshot-isolation           and without cycles whose anti-dependencies are never adjacent (long forks)
-    repeatable-read              no cycle at all, of dependencies through items
-    serializable                 all of these
+    snapshot-isolation           also no cycles whose anti-dependencies are all nonadjacent (long forks)
+    repeatable-read              no cycle of item dependencies at all
+    serializable                 all of the above
 
-    Each also as ``strong-session-...``, where the order of each process counts too (cycles with edges "process"),
-    and ``strong-...``, where real time counts. ``strict-serializable`` is the usual name of strong-serializable.
+Each model has two stronger variants: ``strong-session-...`` adds edges for the order of each process, and
+``strong-...`` also for real time. ``strict-serializable`` is the usual name of strong-serializable.
 
 >>> forbids("strict-serializable") > forbids("serializable") > forbids("snapshot-isolation")
 True
@@ -63,15 +62,16 @@ _PLAIN: Mapping[str, frozenset[str]] = {
 }
 
 
-def _with(anomalies: frozenset[str], suffixes: tuple[str, ...]) -> frozenset[str]:
-    return anomalies | {one + suffix for one in anomalies if one in CYCLES for suffix in suffixes}
+def _with_suffixes(anomalies: frozenset[str], suffixes: tuple[str, ...]) -> frozenset[str]:
+    """Return the anomalies together with the suffixed variants of those that are cycles."""
+    return anomalies | {name + suffix for name in anomalies if name in CYCLES for suffix in suffixes}
 
 
 MODELS: Mapping[str, frozenset[str]] = {
     **_PLAIN,
-    **{f"strong-session-{name}": _with(found, ("-process",)) for name, found in _PLAIN.items()},
-    **{f"strong-{name}": _with(found, ("-process", "-realtime")) for name, found in _PLAIN.items()},
-    "strong-serializable": _with(_SER, ("-process", "-realtime")) | {"PL-SS-cycle-exists"},
+    **{f"strong-session-{name}": _with_suffixes(found, ("-process",)) for name, found in _PLAIN.items()},
+    **{f"strong-{name}": _with_suffixes(found, ("-process", "-realtime")) for name, found in _PLAIN.items()},
+    "strong-serializable": _with_suffixes(_SER, ("-process", "-realtime")) | {"PL-SS-cycle-exists"},
 }
 """The anomalies that each model forbids, weaker models first."""
 
@@ -94,7 +94,7 @@ ALIASES: Mapping[str, str] = {
     "session-serializable": "strong-session-serializable",
 }
 #: Models that Elle names and these checkers do not define, with the nearest weaker and stronger ones that they do.
-_BETWEEN: Mapping[str, tuple[str, str]] = {
+_NEAREST_MODELS: Mapping[str, tuple[str, str]] = {
     **dict.fromkeys(("monotonic-view", "PL-2L"), ("read-committed", "consistent-view")),
     **dict.fromkeys(("monotonic-snapshot-read", "PL-MSR"), ("read-committed", "snapshot-isolation")),
     **dict.fromkeys(("forward-consistent-view", "PL-FCV"), ("consistent-view", "snapshot-isolation")),
@@ -133,11 +133,11 @@ def models_in(text: str) -> list[str]:
 
 def is_known_name(name: str) -> bool:
     """Whether `forbids` knows this model, or can name the nearest ones."""
-    return is_model(name) or name in _BETWEEN
+    return is_model(name) or name in _NEAREST_MODELS
 
 
 def forbids(model: str) -> frozenset[str]:
-    """The anomalies that no history of the model has.
+    """Return the anomalies that a model forbids.
 
     Raises:
         CheckerCallError: there is no model of that name.
@@ -147,8 +147,8 @@ def forbids(model: str) -> frozenset[str]:
     splitbrain.checkers.history.CheckerCallError: unknown consistency model 'serialisable'; did you mean 'serializable'?
     """
     name = canonical(model)
-    if name in _BETWEEN:
-        weaker, stronger = _BETWEEN[name]
+    if name in _NEAREST_MODELS:
+        weaker, stronger = _NEAREST_MODELS[name]
         raise CheckerCallError(
             f"the consistency model {model} is not supported; use one of the nearest models: a history that satisfies "
             f"{stronger} also satisfies {model}, and one that violates {weaker} also violates it"
@@ -163,31 +163,35 @@ def forbids(model: str) -> frozenset[str]:
 
 
 def is_model(name: str) -> bool:
-    """Whether the checkers of transactions know a consistency model of that name."""
+    """Whether the transaction checkers support a consistency model of this name."""
     return name == "causal" or canonical(name) in MODELS
 
 
 def anomalies_named(names: Iterable[str]) -> frozenset[str]:
-    """The anomalies of these names; that of a cycle includes its forms with process order and real time.
+    """Validate anomaly names and return them as a set, adding the process and real-time variants of cycles.
 
     Raises:
-        CheckerCallError: there is no anomaly of one of the names.
+        CheckerCallError: a name is unknown.
     """
     named = frozenset(names)
     unknown = sorted(named - ANOMALIES)
     if unknown:
         known = ", ".join(sorted(name for name in _SER if not name.endswith("cycle-exists")))
         raise CheckerCallError(f"unknown anomaly {unknown[0]!r}; known: {known}")
-    return _with(named, ("-process", "-realtime"))
+    return _with_suffixes(named, ("-process", "-realtime"))
 
 
 def violated(anomalies: Iterable[str]) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """The weakest models that the anomalies rule out, and the other models ruled out with them."""
+    """Return the weakest models that these anomalies violate, and all other violated models."""
     found = set(anomalies)
-    out = [name for name, ruled_out in MODELS.items() if found & ruled_out]
-    weakest = [name for name in out if not any(MODELS[other] < MODELS[name] for other in out)]
-    return tuple(map(_usual, weakest)), tuple(_usual(name) for name in out if name not in weakest)
+    violated_models = [name for name, ruled_out in MODELS.items() if found & ruled_out]
+    weakest = [
+        name for name in violated_models if not any(MODELS[other] < MODELS[name] for other in violated_models)
+    ]
+    return tuple(map(_usual_name, weakest)), tuple(
+        _usual_name(name) for name in violated_models if name not in weakest
+    )
 
 
-def _usual(name: str) -> str:
+def _usual_name(name: str) -> str:
     return "strict-serializable" if name == "strong-serializable" else name

@@ -1,27 +1,30 @@
-"""Transactions that append to lists and read them: dependencies are read off the lists (the idea of Elle).
+"""The list-append checker: transactions append to lists and read them, and the lists reveal their dependencies.
 
-Theory of operation
-    Every element is appended once, so a list that was read tells the order of all the versions before it: the
-    longest list read of each key is the key's version order (Kingsbury and Alvaro, "Elle", VLDB 2020). From it:
+Every element is appended once, so a list shows the order of all earlier versions. The longest list read from a key is
+therefore that key's version order (Kingsbury and Alvaro, "Elle", VLDB 2020). It gives these dependencies:
 
     ww   the appender of an element             precedes  the appender of the next one
     wr   the appender of a list's last element  precedes  the reader of that list
     rw   the reader of a list                   precedes  the appender of the next element
 
-    A committed element that no read contains follows the longest list. Elle omits this rule, which finds lost
-    acknowledged writes. If several transactions appended such elements to a key, all their orders are tried
-    (`checkers.transactions.violations`). An indeterminate transaction took effect, as a whole, if any of its elements
-    was read.
+A committed element that no read contains follows the longest list. Elle omits this rule, which finds lost
+acknowledged writes. If several transactions appended such elements to a key, all their orders are tried
+(`checkers.transactions.violations`). An indeterminate transaction took effect, as a whole, if any of its elements was
+read.
 
-    A single read is anomalous if it shows an element of a failed transaction (G1a), a state between two appends of one
-    transaction (G1b), an order that contradicts another read or the appender's own order (incompatible-order), an
-    element twice (duplicate-elements), or one that was never appended (unexpected-element). It must also agree with the
-    transaction's earlier steps (internal), and not show its later ones (future-read). A committed append after an
-    aborted one is a dirty-update.
+A read is anomalous by itself if it:
 
-Rules of this module
-    1. The check is sound and complete if the elements of a key are unique. If the history appends an element twice, the
-       verdict is ``unknown``.
+    G1a                  shows an element of a failed transaction
+    G1b                  shows a state between two appends of one transaction
+    incompatible-order   contradicts the order in another read, or the order of one transaction's appends
+    duplicate-elements   shows an element twice
+    unexpected-element   shows an element that was never appended
+    internal             disagrees with the earlier steps of its own transaction
+    future-read          shows a later append of its own transaction
+    dirty-update         shows a committed append after an aborted one
+
+The check is sound and complete if the elements of a key are unique. If the history appends an element twice, the
+verdict is ``unknown``.
 """
 
 from __future__ import annotations
@@ -47,12 +50,15 @@ NAME = "list-append"
 def check_list_append(
     history: History, *, model: str = "strict-serializable", allow: str = "", seconds: float = math.inf
 ) -> Verdict:
-    """Whether the history fits a consistency model; see `checkers.transactions.check.check_transactions`."""
+    """Check a list-append history against a model; see `checkers.transactions.check.check_transactions`."""
     return check_transactions(history, model, NAME, Lists, allow, seconds)
 
 
 class Lists:
-    """Finds the anomalies of single reads of lists, and explains their dependencies."""
+    """The list-specific part of the check: it finds anomalous reads, and explains dependencies.
+
+    `place` is the index of a transaction, and `number` the index of a key.
+    """
 
     write = "append"
 
@@ -66,106 +72,123 @@ class Lists:
 
     def check_reads(self, place: int) -> None:
         """Record the anomalies in a transaction's reads, and in the order of its appends."""
-        one = self.transactions[place]
-        self._own_order(place)
-        if not one.committed:
+        transaction = self.transactions[place]
+        self._check_append_order(place)
+        if not transaction.committed:
             return
-        known: dict[Any, list[Any]] = {}  # the whole list, once it has been read
-        mine: dict[Any, list[Any]] = {}  # appends before the key's first read
-        for at, (f, key, value) in enumerate(one.ops):
+        full_lists: dict[Any, list[Any]] = {}  # the whole list, once it has been read
+        own_appends: dict[Any, list[Any]] = {}  # appends before the key's first read
+        for step, (f, key, value) in enumerate(transaction.ops):
             if f == "append":
-                (known if key in known else mine).setdefault(key, []).append(value)
+                (full_lists if key in full_lists else own_appends).setdefault(key, []).append(value)
                 continue
-            there = list(value or ())
-            own = mine.get(key, [])
-            if key in known:
-                if there != known[key]:
-                    self._internal(one, key, there, known[key], "must be ")
-            elif own and there[-len(own) :] != own:
-                self._internal(one, key, there, own, "must end in ")
-            known[key] = list(there)
-            later = {hashable(what) for g, of, what in one.ops[at:] if g == "append" and of == key}
-            self._external(place, key, [hashable(element) for element in there], later)
+            observed = list(value or ())
+            own = own_appends.get(key, [])
+            if key in full_lists:
+                if observed != full_lists[key]:
+                    self._note_internal(transaction, key, observed, full_lists[key], "must be ")
+            elif own and observed[-len(own) :] != own:
+                self._note_internal(transaction, key, observed, own, "must end in ")
+            full_lists[key] = list(observed)
+            later = {
+                hashable(step_value)
+                for step_f, step_key, step_value in transaction.ops[step:]
+                if step_f == "append" and step_key == key
+            }
+            self._check_elements(place, key, [hashable(element) for element in observed], later)
 
-    def _internal(self, one: Transaction, key: Any, there: list[Any], expected: list[Any], how: str) -> None:
+    def _note_internal(
+        self, transaction: Transaction, key: Any, observed: list[Any], expected: list[Any], relation: str
+    ) -> None:
         message = (
-            f"a transaction read key {key} as {show_value(there)}, but after its own earlier operations the list "
-            f"{how}{show_value(expected)}"
+            f"a transaction read key {key} as {show_value(observed)}, but after its own earlier operations the list "
+            f"{relation}{show_value(expected)}"
         )
-        self._note("internal", one, message)
+        self._note("internal", transaction, message)
 
-    def _external(self, place: int, key: Any, elements: list[Any], later: set[Any]) -> None:
+    def _check_elements(self, place: int, key: Any, elements: list[Any], later: set[Any]) -> None:
         """Check a list that was read against the writers of its elements; `later` are the reader's later appends."""
-        one = self.transactions[place]
+        transaction = self.transactions[place]
         number = self._number(key)
         if len(set(elements)) != len(elements):
-            again = next(e for n, e in enumerate(elements) if e in elements[:n])
+            duplicate = next(e for n, e in enumerate(elements) if e in elements[:n])
             self._note(
                 "duplicate-elements",
-                one,
-                f"a read of key {key} contains the element {show_value(again)} twice",
+                transaction,
+                f"a read of key {key} contains the element {show_value(duplicate)} twice",
             )
         for element in elements:
             if element in later:
                 self._note(
                     "future-read",
-                    one,
+                    transaction,
                     f"a transaction read {show_value(element)} from key {key} before appending it",
                 )
                 continue
-            by = self._writer(number, element)
-            if by is None:
+            writer = self._writer(number, element)
+            if writer is None:
                 self._note(
                     "unexpected-element",
-                    one,
+                    transaction,
                     f"a transaction read {show_value(element)} from key {key}, but no transaction "
                     "appended that element",
                 )
-            elif by.call.status == "fail":
+            elif writer.call.status == "fail":
                 message = (
                     f"a transaction read {show_value(element)} from key {key}, but the transaction that "
                     "appended it failed"
                 )
-                self._note("G1a", one, message, by)
-        self._incompatible(place, key, number, elements)
-        while elements and self._writer(number, elements[-1]) is one:
+                self._note("G1a", transaction, message, writer)
+        self._check_prefix(place, key, number, elements)
+        while elements and self._writer(number, elements[-1]) is transaction:
             elements = elements[:-1]
-        by = self._writer(number, elements[-1]) if elements else None
-        if by is not None:
-            final = hashable(_appended(by, key)[-1])
+        writer = self._writer(number, elements[-1]) if elements else None
+        if writer is not None:
+            final = hashable(_appended(writer, key)[-1])
             if final != elements[-1]:
                 message = (
                     f"a read of key {key} ends with {show_value(elements[-1])}, but the transaction that appended it "
                     f"went on to append {show_value(final)}"
                 )
-                self._note("G1b", one, message, by)
+                self._note("G1b", transaction, message, writer)
 
-    def _incompatible(self, place: int, key: Any, number: int, elements: list[Any]) -> None:
+    def _check_prefix(self, place: int, key: Any, number: int, elements: list[Any]) -> None:
+        """Record an anomaly if the list that was read is not a prefix of the key's longest list."""
         longest, order = self.longest(number)
         if order[: len(elements)] != elements:
-            one, other = self.transactions[place], self.transactions[longest]
-            at = max(one.call.complete.index, other.call.complete.index)
+            transaction, other = self.transactions[place], self.transactions[longest]
+            at = max(transaction.call.complete.index, other.call.complete.index)
             message = f"no order of the appends to key {key} explains both reads"
-            self.findings.add("incompatible-order", at, message, shown(one), shown(other))
+            self.findings.add("incompatible-order", at, message, shown(transaction), shown(other))
 
-    def _own_order(self, place: int) -> None:
+    def _check_append_order(self, place: int) -> None:
         """Check that the longest list has a prefix of the transaction's appends, in their order."""
-        v, one = self.versions, self.transactions[place]
-        for key in dict.fromkeys(of for f, of, _ in one.ops if f == "append"):
+        v, transaction = self.versions, self.transactions[place]
+        for key in dict.fromkeys(step_key for f, step_key, _ in transaction.ops if f == "append"):
             number = self._number(key)
             row = v.row[v.row_start[number] : v.row_start[number + 1]]
-            mine = [version for version in row if v.by[version] == place]
-            if not mine:
+            own_versions = [version for version in row if v.by[version] == place]
+            if not own_versions:
                 continue
-            for first, second in itertools.pairwise(mine):
+            for first, second in itertools.pairwise(own_versions):
                 if first > second:
-                    self._displaced(key, number, one, first, f"before {show_value(self.value(second))}")
-            for version in range(bisect_left(v.columns.by, place), max(mine)):
-                if v.of[version] == number and version not in mine:
-                    self._displaced(key, number, one, max(mine), f"without {show_value(self.value(version))}")
+                    self._note_displaced(
+                        key, number, transaction, first, f"before {show_value(self.value(second))}"
+                    )
+            for version in range(bisect_left(v.columns.by, place), max(own_versions)):
+                if v.of[version] == number and version not in own_versions:
+                    self._note_displaced(
+                        key,
+                        number,
+                        transaction,
+                        max(own_versions),
+                        f"without {show_value(self.value(version))}",
+                    )
                     break
 
-    def _displaced(self, key: Any, number: int, one: Transaction, version: int, where: str) -> None:
+    def _note_displaced(
+        self, key: Any, number: int, transaction: Transaction, version: int, where: str
+    ) -> None:
         longest = self.transactions[self.longest(number)[0]]
         reason = (
             "it was appended later"
@@ -176,7 +199,7 @@ class Lists:
             f"in a read of key {key}, {show_value(self.value(version))} appears {where}, although {reason}"
         )
         self.findings.add(
-            "incompatible-order", longest.call.complete.index, message, shown(one), shown(longest)
+            "incompatible-order", longest.call.complete.index, message, shown(transaction), shown(longest)
         )
 
     def check_keys(self) -> None:
@@ -187,20 +210,22 @@ class Lists:
                 continue
             aborted: Any = None
             for element in self.longest(number)[1]:
-                by = self._writer(number, element)
-                if by is not None and by.call.status == "fail":
+                writer = self._writer(number, element)
+                if writer is not None and writer.call.status == "fail":
                     aborted = element
-                elif by is not None and aborted is not None:
+                elif writer is not None and aborted is not None:
                     message = (
                         f"in key {key}, the element {show_value(element)} follows {show_value(aborted)}, "
                         "which a failed transaction appended"
                     )
-                    self._note("dirty-update", self.transactions[place], message, by)
+                    self._note("dirty-update", self.transactions[place], message, writer)
                     break
 
-    def _note(self, name: str, one: Transaction, message: str, other: Transaction | None = None) -> None:
-        lines = [message, shown(one), *([shown(other)] if other is not None else [])]
-        self.findings.add(name, one.call.complete.index, *lines)
+    def _note(
+        self, name: str, transaction: Transaction, message: str, other: Transaction | None = None
+    ) -> None:
+        lines = [message, shown(transaction), *([shown(other)] if other is not None else [])]
+        self.findings.add(name, transaction.call.complete.index, *lines)
 
     # -- writers of elements ------------------------------------------------------------------------------------
 
@@ -229,22 +254,25 @@ class Lists:
         """Explain a dependency by the elements that prove it, given the names of its two transactions."""
         first, second = self.transactions[edge.first], self.transactions[edge.second]
         key = self.versions.columns.keys[edge.why]
-        wrote, writes = _appended_by_canonical_form(first, key), _appended_by_canonical_form(second, key)
+        first_appends, second_appends = (
+            _appended_by_canonical_form(first, key),
+            _appended_by_canonical_form(second, key),
+        )
         if edge.kind == WW:
-            one, other = self._neighbours(edge, wrote, writes)
+            first_element, second_element = self._closest_pair(edge, first_appends, second_appends)
             message = (
-                f"{earlier} appended {show_value(one)} to key {key}, and {later} appended "
-                f"{show_value(other)} after it"
+                f"{earlier} appended {show_value(first_element)} to key {key}, and {later} appended "
+                f"{show_value(second_element)} after it"
             )
-            return f"{message}{self._how_known(edge, one, other)}"
+            return f"{message}{self._order_evidence(edge, first_element, second_element)}"
         if edge.kind == WR:
             seen = set().union(*_reads(second, key))
-            last = next(value for element, value in reversed(wrote.items()) if element in seen)
+            last = next(value for element, value in reversed(first_appends.items()) if element in seen)
             return f"{earlier} appended {show_value(last)} to key {key}, which {later} read"
         read, missing = next(
             (read, value)
             for read in _reads(first, key)
-            for element, value in writes.items()
+            for element, value in second_appends.items()
             if element not in read
         )
         if not read:
@@ -254,7 +282,7 @@ class Lists:
             "appended"
         )
 
-    def _how_known(self, edge: Edge, earlier: Any, later: Any) -> str:
+    def _order_evidence(self, edge: Edge, earlier: Any, later: Any) -> str:
         """Name the read that shows the order of two elements; "" if it is in one of the edge's transactions."""
         if self.versions.longest[edge.why] < 0:
             return ""
@@ -264,31 +292,39 @@ class Lists:
             return f" (evidence: transaction {span} saw {show_value(earlier)} without {show_value(later)})"
         return "" if place in (edge.first, edge.second) else f" (transaction {span} read them in this order)"
 
-    def _neighbours(self, edge: Edge, wrote: Mapping[Any, Any], writes: Mapping[Any, Any]) -> tuple[Any, Any]:
-        """Return the closest pair of an element of `wrote` and a later one of `writes`."""
+    def _closest_pair(
+        self, edge: Edge, first_appends: Mapping[Any, Any], second_appends: Mapping[Any, Any]
+    ) -> tuple[Any, Any]:
+        """Return the closest pair of an element of `first_appends` and a later one of `second_appends`."""
         order = self.longest(edge.why)[1] if self.versions.longest[edge.why] >= 0 else []
         last = None
         best: tuple[int, Any, Any] | None = None
-        for place, element in enumerate(order):
-            if element in wrote:
-                last = place
-            elif element in writes and last is not None and (best is None or place - last < best[0]):
-                best = place - last, wrote[order[last]], writes[element]
+        for position, element in enumerate(order):
+            if element in first_appends:
+                last = position
+            elif (
+                element in second_appends and last is not None and (best is None or position - last < best[0])
+            ):
+                best = position - last, first_appends[order[last]], second_appends[element]
         if best is not None:
             return best[1:]
-        there = set(order)
-        later = next((value for element, value in writes.items() if element not in there), None)
-        return list(wrote.values())[-1] if last is None else wrote[order[last]], later
+        observed = set(order)
+        later = next((value for element, value in second_appends.items() if element not in observed), None)
+        return list(first_appends.values())[-1] if last is None else first_appends[order[last]], later
 
 
-def _appended(one: Transaction, key: Any) -> list[Any]:
-    return [value for f, of, value in one.ops if f == "append" and of == key]
+def _appended(transaction: Transaction, key: Any) -> list[Any]:
+    return [value for f, step_key, value in transaction.ops if f == "append" and step_key == key]
 
 
-def _appended_by_canonical_form(one: Transaction, key: Any) -> dict[Any, Any]:
-    return {hashable(value): value for value in _appended(one, key)}
+def _appended_by_canonical_form(transaction: Transaction, key: Any) -> dict[Any, Any]:
+    return {hashable(value): value for value in _appended(transaction, key)}
 
 
-def _reads(one: Transaction, key: Any) -> list[list[Any]]:
+def _reads(transaction: Transaction, key: Any) -> list[list[Any]]:
     """Return the lists that a transaction read from a key, in canonical form."""
-    return [[hashable(value) for value in seen or ()] for f, of, seen in one.ops if f == "r" and of == key]
+    return [
+        [hashable(value) for value in seen or ()]
+        for f, step_key, seen in transaction.ops
+        if f == "r" and step_key == key
+    ]

@@ -1,17 +1,15 @@
 """An exact search for a version order under which a small set of transactions satisfies a consistency model.
 
-Theory of operation
-    If two transactions wrote the same key, the history may not show which wrote first. Each such pair is a *choice*,
-    from which dependencies follow (`Part.link`). A model forbids certain cycles (`Kind`), so the search must make all
-    choices without closing one.
+If two transactions wrote the same key, the history may not show which wrote first. Each such pair is a *choice*, from
+which dependencies follow (`Part.link`). A model forbids certain cycles (`Kind`), so the search must make all choices
+without closing one.
 
-    Reachability is kept as a bit set for each transaction. If one side of a choice would close a forbidden cycle, the
-    other side is forced; this is propagated to a fixed point. The search then branches on an open choice. If both sides
-    fail, the transactions violate the model, and the cycles of the failed sides are the proof.
+Reachability is kept as a bit set for each transaction. If one side of a choice would close a forbidden cycle, the other
+side is forced; this is propagated to a fixed point. The search then branches on an open choice. If both sides fail, the
+transactions violate the model, and the cycles of the failed sides are the proof.
 
-Rules of this module
-    1. The result is exact, or `Undecided` is raised at the limit.
-    2. The limit counts steps. Time is limited only if the caller gives a deadline.
+The result is exact, unless `Undecided` is raised at a limit. The limit counts steps; time is limited only if the caller
+gives a deadline.
 """
 
 from __future__ import annotations
@@ -28,9 +26,9 @@ from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import RW, WW
 
 Pair = tuple[int, int]
-#: In the search for a cycle: the node at which it is closed, and the length of an edge that rests on a choice.
+#: For the shortest-path search in `_cycle`: its target node, and the weight of an edge that depends on a choice.
 _CLOSED, _CHOICE_WEIGHT = (-1, 0), 1000
-_CLOCK_STEPS = 10_000
+_CLOCK_STEPS = 10_000  # between two checks of the deadline
 _DEPTH_MAX = 300  # nested branches
 
 
@@ -56,7 +54,7 @@ class Undecided(Exception):
 
 
 class Meter(msgspec.Struct):
-    """Steps that are left, and the CPU time at which to stop."""
+    """The budget of a search: the remaining steps, and the CPU time at which to stop."""
 
     left: int
     deadline_s: float = math.inf
@@ -161,6 +159,7 @@ def fits(part: Part, kind: Kind, meter: Meter) -> Answer:
 
 
 def _search(state: _State, *, begins: bool = False, depth: int = 0) -> Answer:
+    """Propagate forced choices, then branch on an open one. With `begins`, first add the fixed edges."""
     if depth > _DEPTH_MAX:
         raise Undecided
     for edge in state.part.edges if begins else ():
@@ -191,14 +190,14 @@ def _search(state: _State, *, begins: bool = False, depth: int = 0) -> Answer:
 
 def _greedy_order(state: _State) -> list[int] | None:
     """Make all open choices by the current topological order; return None if that closes a forbidden cycle."""
-    whole = state.copy()
-    places = {n: place for place, n in enumerate(state.order())}
-    for one, other in state.left:
-        pair = (one, other) if places[one] < places[other] else (other, one)
-        if whole.closes(list(whole.part.link(*pair))):
+    trial = state.copy()
+    positions = {n: position for position, n in enumerate(state.order())}
+    for first, second in state.left:
+        pair = (first, second) if positions[first] < positions[second] else (second, first)
+        if trial.closes(list(trial.part.link(*pair))):
             return None
-        whole.choose(pair)
-    return whole.order()
+        trial.choose(pair)
+    return trial.order()
 
 
 class _State:
@@ -209,17 +208,19 @@ class _State:
         self.part = part
         self.kind = kind
         self.meter = meter
-        self.left: dict[Pair, None] = dict.fromkeys(part.choices)
+        self.left: dict[Pair, None] = dict.fromkeys(part.choices)  # the open choices, as an ordered set
         self.edges: list[Edge] = []
         self.settled: list[_Settled] = []
         self.fixed = frozenset(part.edges)
         split = kind == Kind.SNAPSHOT  # each transaction is two nodes, where it begins and where it commits
-        self.after = [0] * (2 * part.size if split else part.size)
-        self.before = [0] * len(self.after)
+        self.after = [0] * (
+            2 * part.size if split else part.size
+        )  # for each node, a bit set of its descendants
+        self.before = [0] * len(self.after)  # and of its ancestors
         self.anti = [0] * part.size  # for each transaction, a bit set of its rw successors
         self.direct = [0] * part.size  # the same for wr, process and real-time edges
-        self.over: set[tuple[int, int, int]] = set()  # (first, second, key) of each ww edge
-        self.missed: set[tuple[int, int, int]] = set()  # the same for rw edges
+        self.ww_edges: set[tuple[int, int, int]] = set()  # (first, second, key) of each ww edge
+        self.rw_edges: set[tuple[int, int, int]] = set()  # the same for rw edges
         if split:
             for n in range(part.size):
                 self._reach(2 * n, 2 * n + 1)
@@ -232,7 +233,7 @@ class _State:
         other.left, other.edges, other.settled = dict(self.left), list(self.edges), list(self.settled)
         other.after, other.before = list(self.after), list(self.before)
         other.anti, other.direct = list(self.anti), list(self.direct)
-        other.over, other.missed = set(self.over), set(self.missed)
+        other.ww_edges, other.rw_edges = set(self.ww_edges), set(self.rw_edges)
         self.meter.step(len(self.after) + len(self.edges))
         return other
 
@@ -242,13 +243,13 @@ class _State:
         """Add an edge to the transitive closure."""
         if self.after[first] >> second & 1:
             return
-        ahead = self.after[second] | 1 << second
-        behind = self.before[first] | 1 << first
-        for node in _bits(behind):
-            self.after[node] |= ahead
-        for node in _bits(ahead):
-            self.before[node] |= behind
-        self.meter.step(behind.bit_count() + ahead.bit_count())
+        descendants = self.after[second] | 1 << second
+        ancestors = self.before[first] | 1 << first
+        for node in _bits(ancestors):
+            self.after[node] |= descendants
+        for node in _bits(descendants):
+            self.before[node] |= ancestors
+        self.meter.step(ancestors.bit_count() + descendants.bit_count())
 
     def add(self, edges: Iterable[Edge]) -> None:
         """Add edges, which must not close a forbidden cycle."""
@@ -257,14 +258,14 @@ class _State:
             first, second = edge.first, edge.second
             if edge.kind == RW:
                 self.anti[first] |= 1 << second
-                self.missed.add((first, second, edge.why))
+                self.rw_edges.add((first, second, edge.why))
                 if self.kind == Kind.SNAPSHOT:
                     self._reach(2 * first, 2 * second + 1)
                 elif self.kind == Kind.SERIAL:
                     self._reach(first, second)
                 continue
             if edge.kind == WW:
-                self.over.add((first, second, edge.why))
+                self.ww_edges.add((first, second, edge.why))
             else:
                 self.direct[first] |= 1 << second
             if self.kind == Kind.SNAPSHOT:
@@ -287,22 +288,22 @@ class _State:
         if edge.kind != RW:
             return bool(
                 back
-                or (kind == Kind.VIEW and self._meets(first, second))
-                or (kind == Kind.CURSOR and edge.kind == WW and (second, first, edge.why) in self.missed)
+                or (kind == Kind.VIEW and self._closes_single_rw(first, second))
+                or (kind == Kind.CURSOR and edge.kind == WW and (second, first, edge.why) in self.rw_edges)
                 or (kind in _ATOMIC_KINDS and edge.kind != WW and self.anti[second] >> first & 1)
             )
         if kind in _ATOMIC_KINDS:
             return bool(self.direct[second] >> first & 1)
         if kind == Kind.CURSOR:
-            return (second, first, edge.why) in self.over
+            return (second, first, edge.why) in self.ww_edges
         return bool(kind >= Kind.VIEW and back)
 
-    def _meets(self, first: int, second: int) -> bool:
+    def _closes_single_rw(self, first: int, second: int) -> bool:
         """Whether an edge from `first` to `second` would close a cycle with exactly one anti-dependency."""
-        behind = self.before[first] | 1 << first
-        ahead = self.after[second] | 1 << second
-        self.meter.step(ahead.bit_count())
-        return any(self.anti[node] & behind for node in _bits(ahead))
+        ancestors = self.before[first] | 1 << first
+        descendants = self.after[second] | 1 << second
+        self.meter.step(descendants.bit_count())
+        return any(self.anti[node] & ancestors for node in _bits(descendants))
 
     # -- choices ----------------------------------------------------------------------------------------------
 
@@ -317,15 +318,15 @@ class _State:
         while changed:
             changed = False
             for pair in list(self.left):
-                no = self.closes(list(self.part.link(*pair)))
-                other = pair[::-1]
-                if self.closes(list(self.part.link(*other))):
-                    if no:
+                is_impossible = self.closes(list(self.part.link(*pair)))
+                reverse = pair[::-1]
+                if self.closes(list(self.part.link(*reverse))):
+                    if is_impossible:
                         return pair
-                    self._settle(other, pair)
+                    self._settle(reverse, pair)
                     changed = True
-                elif no:
-                    self._settle(pair, other)
+                elif is_impossible:
+                    self._settle(pair, reverse)
                     changed = True
         return None
 
@@ -344,7 +345,7 @@ class _State:
     def record(self, step: Step) -> None:
         """Add a step from the proof of a choice that was tried and failed, unless it is recorded."""
         assert step.choice is not None, "the last step of that proof gets the choice that was tried"
-        if not any(one.choice == step.choice and self._step(one) == step for one in self.settled):
+        if not any(settled.choice == step.choice and self._step(settled) == step for settled in self.settled):
             self.settled.append(_Settled(step.choice, step=step))
 
     def _step(self, settled: _Settled) -> Step:
@@ -354,14 +355,16 @@ class _State:
         return settled.step
 
     def cycle(self, edges: Sequence[Edge], others: Sequence[Edge] | None = None) -> tuple[Edge, ...]:
-        """The simplest forbidden cycle through one of the edges, which close one with `others` (by default, all)."""
+        """Return the simplest forbidden cycle through one of `edges`, using `others` (by default, all known edges)."""
         others = self.edges if others is None else others
-        known: dict[int, list[Edge]] = {}
+        outgoing: dict[int, list[Edge]] = {}
         for edge in (*others, *edges):
-            known.setdefault(edge.first, []).append(edge)
-        found = [cycle for edge in edges if (cycle := _cycle(known, edge, self.kind, self.fixed))]
+            outgoing.setdefault(edge.first, []).append(edge)
+        cycles = [cycle for edge in edges if (cycle := _cycle(outgoing, edge, self.kind, self.fixed))]
         self.meter.step(len(others))
-        return min(found, key=lambda one: (_count_assumed_edges(one, self.fixed), len(one)))
+        return min(
+            cycles, key=lambda candidate: (_count_assumed_edges(candidate, self.fixed), len(candidate))
+        )
 
     def proof(self, failed: Pair) -> list[Step]:
         """Return the cycles that refute both orders of a pair, preceded by those that they depend on."""
@@ -384,42 +387,44 @@ def _count_assumed_edges(cycle: Sequence[Edge], fixed: frozenset[Edge]) -> int:
 
 def _choices_behind(step: Step, part: Part, fixed: frozenset[Edge]) -> set[Pair]:
     """Return the choices from which the edges of a step's cycle follow."""
-    found = set()
+    choices = set()
     for edge in step.cycle:
         if edge in fixed:
             continue
         if edge.kind == WW:
-            found.add((edge.first, edge.second))
+            choices.add((edge.first, edge.second))
             continue
         for (writer, key), readers in part.readers.items():
             if key == edge.why and edge.first in readers and writer != edge.second:
                 pair = min(writer, edge.second), max(writer, edge.second)
                 if key in part.choices.get(pair, ()):
-                    found.add((writer, edge.second))
-    return found
+                    choices.add((writer, edge.second))
+    return choices
 
 
-def _cycle(known: dict[int, list[Edge]], start: Edge, kind: Kind, fixed: frozenset[Edge]) -> tuple[Edge, ...]:
+def _cycle(
+    outgoing: dict[int, list[Edge]], start: Edge, kind: Kind, fixed: frozenset[Edge]
+) -> tuple[Edge, ...]:
     """Return the forbidden cycle through `start` with the fewest choices, and then the fewest edges."""
     if kind in PAIRS:
-        for edge in known.get(start.second, ()):
+        for edge in outgoing.get(start.second, ()):
             if edge.second == start.first and _is_pair(start, edge, kind):
                 return (start, edge)
         if start.kind == RW:
             return ()
-    import networkx as nx  # noqa: PLC0415 - only a cycle is worth the import
+    import networkx as nx  # noqa: PLC0415 - imported only when there is a cycle
 
     # A node is a transaction and the state of `_follow`, so that every path is one that the kind forbids.
     # `graph.edges` is avoided: it makes a reference cycle, and the garbage collector is paused during a check.
     source = (start.second, 1 if start.kind == RW else 0)
     graph = nx.DiGraph()
     graph.add_nodes_from((source, _CLOSED))
-    for edge in (edge for edges in known.values() for edge in edges):
+    for edge in (edge for edges in outgoing.values() for edge in edges):
         weight = 1 if edge in fixed else _CHOICE_WEIGHT
         for anti in (0, 1):
-            then = _follow(kind, anti, edge)
-            ends = (edge.first, anti), (edge.second, then)
-            if then >= 0 and (not graph.has_edge(*ends) or weight < graph[ends[0]][ends[1]]["weight"]):
+            next_state = _follow(kind, anti, edge)
+            ends = (edge.first, anti), (edge.second, next_state)
+            if next_state >= 0 and (not graph.has_edge(*ends) or weight < graph[ends[0]][ends[1]]["weight"]):
                 graph.add_edge(*ends, weight=weight, edge=edge)
     graph.add_edge((start.first, 0), _CLOSED, weight=0)
     if not (kind == Kind.SNAPSHOT and start.kind == RW):  # else two anti-dependencies would be adjacent
@@ -431,12 +436,13 @@ def _cycle(known: dict[int, list[Edge]], start: Edge, kind: Kind, fixed: frozens
     return (start, *(graph[first][second]["edge"] for first, second in pairwise(path[:-1])))
 
 
-def _is_pair(one: Edge, other: Edge, kind: Kind) -> bool:
-    if one.kind != RW:
-        one, other = other, one
-    if one.kind != RW or other.kind == RW:
+def _is_pair(edge: Edge, other: Edge, kind: Kind) -> bool:
+    """Whether two opposite edges form a two-cycle that `kind` forbids."""
+    if edge.kind != RW:
+        edge, other = other, edge
+    if edge.kind != RW or other.kind == RW:
         return False
-    return other.kind != WW if kind in _ATOMIC_KINDS else other.kind == WW and one.why == other.why
+    return other.kind != WW if kind in _ATOMIC_KINDS else other.kind == WW and edge.why == other.why
 
 
 def _follow(kind: Kind, anti: int, edge: Edge) -> int:

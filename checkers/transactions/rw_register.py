@@ -1,16 +1,14 @@
-"""Transactions that read and write registers: dependencies from unique values (the idea of Elle).
+"""The rw-register checker: transactions read and write registers, and unique values reveal their dependencies.
 
-Theory of operation
-    Each value is written to a key once, so a reader depends on its writer (wr). Unlike lists, registers do not reveal
-    their version order. It is inferred from the other dependencies, and where it stays open, all orders are tried
-    (`checkers.transactions.violations`). A history is invalid only if none of them satisfies the model.
+As in Elle, each value is written to a key once, so a reader depends on the value's writer (wr). Unlike lists, registers
+do not reveal their version order. It is inferred from the other dependencies, and where it stays open, all orders are
+tried (`checkers.transactions.violations`). A history is invalid only if no order satisfies the model.
 
-    Single reads have the anomalies of `checkers.transactions.list_append`. If the writer of each of several versions of
-    a key had first read another of them, the anomaly is cyclic-versions.
+Individual reads can have the anomalies listed in `checkers.transactions.list_append`. There is one more,
+cyclic-versions: several versions of a key form a cycle in which each writer first read the previous one.
 
-Rules of this module
-    1. Exact, provided that values are unique in a key and never the initial one (null, or what the history says);
-       otherwise ``unknown``.
+The check is exact if the values written to a key are unique, and differ from the initial value (null, unless the
+history gives one). Otherwise the verdict is ``unknown``.
 """
 
 from __future__ import annotations
@@ -34,12 +32,15 @@ NAME = "rw-register"
 def check_rw_register(
     history: History, *, model: str = "strict-serializable", allow: str = "", seconds: float = math.inf
 ) -> Verdict:
-    """Whether the history fits a consistency model; see `checkers.transactions.check.check_transactions`."""
+    """Check an rw-register history against a model; see `checkers.transactions.check.check_transactions`."""
     return check_transactions(history, model, NAME, Registers, allow, seconds)
 
 
 class Registers:
-    """Finds the anomalies of single reads of registers, and explains their dependencies."""
+    """The register-specific part of the check: it finds anomalous reads, and explains dependencies.
+
+    `place` is the index of a transaction, and `number` the index of a key.
+    """
 
     write = "w"
 
@@ -52,48 +53,55 @@ class Registers:
 
     def check_reads(self, place: int) -> None:
         """Record the anomalies in the reads of the transaction with this number."""
-        c, one = self.versions.columns, self.transactions[place]
+        c, transaction = self.versions.columns, self.transactions[place]
         latest: dict[int, int] = {}
-        wrote: set[int] = set()
-        reads = [value for f, _, value in one.ops if f == "r"]
+        own_versions: set[int] = set()
+        reads = [value for f, _, value in transaction.ops if f == "r"]
         for op in range(c.op_start[place], c.op_start[place + 1]):
             number, version = c.op_key[op], c.op_at[op]
             if c.op_kind[op] != READ:
                 latest[number] = version
-                wrote.add(version)
+                own_versions.add(version)
                 continue
             value, key = reads.pop(0), c.keys[number]
             if number in latest and latest[number] != version:
-                due = latest[number]
-                expected = "a value never written" if due == NO_WRITER else show_value(self.value(due))
+                expected_version = latest[number]
+                expected = (
+                    "a value never written"
+                    if expected_version == NO_WRITER
+                    else show_value(self.value(expected_version))
+                )
                 message = (
                     f"a transaction read key {key} as {show_value(value)}, but its own earlier operations "
                     f"imply {expected}"
                 )
-                self._note("internal", one, message)
+                self._note("internal", transaction, message)
             latest[number] = version
-            if version not in wrote:
-                self._external(one, key, value, version)
+            if version not in own_versions:
+                self._check_external_read(transaction, key, value, version)
 
-    def _external(self, one: Transaction, key: Any, value: Any, version: int) -> None:
+    def _check_external_read(self, transaction: Transaction, key: Any, value: Any, version: int) -> None:
+        """Check a read of a version that the transaction had not itself written before."""
         if version == INITIAL:
             return
         if version == NO_WRITER:
             self._note(
                 "unexpected-element",
-                one,
+                transaction,
                 f"a transaction read {show_value(value)} from key {key}, but no transaction wrote that value",
             )
             return
         writer = self.transactions[self.versions.by[version]]
-        if writer is one:
+        if writer is transaction:
             self._note(
-                "future-read", one, f"a transaction read {show_value(value)} from key {key} before writing it"
+                "future-read",
+                transaction,
+                f"a transaction read {show_value(value)} from key {key} before writing it",
             )
         elif writer.call.status == "fail":
             self._note(
                 "G1a",
-                one,
+                transaction,
                 f"a transaction read {show_value(value)} from key {key}, but the transaction that "
                 "wrote it failed",
                 writer,
@@ -103,14 +111,16 @@ class Registers:
                 f"a transaction read {show_value(value)} from key {key}, an intermediate value that "
                 "its writer overwrote in the same transaction"
             )
-            self._note("G1b", one, message, writer)
+            self._note("G1b", transaction, message, writer)
 
     def check_keys(self) -> None:
         """Do nothing: registers have no anomaly that concerns a whole key."""
 
-    def _note(self, name: str, one: Transaction, message: str, other: Transaction | None = None) -> None:
-        lines = [message, shown(one), *([shown(other)] if other is not None else [])]
-        self.findings.add(name, one.call.complete.index, *lines)
+    def _note(
+        self, name: str, transaction: Transaction, message: str, other: Transaction | None = None
+    ) -> None:
+        lines = [message, shown(transaction), *([shown(other)] if other is not None else [])]
+        self.findings.add(name, transaction.call.complete.index, *lines)
 
     def value(self, version: int) -> Any:
         """Return the value of a version."""
@@ -125,11 +135,13 @@ class Registers:
         v = self.versions
         key = v.columns.keys[edge.why]
         if edge.kind == WR:
-            return f"{earlier} wrote {self._written(edge.first, edge.why)} to key {key}, which {later} read"
-        writes = self._written(edge.second, edge.why)
+            return (
+                f"{earlier} wrote {self._last_written(edge.first, edge.why)} to key {key}, which {later} read"
+            )
+        writes = self._last_written(edge.second, edge.why)
         if edge.kind == WW:
             return (
-                f"{earlier} wrote {self._written(edge.first, edge.why)} to key {key}, and {later} overwrote "
+                f"{earlier} wrote {self._last_written(edge.first, edge.why)} to key {key}, and {later} overwrote "
                 f"it with {writes}"
             )
         reads = [
@@ -140,8 +152,8 @@ class Registers:
         read = next((value for value in reads if value != writes), reads[0])
         return f"{earlier} read key {key} as {read}, and {later} overwrote it with {writes}"
 
-    def _written(self, place: int, number: int) -> str:
+    def _last_written(self, place: int, number: int) -> str:
         key = self.versions.columns.keys[number]
         return show_value(
-            [value for f, of, value in self.transactions[place].ops if f == "w" and of == key][-1]
+            [value for f, step_key, value in self.transactions[place].ops if f == "w" and step_key == key][-1]
         )

@@ -1,10 +1,12 @@
 """The versions of each key: their readers and writers, their known order, and a guess at the rest of it.
 
-Theory of operation
-    The longest read of a list gives the order of its versions, called the key's *row*; appends that were never read
-    follow it. For a register, only the initial value is known to come first. Versions whose order is open are *free*
-    (`checkers.compiled.passes`). They are ordered by `Versions.rank`, a guessed position for each transaction, which
-    `checkers.transactions.violations` corrects where it causes a cycle.
+The longest read of a list gives the order of its versions, called the key's *row*; appends that were never read follow
+it. For a register, only the initial value is known to come first. Versions whose order is open are *free*
+(`checkers.compiled.passes`). They are ordered by `Versions.rank`, a guessed position for each transaction, which
+`checkers.transactions.violations` corrects where it causes a cycle.
+
+A pair of columns such as `read_start` and `reads` is in compressed sparse row form: the items of entry `i` are
+`reads[read_start[i] : read_start[i + 1]]`.
 """
 
 from __future__ import annotations
@@ -125,7 +127,7 @@ class Versions:
             done,
         )
         self.rank = full(count, 0)
-        found: Any = passes.replay(
+        contradictions: Any = passes.replay(
             previous,
             done,
             begun,
@@ -141,7 +143,7 @@ class Versions:
             self.rank,
             full(len(done), 0),
         )
-        self.forced, self.early = found
+        self.forced, self.early = contradictions
 
     def copy(self) -> Versions:
         """Return a copy with its own `rank`."""
@@ -162,47 +164,53 @@ class Versions:
         """Return the dependencies and choices among `members`, which are renumbered by their positions."""
         part = Part(len(members))
         # Cycles of length two are matched directly, so they also need the edges that transitivity implies.
-        whole = kind in PAIRS
+        transitive = kind in PAIRS
         part.seen = {} if kind == Kind.MONOTONIC else None
         if extra:
             self._add_time(part, members, extra)
         number = {t: n for n, t in enumerate(members)}
-        wrote: dict[
-            int, tuple[list[int], list[int]]
-        ] = {}  # by key, the versions of its row and the free ones
+        # For each key, the members' versions in its row, and their free versions.
+        written: dict[int, tuple[list[int], list[int]]] = {}
         for t in members:
             for version in self.writes[self.write_start[t] : self.write_start[t + 1]]:
-                wrote.setdefault(self.of[version], ([], []))[self.place[version] == FREE].append(version)
-        for key, (row, free) in wrote.items():
+                written.setdefault(self.of[version], ([], []))[self.place[version] == FREE].append(version)
+        for key, (row, free) in written.items():
             row.sort(key=lambda version: self.place[version])
-            self._add_writes(part, key, row, free, number, whole=whole)
+            self._add_writes(part, key, row, free, number, transitive=transitive)
         if kind != Kind.UNCOMMITTED:
             for t in members:
                 before = {n for one, n in number.items() if self.precedes(one, t, extra)} if extra else set()
-                self._add_reads(part, t, wrote, number, before, whole=whole)
+                self._add_reads(part, t, written, number, before, transitive=transitive)
         return part
 
     def _add_time(self, part: Part, members: Sequence[int], extra: int) -> None:
         """Add the process and real-time edges, as `precedes` defines them."""
         c = self.columns
         times = [(c.call[t], c.ret[t], c.process[t], c.status[t] == OK) for t in members]
-        for a, (begun, ret, process, known) in enumerate(times):
-            if not known:
+        for a, (begun, ret, process, is_committed) in enumerate(times):
+            if not is_committed:
                 continue
-            for b, (call, _, other, _) in enumerate(times):
-                if begun < call if process == other else extra == 2 and ret < call:
-                    part.edges.append(Edge(a, b, PROCESS if process == other else REALTIME))
+            for b, (call, _, other_process, _) in enumerate(times):
+                if begun < call if process == other_process else extra == 2 and ret < call:
+                    part.edges.append(Edge(a, b, PROCESS if process == other_process else REALTIME))
 
     def _add_writes(
-        self, part: Part, key: int, row: list[int], free: list[int], number: dict[int, int], *, whole: bool
+        self,
+        part: Part,
+        key: int,
+        row: list[int],
+        free: list[int],
+        number: dict[int, int],
+        *,
+        transitive: bool,
     ) -> None:
         """Add the write dependencies of a key, and a choice for each pair of its free versions."""
         for place, one in enumerate(row):
-            for other in row[place + 1 :] if whole else row[place + 1 : place + 2]:
+            for other in row[place + 1 :] if transitive else row[place + 1 : place + 2]:
                 if self.by[one] != self.by[other]:
                     part.edges.append(Edge(number[self.by[one]], number[self.by[other]], WW, key))
         writers = [number[self.by[version]] for version in free]
-        for version in row if whole else row[-1:]:
+        for version in row if transitive else row[-1:]:
             known = number[self.by[version]]
             part.edges += [Edge(known, writer, WW, key) for writer in writers if writer != known]
         for one, other in combinations(writers, 2):
@@ -212,11 +220,11 @@ class Versions:
         self,
         part: Part,
         t: int,
-        wrote: dict[int, tuple[list[int], list[int]]],
+        written: dict[int, tuple[list[int], list[int]]],
         number: dict[int, int],
         before: set[int],
         *,
-        whole: bool,
+        transitive: bool,
     ) -> None:
         """Add the wr and rw edges of transaction `t`; `before` holds its process and real-time predecessors."""
         reader = number[t]
@@ -234,9 +242,9 @@ class Versions:
                 if writer is not None:
                     part.readers.setdefault((writer, key), []).append(reader)
                 continue
-            row, free = wrote.get(key, ([], []))
+            row, free = written.get(key, ([], []))
             later = [one for one in row if self.place[one] > self.place[version] and self.by[one] != t]
-            missed = [*later, *free] if whole else later[:1] or free
+            missed = [*later, *free] if transitive else later[:1] or free
             others = [number[self.by[one]] for one in missed if self.by[one] != t]
             part.edges += [
                 Edge(reader, one, RW, key) for one in others if part.seen is None or one in seen[version]
@@ -264,7 +272,7 @@ def versions_of(columns: Columns, *, lists: bool) -> Versions:
     passes.happened(c.status, observed, there)
     read_start, write_start, free_start = (full(size + 1, 0) for size in (txns, txns, keys))
     reads, writes, free = full(ops, 0), full(count, 0), full(count, 0)
-    laid: Any = passes.lay_out(
+    sizes: Any = passes.lay_out(
         int(lists),
         there,
         *shared[1:],
@@ -281,7 +289,7 @@ def versions_of(columns: Columns, *, lists: bool) -> Versions:
         free,
         full(keys, -1),
     )
-    del free[free_start[keys] :], reads[laid[0] :], writes[laid[1] :]
+    del free[free_start[keys] :], reads[sizes[0] :], writes[sizes[1] :]
     return Versions(
         columns,
         there,

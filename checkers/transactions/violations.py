@@ -1,20 +1,19 @@
-"""Finds the violations of a consistency model: locates suspect transactions, and then decides those exactly.
+"""Find the violations of a consistency model: locate suspect transactions, and then decide those exactly.
 
-Theory of operation
-    `Versions.guess_order` proposes a serial order. If no transaction contradicts it, the history is serializable, and
-    satisfies all weaker models. If the model ignores real time, a second guess ignores it too, which explains stale
-    reads; at weak levels, the reads of registers give the order instead. Otherwise the dependency graph is built from
-    the guessed version order. A forbidden cycle lies within one strongly connected component, but the guess may be its
-    cause, so `checkers.transactions.parts` tries all orders of each component. If none fits, the component is a
-    violation, since a contradiction among some transactions holds for the whole history. If one fits, the guess is
-    corrected and the graph is rebuilt. A new cycle must involve further transactions, so the parts grow, and the loop
-    terminates.
+1. `Versions.guess_order` proposes a serial order. If no transaction contradicts it, the history is serializable, and
+   satisfies all weaker models. If the model ignores real time, a second guess ignores it too, which explains stale
+   reads; at weak levels, the reads of registers give the order instead.
+2. Otherwise the dependency graph is built from the guessed version order. A forbidden cycle lies within one strongly
+   connected component, but the guess may be its cause, so `checkers.transactions.parts` tries all orders of each
+   component (a *part*).
+3. If no order fits, the part is a violation, since a contradiction among some transactions holds for the whole history.
+4. If one fits, the guess is corrected and the graph is rebuilt. A new cycle must involve further transactions, so the
+   parts grow, and the loop terminates.
 
-    A component that is too large for that search is judged by one of its cycles. If the cycle depends on no guess, it
-    is a violation, whatever its length. Otherwise its transactions are the first part to search.
+A component that is too large for that search is judged by one of its cycles. If the cycle depends on no guess, it is a
+violation, whatever its length. Otherwise its transactions are the first part to search.
 
-Rules of this module
-    1. At a limit, `NotDecided` names the transactions that remain undecided.
+When a limit is reached, `NotDecided` names the transactions that remain undecided.
 """
 
 from __future__ import annotations
@@ -42,11 +41,12 @@ from splitbrain.checkers.transactions.versions import Versions
 
 PART_MAX = 150  # a component with more transactions is judged by one of its cycles
 TRIED_MAX = 1500  # the largest part whose orders are searched
-ROUNDS_MAX = 60
+ROUNDS_MAX = 60  # of correcting the guess
 STEPS_MAX = 30_000_000
-_STARTS_MAX = 16
-_BITS = 2048
-_FOLLOW = {
+_STARTS_MAX = 16  # the approximate number of nodes from which to search for a short cycle
+_BITS = 2048  # the number of anti-dependencies whose reachability is computed at once
+#: The edges that the graph contains, for each kind of forbidden cycle.
+_EDGES_OF_KIND = {
     Kind.UNCOMMITTED: WW_ONLY,
     Kind.COMMITTED: WW_AND_WR,
     Kind.MONOTONIC: WW_AND_WR,
@@ -94,7 +94,11 @@ class NotDecided(Exception):
 
 
 class _Graph(msgspec.Struct):
-    """The dependency graph under the guessed version order. Auxiliary nodes from `size` on encode real time."""
+    """The dependency graph under the guessed version order. Auxiliary nodes from `size` on encode real time.
+
+    The successors of a node are `out[start[node] : start[node + 1]]`. In a `split` graph, transaction t is the two
+    nodes 2t (its start) and 2t + 1 (its commit).
+    """
 
     split: bool
     size: int
@@ -107,7 +111,7 @@ class _Graph(msgspec.Struct):
 
 
 def is_weak(level: Level) -> bool:
-    """Whether the reads of registers alone say which orders of versions fit the level."""
+    """Whether, for registers, the reads alone determine which version orders satisfy the level."""
     return level.kind <= Kind.ATOMIC and level.extra < 2
 
 
@@ -118,9 +122,8 @@ def violations(versions: Versions, level: Level, meter: Meter) -> list[Violation
         NotDecided: a limit was reached before any violation was proved.
     """
     proved = not versions.forced and (not versions.early or not level.extra)
-    if proved and (
-        level.kind != Kind.UNCOMMITTED or not any(versions.anomalous)
-    ):  # that level has its own versions
+    # Read-uncommitted has its own version order, in which anomalous reads may still form a cycle.
+    if proved and (level.kind != Kind.UNCOMMITTED or not any(versions.anomalous)):
         return []
     if level.kind == Kind.UNCOMMITTED:
         if not versions.lists:
@@ -134,7 +137,7 @@ def violations(versions: Versions, level: Level, meter: Meter) -> list[Violation
         versions = _without_time(versions, level.extra)
         if not versions.forced and not versions.early:
             return []
-    return _by_parts(versions, level, meter)
+    return _refine_and_decide(versions, level, meter)
 
 
 def _without_time(versions: Versions, extra: int) -> Versions:
@@ -144,7 +147,8 @@ def _without_time(versions: Versions, extra: int) -> Versions:
     return other if (other.forced, other.early) < (versions.forced, versions.early) else versions
 
 
-def _by_parts(versions: Versions, level: Level, meter: Meter) -> list[Violation]:
+def _refine_and_decide(versions: Versions, level: Level, meter: Meter) -> list[Violation]:
+    """Alternate between finding suspects and deciding them, until a violation is proved or none is left."""
     grown: list[set[int]] = []
     for _ in range(ROUNDS_MAX):
         try:
@@ -165,7 +169,7 @@ def _by_parts(versions: Versions, level: Level, meter: Meter) -> list[Violation]
 
 def _grow(grown: list[set[int]], part: set[int]) -> set[int]:
     """Merge a part with those in `grown` that overlap it, replace them, and return the result."""
-    for other in [one for one in grown if one & part]:
+    for other in [earlier for earlier in grown if earlier & part]:
         part |= other
         grown.remove(other)
     grown.append(part)
@@ -175,7 +179,7 @@ def _grow(grown: list[set[int]], part: set[int]) -> set[int]:
 def _decide_parts(
     versions: Versions, level: Level, parts: Sequence[set[int]], meter: Meter
 ) -> tuple[list[Violation], list[int]]:
-    """The violations among the parts, and the transactions of parts that could not be judged."""
+    """Return the violations among the parts, and the transactions of the parts that could not be decided."""
     found: list[Violation] = []
     undecided: set[int] = set()
     for part in parts:
@@ -227,9 +231,9 @@ def _decide_part(versions: Versions, level: Level, members: list[int], meter: Me
     answer = fits(versions.part(members, level.kind, level.extra), level.kind, meter)
     if answer.order is None:
         return Violation(level, members, [_renumbered(step, members) for step in answer.proof])
-    places = sorted(versions.rank[t] for t in members)
-    for n, place in zip(answer.order, places, strict=True):
-        versions.rank[members[n]] = place
+    ranks = sorted(versions.rank[t] for t in members)
+    for n, rank in zip(answer.order, ranks, strict=True):
+        versions.rank[members[n]] = rank
     return None
 
 
@@ -244,10 +248,12 @@ def _renumbered(step: Step, members: Sequence[int]) -> Step:
 def _suspects(versions: Versions, level: Level, meter: Meter) -> Iterator[tuple[list[int], tuple[Edge, ...]]]:
     """Yield each set of transactions with a forbidden cycle under the guess, and the cycle if it needs no guess."""
     order = VersionOrder(versions)
-    spot = order.arrange(versions.row_start, versions.row, versions.free_start, versions.free, versions.rank)
+    position = order.arrange(
+        versions.row_start, versions.row, versions.free_start, versions.free, versions.rank
+    )
     cyclic = False
-    if _FOLLOW[level.kind] != WW_AND_WR or not order.follows(versions.rank, level.extra):
-        for suspect in _cycles(versions, level, order, spot, meter):
+    if _EDGES_OF_KIND[level.kind] != WW_AND_WR or not order.follows(versions.rank, level.extra):
+        for suspect in _cycles(versions, level, order, position, meter):
             cyclic = True
             yield suspect
     if not cyclic and level.kind in PAIRS:
@@ -258,15 +264,15 @@ def _suspects(versions: Versions, level: Level, meter: Meter) -> Iterator[tuple[
 
 
 def _cycles(
-    versions: Versions, level: Level, order: VersionOrder, spot: Column, meter: Meter
+    versions: Versions, level: Level, order: VersionOrder, position: Column, meter: Meter
 ) -> Iterator[tuple[list[int], tuple[Edge, ...]]]:
     """Yield the suspects that are cycles of the dependency graph."""
-    drawn = order.graph(_FOLLOW[level.kind], level.extra)
-    split = _FOLLOW[level.kind] == SPLIT
-    graph = _Graph(split, (2 if split else 1) * len(versions.there), drawn.start, drawn.out)
+    built = order.graph(_EDGES_OF_KIND[level.kind], level.extra)
+    split = _EDGES_OF_KIND[level.kind] == SPLIT
+    graph = _Graph(split, (2 if split else 1) * len(versions.there), built.start, built.out)
     meter.step(len(graph.out))
-    finder = _CycleFinder(versions, graph, level, spot, meter)
-    for nodes in drawn.cyclic_components():
+    finder = _CycleFinder(versions, graph, level, position, meter)
+    for nodes in built.cyclic_components():
         if level.kind == Kind.VIEW:
             yield from map(finder.suspect, finder.single_rw_cycles(nodes))
             continue
@@ -278,66 +284,69 @@ def _cycles(
 
 
 class _CycleFinder(msgspec.Struct):
-    """Finds cycles in the components of a graph; `spot` is each version's position in the guessed order."""
+    """Finds cycles in the components of a graph; `position` is each version's position in the guessed order."""
 
     versions: Versions
     graph: _Graph
     level: Level
-    spot: Column
+    position: Column
     meter: Meter
 
     def suspect(self, cycle: list[int]) -> tuple[list[int], tuple[Edge, ...]]:
-        """The transactions of a cycle of nodes, with its edges if none of them rests on a guess."""
+        """Return the transactions of a cycle of nodes, and its edges if none of them depends on a guess."""
         steps = [node for node in cycle if node < self.graph.size]
         if self.graph.split:
             # An edge from a transaction's start node to another transaction is an anti-dependency.
             pairs = [
-                (one // 2, other // 2, one % 2 == 0)
-                for one, other in zip(steps, steps[1:] + steps[:1], strict=True)
-                if one // 2 != other // 2
+                (first // 2, second // 2, first % 2 == 0)
+                for first, second in zip(steps, steps[1:] + steps[:1], strict=True)
+                if first // 2 != second // 2
             ]
         else:
-            pairs = [(one, other, False) for one, other in zip(steps, steps[1:] + steps[:1], strict=True)]
+            pairs = [
+                (first, second, False) for first, second in zip(steps, steps[1:] + steps[:1], strict=True)
+            ]
         edges = []
         certain = True
-        for one, other, missed in pairs:
-            edge, guessed = self.edge(one, other, missed=missed)
+        for first, second, missed in pairs:
+            edge, guessed = self.edge(first, second, missed=missed)
             edges.append(edge)
             certain &= not guessed
-        members = sorted({one for one, _, _ in pairs})
+        members = sorted({first for first, _, _ in pairs})
         return members, tuple(edges) if certain else ()
 
     def edge(self, one: int, other: int, *, missed: bool) -> tuple[Edge, bool]:
         """Return the dependency between two transactions, and whether it is guessed. Prefer certain and non-rw ones."""
-        found = sorted(self._reasons(one, other), key=lambda reason: (reason[1], reason[0].kind == RW))
+        reasons = sorted(self._reasons(one, other), key=lambda reason: (reason[1], reason[0].kind == RW))
         if self.graph.split:
-            found = [reason for reason in found if (reason[0].kind == RW) == missed] or found
-        return found[0]
+            reasons = [reason for reason in reasons if (reason[0].kind == RW) == missed] or reasons
+        return reasons[0]
 
     def _reasons(self, one: int, other: int) -> Iterator[tuple[Edge, bool]]:
+        """Yield each dependency from transaction `one` to `other`, and whether it depends on the guess."""
         v = self.versions
         order = v.precedes(one, other, self.level.extra)
         if order:
             yield Edge(one, other, order), False
-        mine = {v.of[w]: w for w in v.writes[v.write_start[one] : v.write_start[one + 1]][::-1]}
-        read = v.reads[v.read_start[one] : v.read_start[one + 1]]
-        seen = v.reads[v.read_start[other] : v.read_start[other + 1]]
-        for version in seen:
+        first_writes = {v.of[w]: w for w in v.writes[v.write_start[one] : v.write_start[one + 1]][::-1]}
+        first_reads = v.reads[v.read_start[one] : v.read_start[one + 1]]
+        second_reads = v.reads[v.read_start[other] : v.read_start[other + 1]]
+        for version in second_reads:
             if v.by[version] == one:
                 yield Edge(one, other, WR, v.of[version]), False
         for version in v.writes[v.write_start[other] : v.write_start[other + 1]]:
             key = v.of[version]
-            before = mine.get(key)
-            if before is not None and self.spot[before] < self.spot[version]:
+            before = first_writes.get(key)
+            if before is not None and self.position[before] < self.position[version]:
                 yield Edge(one, other, WW, key), v.place[before] == v.place[version] == FREE
-            for had in read:
-                if v.of[had] == key and self.spot[had] < self.spot[version]:
-                    yield Edge(one, other, RW, key), v.place[had] == v.place[version] == FREE
+            for read_version in first_reads:
+                if v.of[read_version] == key and self.position[read_version] < self.position[version]:
+                    yield Edge(one, other, RW, key), v.place[read_version] == v.place[version] == FREE
 
     # -- cycles ------------------------------------------------------------------------------------------------
 
     def cycle(self, nodes: Sequence[int]) -> list[int]:
-        """The shortest cycle through one of some nodes of a component."""
+        """Return the shortest cycle through any of a sample of a component's nodes."""
         from splitbrain.checkers.verdict import digraphs  # noqa: PLC0415 - imports networkx
 
         start, out = self.graph.start, self.graph.out
@@ -353,12 +362,12 @@ class _CycleFinder(msgspec.Struct):
         Reachability without anti-dependencies is computed for many of them at once, by propagating bit sets.
         """
         inside = set(nodes)
-        out = {node: [other for other in self._depends(node) if other in inside] for node in nodes}
+        out = {node: [other for other in self._non_rw_successors(node) if other in inside] for node in nodes}
         order = sorted_by(out)
         if len(order) < len(nodes):
             yield find_cycle(out)
             return
-        missed = [
+        rw_edges = [
             (node, other)
             for node in nodes
             if node < self.graph.size and node % 2 == 0
@@ -367,18 +376,18 @@ class _CycleFinder(msgspec.Struct):
         ]
         taken: set[int] = set()
         shortest_path = path_finder(out)
-        for begin in range(0, len(missed), _BITS):
-            some = missed[begin : begin + _BITS]
+        for begin in range(0, len(rw_edges), _BITS):
+            batch = rw_edges[begin : begin + _BITS]
             reached = dict.fromkeys(nodes, 0)
-            for bit, (_, later) in enumerate(some):
+            for bit, (_, later) in enumerate(batch):
                 reached[later] |= 1 << bit
             for node in order:
                 mask = reached[node]
                 if mask:
                     for other in out[node]:
                         reached[other] |= mask
-            self.meter.step(len(nodes) + len(some))
-            for bit, (reader, later) in enumerate(some):
+            self.meter.step(len(nodes) + len(batch))
+            for bit, (reader, later) in enumerate(batch):
                 if reached[reader] >> bit & 1:
                     cycle = shortest_path(later, reader)
                     members = {self.graph.transaction(node) for node in cycle} - {-1}
@@ -387,7 +396,7 @@ class _CycleFinder(msgspec.Struct):
                         taken |= members
                         yield cycle
 
-    def _depends(self, node: int) -> Iterator[int]:
+    def _non_rw_successors(self, node: int) -> Iterator[int]:
         """Yield the successors of a node in a split graph, except those by anti-dependencies."""
         for other in self.graph.out[self.graph.start[node] : self.graph.start[node + 1]]:
             if node >= self.graph.size or node % 2 or other == node + 1:
