@@ -1,4 +1,4 @@
-"""Did the system answer often enough?"""
+"""The availability checker `answered`: a required fraction of operations must succeed."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ ANSWERED = "answered"
 
 
 def check_answered(history: History, *, share: float = 1.0) -> Verdict:
-    """Whether at least that share of all operations succeeded.
+    """Check that at least the fraction `share` of all operations succeeded.
 
-    An operation without a completion was cut off by the end of the run. If the share depends on those, it is unknown.
+    An operation without a completion was cut off by the end of the run. If the result depends on such operations, the
+    verdict is unknown.
 
     Raises:
         HistoryError: the history is malformed.
@@ -23,18 +24,18 @@ def check_answered(history: History, *, share: float = 1.0) -> Verdict:
     calls = calls_of(history)
     pending = sum(call.complete is call.invoke for call in calls)
     failed = [call for call in calls if call.status != "ok" and call.complete is not call.invoke]
-    found = 1 - len(failed) / len(calls) if calls else 0.0
-    if calls and found < share:
+    best_share = 1 - len(failed) / len(calls) if calls else 0.0
+    if calls and best_share < share:
         first = failed[0]
         findings.add(
             "unanswered",
             first.complete.index,
-            f"{found - pending / len(calls):.2%} of the operations succeeded, but {share:.2%} are "
+            f"{best_share - pending / len(calls):.2%} of the operations succeeded, but {share:.2%} are "
             f"required; the first unsuccessful one was the {first.f} {first.span} of process "
             f"{first.process} ({first.complete.error or 'no response'})",
         )
     cause = "" if calls else "there were no requests: there is nothing to check"
-    if pending and found - pending / len(calls) < share:
+    if pending and best_share - pending / len(calls) < share:
         cause = (
             f"the history ends with {counted(pending, 'request')} in flight, so it is unknown "
             "whether the required fraction succeeded"

@@ -1,26 +1,25 @@
-"""Causal consistency of registers, by the patterns that no causally consistent history has.
+"""Check causal consistency of registers by searching for its "bad patterns".
 
-Theory of operation
-    Every value is written once to a key. An operation causes another if it came before it in the same process, or
-    wrote what the other read, or by a chain of those. Bouajjani, Enea, Guerraoui and Hamza ("On verifying causal
-    consistency", POPL 2017) show that a history is causally consistent unless it has one of:
+Every value is written to a key once. An operation *causes* another if it precedes it in the same process, or wrote the
+value that the other read, or by a chain of such steps. Bouajjani, Enea, Guerraoui and Hamza ("On verifying causal
+consistency", POPL 2017) show that a history is causally consistent unless it has one of these patterns:
 
     cyclic-co            an operation that causes itself
-    thin-air-read        a read of a value that was never written (aborted-read: whose write failed)
+    thin-air-read        a read of a value that was never written (aborted-read if its write failed)
     write-co-init-read   a read of the initial value, although a write of that key causally precedes it
     write-co-read        a read of a value, although another write of the key lies causally between its write and it
 
-    With ``convergence``, the default, all processes must also resolve conflicts alike, which rules out:
+With ``convergence``, the default, all processes must also resolve conflicts in the same way, which rules out:
 
     cyclic-cf            writes of one key that the reads put into contradictory orders
 
-    The causes of an operation are kept as a vector clock.
+The causes of each operation are stored as a vector clock.
 
-Rules of this module
-    1. Where a value is written twice to a key, or is the initial one (null, or what the history says), or a history
-       has more processes and operations than `WORK_MAX` allows for, the answer is ``unknown``.
-    2. A write of unknown outcome is caused by what its process did before it, and causes nothing that its process did
-       after it: it may have happened later.
+Rules
+    1. The verdict is ``unknown`` if a value is written twice to a key, if the initial value (null, unless the history
+       gives one) is written, or if processes times operations exceeds `WORK_MAX`.
+    2. An indeterminate write is caused by the earlier operations of its process, but does not cause the later ones,
+       because it may have taken effect after them.
 """
 
 from __future__ import annotations
@@ -48,7 +47,7 @@ def check_causal(history: History, *, convergence: bool = True) -> Verdict:
     calls = [call for call in calls_of(history) if call.f in ("read", "write")]
     findings = Findings()
     keys = len({hashable(call.key) for call in calls})
-    order = _Causes(calls, findings, history.initial)
+    order = _CausalOrder(calls, findings, history.initial)
     cause = order.prepare()
     if not cause and not findings.wrong and order.sort():
         order.check_reads()
@@ -57,7 +56,9 @@ def check_causal(history: History, *, convergence: bool = True) -> Verdict:
     return findings.verdict(NAME, len(calls), keys, cause)
 
 
-class _Causes:
+class _CausalOrder:
+    """The causal order as a graph, whose nodes are indexes into `calls`, with the checks that use it."""
+
     def __init__(self, calls: Sequence[Call], findings: Findings, initial: Any) -> None:
         self._findings = findings
         self._all = calls
@@ -75,7 +76,9 @@ class _Causes:
             )
         ]
         self._writer: dict[tuple[Any, Any], int] = {}
-        self._place: list[tuple[int, int]] = []  # process (numbered), position in it
+        self._positions: list[
+            tuple[int, int]
+        ] = []  # for each node, the number of its process and its position there
         self._writes: dict[tuple[int, Any], list[tuple[int, int]]] = {}  # (process, key) -> (position, node)
         self._clock: list[dict[int, int]] = []
         self._effects: dict[int, list[int]] = {node: [] for node in range(len(self.calls))}
@@ -92,14 +95,16 @@ class _Causes:
         lengths: dict[int, int] = {}
         ends = {call.process: node for node, call in enumerate(self.calls)}
         for node, call in enumerate(self.calls):
-            apart = call.ret is None and ends[call.process] != node  # a process of its own, by rule 2
-            process = numbers.setdefault((call.process, node if apart else None), len(numbers))
+            is_separate = (
+                call.ret is None and ends[call.process] != node
+            )  # it gets a process of its own (rule 2)
+            process = numbers.setdefault((call.process, node if is_separate else None), len(numbers))
             position = lengths.get(process, 0)
             lengths[process] = position + 1
-            self._place.append((process, position))
+            self._positions.append((process, position))
             if call.process in last:
                 self._effects[last[call.process]].append(node)
-            if not apart:
+            if not is_separate:
                 last[call.process] = node
             if call.f == "write":
                 name = (hashable(call.key), hashable(call.argument))
@@ -133,16 +138,16 @@ class _Causes:
         if writer is not None:
             self._effects[writer].append(node)
             return
-        what = "aborted-read" if name in aborted else "thin-air-read"
-        whose = "but the write of that value failed" if name in aborted else "but no client wrote that value"
-        message = f"{self._named(node)} returned {some([name[1]])} from key {some([name[0]])}, {whose}"
-        self._findings.add(what, call.complete.index, message)
+        anomaly = "aborted-read" if name in aborted else "thin-air-read"
+        reason = "but the write of that value failed" if name in aborted else "but no client wrote that value"
+        message = f"{self._describe(node)} returned {some([name[1]])} from key {some([name[0]])}, {reason}"
+        self._findings.add(anomaly, call.complete.index, message)
 
     def sort(self) -> bool:
         """Compute the vector clocks in topological order. If there is a cycle, report it and return False."""
         cyclic = cyclic_components(self._effects)
         if cyclic:
-            shown = "; ".join(self._named(node) for node in cyclic[0][:4])
+            shown = "; ".join(self._describe(node) for node in cyclic[0][:4])
             at = max(self.calls[node].complete.index for node in cyclic[0])
             self._findings.add(
                 "cyclic-co", at, f"these operations causally precede each other, in a cycle: {shown}"
@@ -150,32 +155,32 @@ class _Causes:
             return False
         self._clock = [{} for _ in self.calls]
         for node in sorted_by(self._effects):
-            process, position = self._place[node]
-            mine = self._clock[node]
-            mine[process] = position
-            for second in self._effects[node]:
-                theirs = self._clock[second]
-                for other, upto in mine.items():
-                    if theirs.get(other, -1) < upto:
-                        theirs[other] = upto
+            process, position = self._positions[node]
+            clock = self._clock[node]
+            clock[process] = position
+            for successor in self._effects[node]:
+                successor_clock = self._clock[successor]
+                for other, upto in clock.items():
+                    if successor_clock.get(other, -1) < upto:
+                        successor_clock[other] = upto
         return True
 
     def _last_writes(self, node: int, key: Any) -> list[int]:
         """Return each process's last write of the key among the causes of a node."""
-        found = []
+        last_writes = []
         for process, upto in self._clock[node].items():
             writes = self._writes.get((process, key))
             if writes is None:
                 continue
-            place = bisect_right(writes, (upto, len(self.calls)))
-            if place and writes[place - 1][1] != node:
-                found.append(writes[place - 1][1])
-            elif place > 1:
-                found.append(writes[place - 2][1])
-        return found
+            count = bisect_right(writes, (upto, len(self.calls)))
+            if count and writes[count - 1][1] != node:
+                last_writes.append(writes[count - 1][1])
+            elif count > 1:
+                last_writes.append(writes[count - 2][1])
+        return last_writes
 
     def _causes(self, first: int, second: int) -> bool:
-        process, position = self._place[first]
+        process, position = self._positions[first]
         return first != second and self._clock[second].get(process, -1) >= position
 
     def check_reads(self) -> None:
@@ -186,19 +191,26 @@ class _Causes:
             key, value = hashable(call.key), hashable(call.result)
             causes = self._last_writes(node, key)
             if self._is_initial(value) and causes:
-                by = self._named(causes[0])
-                what = f"returned the initial value of key {some([key])}, although {by} causally precedes it"
-                message = f"{self._named(node)} {what}"
+                write = self._describe(causes[0])
+                problem = (
+                    f"returned the initial value of key {some([key])}, although {write} causally precedes it"
+                )
+                message = f"{self._describe(node)} {problem}"
                 self._findings.add("write-co-init-read", call.complete.index, message)
                 continue
             writer = self._writer.get((key, value), -1)
-            over = next(
-                (one for one in causes if one != writer and writer >= 0 and self._causes(writer, one)), None
+            overwriter = next(
+                (
+                    cause
+                    for cause in causes
+                    if cause != writer and writer >= 0 and self._causes(writer, cause)
+                ),
+                None,
             )
-            if over is not None:
+            if overwriter is not None:
                 message = (
-                    f"{self._named(node)} returned {some([value])} from key {some([key])}, but "
-                    f"{self._named(over)} had overwritten that value, and causally precedes the read"
+                    f"{self._describe(node)} returned {some([value])} from key {some([key])}, but "
+                    f"{self._describe(overwriter)} had overwritten that value, and causally precedes the read"
                 )
                 self._findings.add("write-co-read", call.complete.index, message)
 
@@ -215,7 +227,7 @@ class _Causes:
         if cyclic:
             writes = [node for node in cyclic[0] if self.calls[node].f == "write"]
             at = max(self.calls[node].complete.index for node in cyclic[0])
-            shown = "; ".join(self._named(node) for node in writes[:4])
+            shown = "; ".join(self._describe(node) for node in writes[:4])
             self._findings.add(
                 "cyclic-cf", at, f"the reads imply contradictory orders for these writes: {shown}"
             )
@@ -223,7 +235,7 @@ class _Causes:
     def _is_initial(self, value: Any) -> bool:
         return value is None or hashable(value) == self._initial
 
-    def _named(self, node: int) -> str:
+    def _describe(self, node: int) -> str:
         call = self.calls[node]
-        done = f"write of {some([hashable(call.argument)])}" if call.f == "write" else "read"
-        return f"the {done} by process {call.process} at {call.span}"
+        action = f"write of {some([hashable(call.argument)])}" if call.f == "write" else "read"
+        return f"the {action} by process {call.process} at {call.span}"

@@ -1,31 +1,30 @@
-"""Sets and counters of which nodes may know different things for a while: does everybody know everything in the end?
+"""Checkers for eventually consistent sets and counters: nodes may disagree for a while, but must converge.
 
-A ``final-read`` is one that was asked when nothing was added any more, every fault was healed and nodes had time to
-tell each other. What other reads answer is only used to learn what there was.
+A ``final-read`` is issued after all additions, once all faults are healed and the nodes have had time to synchronize.
+Other reads serve only as evidence of which elements existed.
 
 `eventual-set`
-    Theory of operation: an element is *known* once its add was acknowledged, or once any read had it. Each final read
-    must have all that was known before it began, and what another final read has.
+    An element is *known* once its add was acknowledged, or any read returned it. Each final read must contain every
+    element that was known before it began, and every element of the other final reads.
 
-    lost        a final read has not what was acknowledged
-    diverged    a final read has not what another read had, whose add had no known outcome
-    unexpected  a read has what nobody had begun to add before it ended, or what failed
+    lost        a final read lacks an acknowledged element
+    diverged    a final read lacks an element that another read returned, and whose add was indeterminate
+    unexpected  a read contains an element whose add failed, or had not begun when the read ended
 
-    An element that a read has twice is counted, and no harm: a set says whether, not how often. A note has the times
-    that elements took to be in every read, as `set-full` measures them.
+    Duplicates within a read are counted, but allowed. A note gives the time that elements took to appear in every read,
+    as `set-full` measures it.
 
 `eventual-counter`
-    Theory of operation: each final read must be the sum of what was acknowledged and of any choice of the additions
-    whose outcome is not known. All these sums are the bits of one whole number, to which an addition of n adds the
-    same bits shifted by n. So many additions of unknown outcome cost little, as long as they are small. If the sums are
-    too far apart for that, only their least and greatest are known, and the answer for a read between these is
-    ``unknown``.
+    Each final read must equal the sum of the acknowledged additions plus some subset of the indeterminate ones. The
+    possible sums are kept as a bit set in one integer, and an indeterminate addition of n ORs in a copy shifted by n.
+    So many such additions are cheap if they are small. If the sums spread beyond `SPREAD_MAX`, only the minimum and
+    maximum are kept, and a read between those gives ``unknown``.
 
-Rules of this module
-    1. A process that was asked for a final read and did not answer makes the verdict ``unknown``: of its node nobody
-       knows. So does a history without final reads, or in which nothing was added.
-    2. Additions that failed never count. Those that had not ended when the first final read began may count or not.
-    3. Keys are sets and counters of their own.
+Rules
+    1. The verdict is ``unknown`` if a final read did not succeed, since its node's state is unknown; also if there are
+       no final reads, or nothing was added.
+    2. Failed additions never count. Those still in flight when the first final read began are indeterminate.
+    3. Each key is a separate set or counter.
 """
 
 from __future__ import annotations
@@ -47,14 +46,14 @@ from splitbrain.checkers.workloads.sets import latency_notes
 SET = "eventual-set"
 COUNTER = "eventual-counter"
 FINAL = "final-read"
-SPREAD_MAX = 1 << 24  # between the least and the greatest sum
+SPREAD_MAX = 1 << 24  # the maximum distance between the lowest and highest sum, in units
 _NEVER = 1 << 62
 _ADDS = ("add", "broadcast")
 _COUNTS = ("add", "subtract")
 
 
 def check_eventual_set(history: History) -> Verdict:
-    """Whether every final read has all that was known; see the module.
+    """Check that every final read of a set contains all known elements.
 
     Raises:
         HistoryError: the history is malformed.
@@ -63,8 +62,8 @@ def check_eventual_set(history: History) -> Verdict:
     groups = _by_key(calls_of(history))
     known = 0
     for key, calls in groups.items():
-        known += _look_at_set(key, calls, findings)
-    cause = _untested(groups, "" if known else "no element was known to be added before a final read")
+        known += _check_set(key, calls, findings)
+    cause = _unknown_cause(groups, "" if known else "no element was known to be added before a final read")
     calls = [
         msgspec.structs.replace(call, f="read") if call.f == FINAL else call for call in calls_of(history)
     ]
@@ -72,8 +71,8 @@ def check_eventual_set(history: History) -> Verdict:
     return findings.verdict(SET, sum(map(len, groups.values())), len(groups), cause, notes)
 
 
-def _look_at_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
-    """Judges one set, and returns how many elements could have been missed."""
+def _check_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
+    """Check one set, and return the number of elements that its final reads were required to contain."""
     begun: dict[Any, int] = {}
     acknowledged: dict[Any, int] = {}
     for call in calls:
@@ -83,7 +82,7 @@ def _look_at_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
             if call.ret is not None:
                 acknowledged[element] = min(call.ret, acknowledged.get(element, call.ret))
     reads: list[tuple[Call, set[Any]]] = []
-    shown: dict[Any, int] = {}
+    first_seen: dict[Any, int] = {}
     for call in calls:
         if call.f not in ("read", FINAL) or call.status != "ok":
             continue
@@ -92,33 +91,39 @@ def _look_at_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
         there = set(elements)
         reads.append((call, there))
         findings.count("duplicated", len(elements) - len(there))
-        strange = [e for e in dict.fromkeys(elements) if begun.get(e, _NEVER) > ended]
-        what = f"returned by {_of(call)}, but not added before that read ended"
-        findings.several("unexpected", strange, key, call.complete.index, what)
+        unexpected = [e for e in dict.fromkeys(elements) if begun.get(e, _NEVER) > ended]
+        what = f"returned by {_describe_read(call)}, but not added before that read ended"
+        findings.several("unexpected", unexpected, key, call.complete.index, what)
         for element in there:
-            since = 0 if call.f == FINAL else ended  # final reads are all of the same end
-            shown[element] = min(since, shown.get(element, since))
-    judged = 0
+            since = 0 if call.f == FINAL else ended  # all final reads observe the same final state
+            first_seen[element] = min(since, first_seen.get(element, since))
+    checked = 0
     for call, there in reads:
         if call.f == FINAL:
             lost = [e for e, at in acknowledged.items() if at < call.call and e not in there]
-            gone = [
+            diverged = [
                 e
-                for e, at in shown.items()
+                for e, at in first_seen.items()
                 if at < call.call and e in begun and e not in there and e not in acknowledged
             ]
             at = call.complete.index
-            findings.several("lost", lost, key, at, f"acknowledged, but missing from {_of(call)}")
-            findings.several("diverged", gone, key, at, f"seen by another read, but missing from {_of(call)}")
-            judged += sum(at < call.call for at in acknowledged.values()) + len(gone)
-    return judged
+            findings.several("lost", lost, key, at, f"acknowledged, but missing from {_describe_read(call)}")
+            findings.several(
+                "diverged",
+                diverged,
+                key,
+                at,
+                f"seen by another read, but missing from {_describe_read(call)}",
+            )
+            checked += sum(at < call.call for at in acknowledged.values()) + len(diverged)
+    return checked
 
 
 def check_eventual_counter(history: History) -> Verdict:
-    """Whether every final read is a possible sum; see the module.
+    """Check that every final read of a counter is a possible sum.
 
     Raises:
-        HistoryError: the history is malformed, or something is added that is no number.
+        HistoryError: the history is malformed, or an added amount is not a number.
     """
     findings = Findings()
     groups = _by_key(calls_of(history))
@@ -128,8 +133,8 @@ def check_eventual_counter(history: History) -> Verdict:
         amounts = [
             (call, amount_of(call, history)) for call in calls if call.f in _COUNTS and call.status != "fail"
         ]
-        places = max((-int(n.as_tuple().exponent) for _, n in amounts if isinstance(n, Decimal)), default=0)
-        sums = _Sums(exact(history.initial or 0), Decimal(1).scaleb(-places) if places > 0 else 1)
+        decimals = max((-int(n.as_tuple().exponent) for _, n in amounts if isinstance(n, Decimal)), default=0)
+        sums = _PossibleSums(exact(history.initial or 0), Decimal(1).scaleb(-decimals) if decimals > 0 else 1)
         end = min((call.call for call in calls if call.f == FINAL), default=_NEVER)
         for call, amount in amounts:
             added = True
@@ -141,30 +146,35 @@ def check_eventual_counter(history: History) -> Verdict:
             possible = sums.has(value)
             if possible is None:
                 undecided = (
-                    f"{_of(call)} returned {value}; the additions with unknown outcome are too "
+                    f"{_describe_read(call)} returned {value}; the additions with unknown outcome are too "
                     "large to decide whether that is a possible sum (the sums range from "
                     f"{sums.low} to {sums.high})"
                 )
             elif not possible:
-                of = f" for key {some([key])}" if key is not None else ""
-                sentence = f"{_of(call)}{of} returned {some([value])}, which is impossible: {sums}"
-                findings.add("wrong-sum", call.complete.index, sentence)
-    cause = _untested(groups, "" if added else "nothing was added") or undecided
+                for_key = f" for key {some([key])}" if key is not None else ""
+                message = (
+                    f"{_describe_read(call)}{for_key} returned {some([value])}, which is impossible: {sums}"
+                )
+                findings.add("wrong-sum", call.complete.index, message)
+    cause = _unknown_cause(groups, "" if added else "nothing was added") or undecided
     return findings.verdict(COUNTER, sum(map(len, groups.values())), len(groups), cause)
 
 
-class _Sums:
-    """All sums that a counter can have in the end: bit i of `_bits` stands for `low` + i * `unit`."""
+class _PossibleSums:
+    """The possible final values of a counter: bit i of `_bits` stands for `low` + i * `unit`.
+
+    `_bits` is 0 once the sums are too far apart to track.
+    """
 
     def __init__(self, first: Amount, unit: Amount) -> None:
         self._unit = unit
         self.low = first
         self.high = first
-        self.unknown = 0  # additions
+        self.unknown = 0  # the number of indeterminate additions
         self._bits = 1
 
     def add(self, number: Amount, *, certain: bool) -> None:
-        """Counts an addition, or its both outcomes."""
+        """Apply an addition; if it is not certain, keep the sums both with and without it."""
         if certain:
             self.low += number
             self.high += number
@@ -178,7 +188,7 @@ class _Sums:
             self._bits |= self._bits << abs(int(number // self._unit))
 
     def has(self, value: Any) -> bool | None:
-        """Whether it can be that; None where that cannot be told."""
+        """Whether the counter can have this value; None if that cannot be decided."""
         if not is_between(value, self.low, self.high):
             return False
         if not self._bits:
@@ -208,16 +218,16 @@ def _by_key(calls: Sequence[Call]) -> dict[Any, list[Call]]:
     return groups
 
 
-def _untested(groups: dict[Any, list[Call]], otherwise: str) -> str:
-    """Why there is nothing to check, or not everything; see rule 1."""
+def _unknown_cause(groups: dict[Any, list[Call]], otherwise: str) -> str:
+    """Return the cause of an unknown verdict by rule 1, or "". `otherwise` is the caller's reason, if it has one."""
     finals = [call for calls in groups.values() for call in calls if call.f == FINAL]
-    silent = [call for call in finals if call.status != "ok"]
-    if len(silent) == len(finals):
+    unsuccessful = [call for call in finals if call.status != "ok"]
+    if len(unsuccessful) == len(finals):
         return f"no {FINAL} succeeded: there is nothing to check"
     if otherwise:
         return f"{otherwise}: there is nothing to check"
-    if silent:
-        return f"{_of(silent[0])} did not succeed: the final state of its node is unknown"
+    if unsuccessful:
+        return f"{_describe_read(unsuccessful[0])} did not succeed: the final state of its node is unknown"
     unread = [key for key, calls in groups.items() if not any(call.f == FINAL for call in calls)]
     return (
         f"these keys had no {FINAL} operation, so their final state is unknown: {some(unread)}"
@@ -226,8 +236,8 @@ def _untested(groups: dict[Any, list[Call]], otherwise: str) -> str:
     )
 
 
-def _of(call: Call) -> str:
+def _describe_read(call: Call) -> str:
     kind = "final read" if call.f == FINAL else "read"
-    asked = call.complete.node or call.invoke.node
-    node = f" on {asked}" if asked else ""
+    node_name = call.complete.node or call.invoke.node
+    node = f" on {node_name}" if node_name else ""
     return f"the {kind} {call.span} of process {call.process}{node}"

@@ -1,14 +1,13 @@
-"""Counters and identifiers: is what was counted, and is nothing counted twice?
+"""Checkers for counters and unique identifiers.
 
 `counter`
-    Theory of operation: a read must lie between the least and the most that the counter can have been. Least: what it
-    began with (0, unless the history says otherwise), what was acknowledged before the read began, and whatever
-    unfinished decrements could be done by its end. Most: what it began with, what was acknowledged, and every increment
-    that had begun by its end and did not fail. Additions that failed never count; those of unknown outcome may count
-    from their invocation on, for ever.
+    Each read must lie between the lowest and the highest value that the counter can have had during it. Both bounds
+    start from the initial value, which is 0 unless the history gives one. The lower bound adds the increments that were
+    acknowledged before the read began, and the decrements that had begun when it ended. The upper bound does the
+    opposite. Failed additions never count; indeterminate ones may take effect at any time after their invocation.
 
 `unique-ids`
-    No two ``generate`` operations that succeeded have the same identifier.
+    No two successful ``generate`` operations on a key return the same identifier.
 """
 
 from __future__ import annotations
@@ -30,10 +29,10 @@ UNIQUE_IDS = "unique-ids"
 
 
 def check_counter(history: History) -> Verdict:
-    """Whether every ok read lies in its bounds; operations ``add``, ``subtract`` (of any number) and ``read``.
+    """Check that every ok ``read`` lies within the bounds that the ``add`` and ``subtract`` operations allow.
 
     Raises:
-        HistoryError: the history is malformed, or something is added that is no number.
+        HistoryError: the history is malformed, or an amount is not a number.
     """
     findings = Findings()
     groups: dict[Any, list[Call]] = {}
@@ -70,7 +69,7 @@ def amount_of(call: Call, history: History) -> Amount:
     """Return the signed amount of an ``add`` or ``subtract``.
 
     Raises:
-        HistoryError: its argument is no number.
+        HistoryError: its argument is not a number.
     """
     if not is_amount(call.argument):
         what = show(hashable(call.argument), 40)
@@ -84,7 +83,7 @@ def count_read(call: Call) -> Any:
     """Return the number that a read of a counter saw; null stands for 0.
 
     Raises:
-        UnknownFormError: the result is no number.
+        UnknownFormError: the result is not a number.
     """
     if call.result is not None and not is_amount(call.result):
         raise unknown_form(call, "a number")
@@ -92,25 +91,29 @@ def count_read(call: Call) -> Any:
 
 
 class _Bounds:
-    """Sums of additions by when they began and by when they were acknowledged."""
+    """The bounds of a counter over time: sums of its additions, by invocation and by acknowledgement."""
 
     def __init__(self, adds: Sequence[tuple[Call, Amount]], first: Amount) -> None:
-        self._first = first
-        self._begun = {sign: _Sums([(call.call, n) for call, n in adds if n * sign > 0]) for sign in (1, -1)}
-        self._done = {
-            sign: _Sums([(call.ret, n) for call, n in adds if n * sign > 0 and call.ret is not None])
+        self._initial = first
+        self._begun = {
+            sign: _PrefixSums([(call.call, n) for call, n in adds if n * sign > 0]) for sign in (1, -1)
+        }
+        self._acknowledged = {
+            sign: _PrefixSums([(call.ret, n) for call, n in adds if n * sign > 0 and call.ret is not None])
             for sign in (1, -1)
         }
 
     def of(self, read: Call) -> tuple[Amount, Amount]:
-        """The least and the most that the read can have been."""
+        """Return the lowest and the highest value that the read may return."""
         end = read.ret if read.ret is not None else read.call
-        low = self._first + self._done[1].before(read.call) + self._begun[-1].before(end)
-        high = self._first + self._begun[1].before(end) + self._done[-1].before(read.call)
+        low = self._initial + self._acknowledged[1].before(read.call) + self._begun[-1].before(end)
+        high = self._initial + self._begun[1].before(end) + self._acknowledged[-1].before(read.call)
         return low, high
 
 
-class _Sums:
+class _PrefixSums:
+    """Prefix sums of amounts over time."""
+
     def __init__(self, items: Sequence[tuple[int, Amount]]) -> None:
         ordered = sorted(items)
         self._times = [time for time, _ in ordered]
@@ -121,7 +124,7 @@ class _Sums:
 
 
 def check_unique_ids(history: History) -> Verdict:
-    """Whether all identifiers of ok ``generate`` operations differ.
+    """Check that the ok ``generate`` operations of each key return distinct identifiers.
 
     Raises:
         HistoryError: the history is malformed.
@@ -129,9 +132,9 @@ def check_unique_ids(history: History) -> Verdict:
     calls = [call for call in calls_of(history) if call.f == "generate"]
     findings = Findings()
     owner: dict[Any, Call] = {}
-    given = 0
+    returned = 0
     for call in sorted((call for call in calls if call.status == "ok"), key=lambda call: call.ret or 0):
-        given += 1
+        returned += 1
         name = (hashable(call.key), hashable(call.result))
         first = owner.setdefault(name, call)
         if first is not call:
@@ -145,5 +148,5 @@ def check_unique_ids(history: History) -> Verdict:
         UNIQUE_IDS,
         len(calls),
         1,
-        "" if given else "no operation returned an ID: there is nothing to check",
+        "" if returned else "no operation returned an ID: there is nothing to check",
     )

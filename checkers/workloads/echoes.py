@@ -1,4 +1,4 @@
-"""Echoes: is what comes back what was sent?"""
+"""The checker of the ``echo`` workload."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ ECHO = "echo"
 
 
 def check_echo(history: History) -> Verdict:
-    """Whether every ok ``echo`` has the value that it was asked with.
+    """Check that every ok ``echo`` returned the value that it sent.
 
     Raises:
         HistoryError: the history is malformed.
@@ -23,17 +23,17 @@ def check_echo(history: History) -> Verdict:
     answered = [call for call in calls if call.status == "ok"]
     for call in answered:
         if hashable(call.argument) not in map(hashable, _payloads(call.result)):
-            came, sent = some([call.result]), some([call.argument])
+            received, sent = some([call.result]), some([call.argument])
             findings.add(
                 "altered",
                 call.complete.index,
-                f"operation {call.span} of process {call.process} sent <{sent}>, but the reply was <{came}>",
+                f"operation {call.span} of process {call.process} sent <{sent}>, but the reply was <{received}>",
             )
     cause = "" if answered else "no echo request succeeded: there is nothing to check"
     return findings.verdict(ECHO, len(calls), 1, cause)
 
 
 def _payloads(answer: Any) -> list[Any]:
-    """The answer itself, and its field ``echo``: Maelstrom records the whole body of the reply."""
+    """Return the response itself, and its ``echo`` field if it has one: Maelstrom records the whole body."""
     fields = answer if isinstance(answer, dict) else {}
     return [answer, *(fields[name] for name in (":echo", "echo") if name in fields)]

@@ -1,4 +1,4 @@
-"""Collects a checker's findings by name, with counts and examples, and turns them into a verdict."""
+"""Collect a checker's findings by name, with counts and examples, and turn them into a verdict."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from splitbrain.checkers.verdict.words import counted
 
 EVIDENCE_LINES = 20
 EXAMPLES_MAX = 3
-_SHOWN = 8
-_CHARS = 40
+_SHOWN = 8  # the number of elements that a message lists
+_CHARS = 40  # the length to which each is truncated
 
 #: What the counts of a valid history mean, by their names in Jepsen. Each follows "1 element was" or "2 elements were".
 HARMLESS = {
@@ -63,10 +63,10 @@ class Findings:
         if elements:
             self.count(name, len(elements) - 1)
             self.units[name] = "values"
-            of = f" in key {some([key])}" if key is not None else ""
-            subject = f"value {some(elements)}{of} was"
+            in_key = f" in key {some([key])}" if key is not None else ""
+            subject = f"value {some(elements)}{in_key} was"
             if len(elements) > 1:
-                subject = f"{len(elements)} values{of} ({some(elements)}) were"
+                subject = f"{len(elements)} values{in_key} ({some(elements)}) were"
             self.add(name, at, f"{subject} {what}")
 
     def verdict(
@@ -74,12 +74,12 @@ class Findings:
     ) -> Verdict:
         """Return ``invalid`` if there are anomalies, else ``unknown`` if there is a `cause`, else ``valid``."""
         lines = [
-            f"{name} ({self._total(name)}): {sentence}"
-            for name, found in self.wrong.items()
-            for _, sentence in sorted(found)[:EXAMPLES_MAX]
+            f"{name} ({self._total(name)}): {message}"
+            for name, examples in self.wrong.items()
+            for _, message in sorted(examples)[:EXAMPLES_MAX]
         ]
         harmless = {name: count for name, count in self.counts.items() if name not in self.wrong}
-        counts = "; ".join(_harmless(name, count) for name, count in harmless.items())
+        counts = "; ".join(_describe_harmless(name, count) for name, count in harmless.items())
         return Verdict(
             valid="invalid" if lines else "unknown" if cause else "valid",
             checker=checker,
@@ -103,14 +103,14 @@ def elements_read(call: Call) -> list[Any]:
     """Return the elements that a read saw; null stands for none.
 
     Raises:
-        UnknownFormError: the result is no list or set.
+        UnknownFormError: the result is not a list or a set.
     """
     if not isinstance(call.result, list | tuple | set | frozenset | None):
         raise unknown_form(call, "a list")
     return list(call.result or ())
 
 
-def _harmless(name: str, count: int) -> str:
+def _describe_harmless(name: str, count: int) -> str:
     if name not in HARMLESS:
         return f"{counted(count, 'case')} of {name} (permitted here)"
     verb = "was" if count == 1 else "were"
@@ -124,18 +124,19 @@ def some(elements: Sequence[Hashable]) -> str:
     '3, x, 7'
     """
     shown = [
-        _word(element) if isinstance(element, str) else show(element, _CHARS) for element in elements[:_SHOWN]
+        _truncate(element) if isinstance(element, str) else show(element, _CHARS)
+        for element in elements[:_SHOWN]
     ]
     more = f" and {len(elements) - _SHOWN} more" if len(elements) > _SHOWN else ""
     return ", ".join(shown) + more
 
 
-def _word(text: str) -> str:
+def _truncate(text: str) -> str:
     return text if len(text) <= _CHARS else text[: _CHARS - 3] + "..."
 
 
 def report_unwritten(reads: Iterable[Call], updates: Iterable[Call], findings: Findings) -> None:
-    """Report the elements in reads that no update of their key has as its argument, where the key has updates."""
+    """Report elements that were read from a key but never written to it. Keys without updates are skipped."""
     written: dict[Hashable, set[Hashable]] = {}
     for call in updates:
         written.setdefault(hashable(call.key), set()).add(hashable(call.argument))
@@ -147,6 +148,6 @@ def report_unwritten(reads: Iterable[Call], updates: Iterable[Call], findings: F
             and isinstance(call.result, list | tuple)
             and not is_transaction(call.result)
         ):
-            strange = [element for element in map(hashable, call.result) if element not in known]
+            unwritten = [element for element in map(hashable, call.result) if element not in known]
             what = f"returned by the read {call.span} of process {call.process}, but never written"
-            findings.several("unexpected", strange, hashable(call.key), call.complete.index, what)
+            findings.several("unexpected", unwritten, hashable(call.key), call.complete.index, what)

@@ -10,10 +10,10 @@
     serializability; plain serializability allows it to be missing).
 
 `g2`
-    Adya's G2: two transactions each look whether the other's row is there, and insert their own if not. At most one
-    of them may succeed.
+    Adya's G2: two transactions each check whether the other's row exists, and insert their own if it does not. At most
+    one of them may succeed.
 
-Rules of this module
+Input rules
     1. A read returns a list of members or values, or of micro-operations ``["r", key, value]`` with null for an absent
        key.
     2. Each key is a separate group.
@@ -53,7 +53,7 @@ def check_long_fork(history: History) -> Verdict:
         if call.status == "ok" and (seen := _seen(call)) is not None:
             group = _group(call)
             groups.setdefault(group, []).append((call, seen))
-            for member in group if _is_txn(call.result) else ():
+            for member in group if _is_read_only_txn(call.result) else ():
                 if group_of.setdefault(member, group) != group:
                     mixed = (
                         f"key {member} is read together with different sets of keys; this checker "
@@ -61,15 +61,15 @@ def check_long_fork(history: History) -> Verdict:
                     )
     for reads in groups.values():
         reads.sort(key=lambda read: (len(read[1]), read[0].call))
-        for (one, fewer), (other, more) in itertools.pairwise(reads):
+        for (smaller, fewer), (larger, more) in itertools.pairwise(reads):
             if not fewer <= more:
                 first, second = some(_ordered(fewer - more)), some(_ordered(more - fewer))
-                written = "the write to key " if _is_txn(one.result) else "element "
+                written = "the write to key " if _is_read_only_txn(smaller.result) else "element "
                 message = (
-                    f"the read {one.span} of process {one.process} saw {written}{first} but not {written}"
-                    f"{second}, while the read {other.span} of process {other.process} saw the opposite"
+                    f"the read {smaller.span} of process {smaller.process} saw {written}{first} but not {written}"
+                    f"{second}, while the read {larger.span} of process {larger.process} saw the opposite"
                 )
-                findings.add("long-fork", max(one.complete.index, other.complete.index), message)
+                findings.add("long-fork", max(smaller.complete.index, larger.complete.index), message)
     _report_unwritten(calls, findings)
     compared = any(len(reads) > 1 for reads in groups.values())
     cause = mixed if compared else "no group of keys was read twice: there is nothing to check"
@@ -78,19 +78,19 @@ def check_long_fork(history: History) -> Verdict:
 
 def _report_unwritten(calls: Sequence[Call], findings: Findings) -> None:
     report_unwritten(
-        (one for one in calls if one.f == "read"), (one for one in calls if one.f == "write"), findings
+        (call for call in calls if call.f == "read"), (call for call in calls if call.f == "write"), findings
     )
 
 
 def _seen(call: Call) -> frozenset[Any] | None:
     """Return the members that a read saw; None for any other operation."""
     value = completed_steps(call)
-    if _is_txn(value):
+    if _is_read_only_txn(value):
         return frozenset(hashable(op[1]) for op in value if op[2] is not None)
     return frozenset(map(hashable, elements_read(call))) if call.f == "read" else None
 
 
-def _is_txn(value: Any) -> bool:
+def _is_read_only_txn(value: Any) -> bool:
     return isinstance(value, list | tuple) and bool(value) and all(_is_read(op) for op in value)
 
 
@@ -99,7 +99,8 @@ def _is_read(op: Any) -> bool:
 
 
 def _group(call: Call) -> Any:
-    if _is_txn(call.result):
+    """Return the group that a read covers: the keys of its steps, or else its own key."""
+    if _is_read_only_txn(call.result):
         return tuple(sorted({show(hashable(op[1])) for op in call.result}))
     return hashable(call.key)
 
@@ -128,9 +129,11 @@ def check_causal_reverse(history: History) -> Verdict:
         for call in group:
             if call.f != "read" or call.status != "ok":
                 continue
-            seen = {hashable(one) for one in elements_read(call)}
+            seen = {hashable(element) for element in elements_read(call)}
             latest = max(
-                (by_value[one] for one in seen if one in by_value), key=lambda w: w.call, default=None
+                (by_value[element] for element in seen if element in by_value),
+                key=lambda w: w.call,
+                default=None,
             )
             if latest is None:
                 continue
@@ -138,23 +141,25 @@ def check_causal_reverse(history: History) -> Verdict:
             before = [writes[n] for _, n in acknowledged[: bisect_left(rets, latest.call)]]
             missing = [write for write in before if hashable(write.argument) not in seen]
             if missing:
-                findings.add("missing-cause", call.complete.index, _reversed(call, latest, missing))
+                findings.add(
+                    "missing-cause", call.complete.index, _causal_reverse_message(call, latest, missing)
+                )
     _report_unwritten(calls, findings)
     cause = "" if compared else "no read returned a written value: there is nothing to check"
     return findings.verdict(CAUSAL_REVERSE, len(calls), len(groups), cause)
 
 
-def _reversed(read: Call, latest: Call, missing: Sequence[Call]) -> str:
+def _causal_reverse_message(read: Call, latest: Call, missing: Sequence[Call]) -> str:
     return (
         f"the read {read.span} of process {read.process} saw {some([hashable(latest.argument)])} but not "
-        f"{some([hashable(one.argument) for one in missing])}, although write {missing[0].span} (value "
+        f"{some([hashable(write.argument) for write in missing])}, although write {missing[0].span} (value "
         f"{some([hashable(missing[0].argument)])}) completed before write {latest.span} (value "
         f"{some([hashable(latest.argument)])}) began"
     )
 
 
 def check_g2(history: History) -> Verdict:
-    """Whether at most one insert of each key succeeded.
+    """Check that at most one insert of each key succeeded.
 
     Raises:
         HistoryError: the history is malformed.
@@ -165,7 +170,7 @@ def check_g2(history: History) -> Verdict:
     for call in sorted((call for call in calls if call.ret is not None), key=lambda call: call.ret or 0):
         if call.status != "ok":
             continue
-        key = _inserted(call)
+        key = _insert_key(call)
         other = first.setdefault(key, call)
         if other is not call:
             message = (
@@ -174,11 +179,11 @@ def check_g2(history: History) -> Verdict:
             )
             findings.add("G2", call.complete.index, message)
     cause = "" if first else "no insert succeeded: there is nothing to check"
-    return findings.verdict(G2, len(calls), len({_inserted(call) for call in calls}), cause)
+    return findings.verdict(G2, len(calls), len({_insert_key(call) for call in calls}), cause)
 
 
-def _inserted(call: Call) -> Any:
-    """The key of an insert, by rule 3."""
+def _insert_key(call: Call) -> Any:
+    """Return the key of an insert (rule 3)."""
     match call.argument:
         case [key, [_, None] | [None, _]] if call.key is None:
             return hashable(key)

@@ -1,4 +1,4 @@
-"""Groups of registers that are read and written together: linearizable, each group by itself."""
+"""The ``multi-register`` checker: each key is a group of registers, whose transactions must be linearizable."""
 
 from __future__ import annotations
 
@@ -19,53 +19,54 @@ NAME = "multi-register"
 def check_multi_register(
     history: History, *, confirm: ConfirmationScope = "none", budget: Budget | None = None
 ) -> Verdict:
-    """Whether the transactions of each key are linearizable as reads and writes of several registers.
+    """Check each key's transactions for linearizability, as atomic reads and writes of several registers.
 
-    Registers are absent at first, which reads as null, unless the history says what they hold, each or all of them.
+    Registers start absent, and read as null, unless the history gives an initial value for each or for all.
 
     Raises:
         HistoryError: the history is malformed.
     """
     groups: dict[Any, list[Op]] = {}
-    asked: dict[int, Any] = {}  # a completion may leave out its key, and belongs to what was invoked
+    invoked_keys: dict[int, Any] = {}  # each process's latest key, since a completion may omit it
     for op in history.lines:
         if isinstance(op.process, int):
             if op.type == "invoke":
-                asked[op.process] = op.key
-            groups.setdefault(freeze(asked.get(op.process, op.key)), []).append(op)
+                invoked_keys[op.process] = op.key
+            groups.setdefault(freeze(invoked_keys.get(op.process, op.key)), []).append(op)
     if not groups:
         return Verdict(
             valid="unknown",
             checker=NAME,
             cause="the history has no transactions: there is nothing to check",
         )
-    apart = {
+    histories = {
         show(key): History(lines, source=history.source, timed=history.timed, locate=history.locate)
         for key, lines in groups.items()
     }
     model = replace(_model(history.initial), strict_nil=True)
     verdicts = {
-        key: check_linearizable(group, model, budget=budget, confirm=confirm) for key, group in apart.items()
+        key: check_linearizable(group, model, budget=budget, confirm=confirm)
+        for key, group in histories.items()
     }
-    bad = [(key, verdict) for key, verdict in verdicts.items() if verdict.valid != "valid"]
+    not_valid = [(key, verdict) for key, verdict in verdicts.items() if verdict.valid != "valid"]
     if disputed := next((verdict for verdict in verdicts.values() if verdict.has_disagreement), None):
         return replace(disputed, checker=NAME)
     valid = worst(verdict.valid for verdict in verdicts.values())
-    first = next((verdict for _, verdict in bad if verdict.valid == valid), Verdict(valid=valid))
+    first = next((verdict for _, verdict in not_valid if verdict.valid == valid), Verdict(valid=valid))
     return replace(
         first,
         checker=NAME,
         operations=sum(verdict.operations for verdict in verdicts.values()),
         keys=len(groups),
         confirmation=_combined(first, verdicts.values()),
-        failing_keys=tuple(key for key, verdict in bad if verdict.valid == "invalid"),
-        unknown_keys=tuple(key for key, verdict in bad if verdict.valid == "unknown"),
-        at=tuple(sorted(_last_line(groups, key) for key, verdict in bad if verdict.valid == "invalid")),
+        failing_keys=tuple(key for key, verdict in not_valid if verdict.valid == "invalid"),
+        unknown_keys=tuple(key for key, verdict in not_valid if verdict.valid == "unknown"),
+        at=tuple(sorted(_last_line(groups, key) for key, verdict in not_valid if verdict.valid == "invalid")),
     )
 
 
 def _combined(shown: Verdict, verdicts: Iterable[Verdict]) -> Confirmation | None:
-    """The confirmations of all groups as one; the counterexample is that of the verdict that is shown."""
+    """Merge the confirmations of all groups, keeping the counterexample of the verdict `shown`."""
     parts = [verdict.confirmation for verdict in verdicts if verdict.confirmation is not None]
     if not parts:
         return None

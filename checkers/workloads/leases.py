@@ -1,21 +1,19 @@
-"""Checks that a leased key exists until its lease expires, and is gone once the lease is revoked.
+"""Check that a leased key exists until its lease expires, and is gone once the lease is revoked.
 
-Operations, of a key that one process at a time holds
-    ``hold``   makes a lease of `ttl_ms` and puts the key with it
-    ``renew``  keeps the lease alive for another `ttl_ms`
-    ``drop``   revokes the lease, which deletes the key
-    ``look``   reads the key: null where it is absent, else the lease's name
+Each key is held by one process at a time, with these operations:
 
-Theory of operation
-    A lease that was granted or renewed by an operation that began at t lasts at least until t + ttl, because the store
-    cannot have started counting earlier. A ``look`` that finds nothing within that time is a violation (expired-early),
-    unless a client tried to hold or drop the key meanwhile. A hold is not checked if an earlier one may still have
-    replaced its lease: a concurrent one, or an indeterminate one within twice the ttl. A ``look`` that began after a
-    successful drop must not find that lease (alive-after-drop). Late expiry is allowed, since a safe store may stop a
-    lease's clock.
+    hold    grants a lease of `ttl_ms`, and writes the key with it
+    renew   extends the lease by another `ttl_ms`
+    drop    revokes the lease, which deletes the key
+    look    reads the key, and returns the lease's name, or null if the key is absent
 
-Rules of this module
-    1. Times are those of the history, from the harness' one clock. A history without times is ``unknown``.
+A lease that was granted or renewed by an operation that began at t lasts at least until t + ttl, because the store
+cannot have started counting earlier. A ``look`` that finds nothing within that time is a violation (expired-early),
+unless a client tried to hold or drop the key meanwhile. A hold is not checked if an earlier one may still have replaced
+its lease: a concurrent one, or an indeterminate one within twice the ttl. A ``look`` that began after a successful drop
+must not find that lease (alive-after-drop). Late expiry is allowed, since a safe store may stop a lease's clock.
+
+All times come from the history, and so from the harness's single clock. A history without times is ``unknown``.
 """
 
 from __future__ import annotations
@@ -31,7 +29,7 @@ from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings, some
 
 NAME = "lease"
-_LATE = 2
+_LATE_TTLS = 2  # an indeterminate hold may take effect up to this many TTLs after its timeout
 _NEVER_NS = 1 << 62
 
 
@@ -46,7 +44,7 @@ def check_lease(history: History, *, ttl_ms: int = 2000) -> Verdict:
     groups: dict[Any, list[Call]] = {}
     for call in calls:
         groups.setdefault(hashable(call.key), []).append(call)
-    judged = (
+    checked = (
         sum(_check_key(group, findings, ttl_ms * 1_000_000) for group in groups.values())
         if history.timed
         else 0
@@ -57,13 +55,13 @@ def check_lease(history: History, *, ttl_ms: int = 2000) -> Verdict:
         else "the history has no time_ns (for other times, give --order time)"
     )
     return findings.verdict(
-        NAME, len(calls), len(groups), "" if judged else f"{why}: there is nothing to check"
+        NAME, len(calls), len(groups), "" if checked else f"{why}: there is nothing to check"
     )
 
 
 def _check_key(calls: Sequence[Call], findings: Findings, ttl_ns: int) -> int:
     """Check one key, and return the number of reads that fell within a lease."""
-    judged = 0
+    checked = 0
     holds, renewals, drops = _Holds(calls, ttl_ns), _by_lease(calls, "renew"), _by_lease(calls, "drop")
     for look in calls:
         if look.f != "look" or look.ret is None or look.status != "ok":
@@ -73,19 +71,19 @@ def _check_key(calls: Sequence[Call], findings: Findings, ttl_ns: int) -> int:
             renewed = renewals.get(hashable(hold.result))
             until_ns = (renewed.since_ns(hold, look) if renewed else hold.invoke.time_ns) + ttl_ns
             if look.complete.time_ns < until_ns:
-                judged += 1
+                checked += 1
                 if look.result is None:
-                    _note_early(findings, hold, look, until_ns)
+                    _report_early_expiry(findings, hold, look, until_ns)
         dropped = drops.get(hashable(look.result)) if look.result is not None else None
         if dropped is not None and dropped.rets[0] <= look.call:
-            what = some([hashable(look.result)])
-            by = dropped.calls[0].span
+            lease = some([hashable(look.result)])
+            drop_span = dropped.calls[0].span
             message = (
-                f"the read {look.span} of process {look.process} still found the value {what} after "
-                f"operation {by} had released its lease"
+                f"the read {look.span} of process {look.process} still found the value {lease} after "
+                f"operation {drop_span} had released its lease"
             )
             findings.add("alive-after-drop", look.complete.index, message)
-    return judged
+    return checked
 
 
 class _Holds:
@@ -102,19 +100,21 @@ class _Holds:
             if call.f == "hold" and call.ret is not None:
                 done = max(done, call.ret)
             elif call.f == "hold":
-                over = call.complete is not call.invoke
-                late_ns = max(late_ns, call.complete.time_ns + _LATE * ttl_ns if over else _NEVER_NS)
+                has_completion = call.complete is not call.invoke
+                late_ns = max(
+                    late_ns, call.complete.time_ns + _LATE_TTLS * ttl_ns if has_completion else _NEVER_NS
+                )
 
     def active_during(self, look: Call) -> Call | None:
         """Return the hold that is certainly active throughout a read, or None."""
-        place = bisect_left(self._begun, look.ret or look.call) - 1
-        if place < 0 or not self._certain[place]:
+        index = bisect_left(self._begun, look.ret or look.call) - 1
+        if index < 0 or not self._certain[index]:
             return None
-        hold = self._calls[place]
+        hold = self._calls[index]
         return hold if hold.ret is not None and hold.ret < look.call else None
 
 
-class _Ended:
+class _LeaseEvents:
     """The successful renewals or drops of one lease, sorted by return."""
 
     def __init__(self, calls: Sequence[Call]) -> None:
@@ -124,8 +124,8 @@ class _Ended:
 
     def since_ns(self, hold: Call, look: Call) -> int:
         """Return the start of the latest renewal between the hold and the read, or else that of the hold."""
-        place = bisect_right(self.rets, look.call - 1) - 1
-        last = self._last[place] if place >= 0 else hold
+        index = bisect_right(self.rets, look.call - 1) - 1
+        last = self._last[index] if index >= 0 else hold
         return last.invoke.time_ns if last.call > hold.call else hold.invoke.time_ns
 
 
@@ -133,15 +133,15 @@ def _later(one: Call, other: Call) -> Call:
     return one if one.call > other.call else other
 
 
-def _by_lease(calls: Sequence[Call], f: str) -> dict[Any, _Ended]:
-    found: dict[Any, list[Call]] = {}
+def _by_lease(calls: Sequence[Call], f: str) -> dict[Any, _LeaseEvents]:
+    by_lease: dict[Any, list[Call]] = {}
     for call in calls:
         if call.f == f and call.status == "ok":
-            found.setdefault(hashable(call.result), []).append(call)
-    return {lease: _Ended(some_calls) for lease, some_calls in found.items()}
+            by_lease.setdefault(hashable(call.result), []).append(call)
+    return {lease: _LeaseEvents(lease_calls) for lease, lease_calls in by_lease.items()}
 
 
-def _note_early(findings: Findings, hold: Call, look: Call, until_ns: int) -> None:
+def _report_early_expiry(findings: Findings, hold: Call, look: Call, until_ns: int) -> None:
     left_ms = (until_ns - look.complete.time_ns) / 1e6
     where = some([hashable(look.key)])
     message = (

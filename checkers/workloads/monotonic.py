@@ -1,17 +1,16 @@
-"""Values that only grow, such as counters and timestamps: no order of the operations may show one decreasing.
+"""The monotonic checker, for values that only grow, such as counters and timestamps.
 
-Rules of this module
-    1. An ``ok`` operation observes a number, a map from keys to numbers, or a pair ``[timestamp, value]`` of two things
-       that grow. Null is below every number. A row such as ``{"sts": 7, "val": 3}`` is such a pair.
+Observations are the nodes of a graph. Each key orders them by their values, each process by its operations, and real
+time by their intervals. A cycle is a violation. Auxiliary nodes between consecutive values, and between consecutive
+completions, keep the number of edges linear.
+
+Input rules
+    1. An ``ok`` operation observes a number, a map from keys to numbers, or a pair ``[timestamp, value]`` in which both
+       grow. Null is below every number. A row such as ``{"sts": 7, "val": 3}`` is such a pair.
     2. A list of rows holds observations from the past, which are compared only by their values.
     3. An operation that is not a read, and returns a single value, has created that value. So it precedes the reads of
-       the value, and no other operation creates it again.
+       the value, and no other operation may create it again.
     4. Additions observe nothing if all of them return their own amount.
-
-Theory of operation
-    Observations are the nodes of a graph. Each key orders them by its values, each process by its operations, and real
-    time by their intervals. A cycle is a violation. Auxiliary nodes between consecutive values, and between consecutive
-    completions, keep the number of edges linear.
 """
 
 from __future__ import annotations
@@ -39,7 +38,7 @@ _STEPS_SHOWN = 6
 
 
 class _Observation(NamedTuple):
-    """The values that an operation saw, by their names in messages; `created` is the name of the one that it made."""
+    """The values that an operation saw, keyed by their names in messages. `created` names the one that it created."""
 
     call: Call
     values: dict[str, Any]
@@ -47,16 +46,17 @@ class _Observation(NamedTuple):
     is_past: bool = False
 
     def rank(self, name: str) -> tuple[Any, bool]:
+        """Return the sort key for one value; the operation that created it sorts before those that read it."""
         value = self.values[name]
         return -math.inf if value is None else value, name != self.created
 
 
 def check_monotonic(history: History, *, order: str = "realtime", unique: bool = True) -> Verdict:
-    """Whether the values never decrease.
+    """Check that the observed values never decrease.
 
     Args:
-        history: of operations that return such values.
-        order: what orders operations besides their values; one of `ORDERS`.
+        history: operations that return such values.
+        order: the order of operations to respect in addition to their values; one of `ORDERS`.
         unique: whether rule 3 applies.
 
     Raises:
@@ -68,29 +68,32 @@ def check_monotonic(history: History, *, order: str = "realtime", unique: bool =
     calls = calls_of(history)
     answered = [call for call in calls if call.status == "ok"]
     observers = {call.f for call in answered if not _may_acknowledge(call)}
-    seen = [one for call in answered if call.f in observers for one in _observations(call, unique=unique)]
+    observations = [
+        observation
+        for call in answered
+        if call.f in observers
+        for observation in _observations(call, unique=unique)
+    ]
     findings = Findings()
-    graph: dict[int, list[int]] = {node: [] for node in range(len(seen))}
+    graph: dict[int, list[int]] = {node: [] for node in range(len(observations))}
     by_name: dict[str, list[int]] = {}
-    for node, one in enumerate(seen):
-        for name in one.values:
+    for node, observation in enumerate(observations):
+        for name in observation.values:
             by_name.setdefault(name, []).append(node)
     for name, nodes in by_name.items():
-        _order_by_value(graph, seen, name, nodes, findings)
+        _order_by_value(graph, observations, name, nodes, findings)
     if order != "none":
-        _order_by_time(graph, seen, real_time=order == "realtime")
+        _order_by_time(graph, observations, real_time=order == "realtime")
     for component in cyclic_components(graph):
-        inside = set(component)
-        nodes = find_cycle({node: [n for n in graph[node] if n in inside] for node in component})
-        cycle = [seen[node] for node in nodes if node < len(seen)]
+        members = set(component)
+        nodes = find_cycle({node: [n for n in graph[node] if n in members] for node in component})
+        cycle = [observations[node] for node in nodes if node < len(observations)]
         steps = [_reason(*pair) for pair in pairwise([*cycle, cycle[0]])]
         more = f"; and {len(steps) - _STEPS_SHOWN} more steps" if len(steps) > _STEPS_SHOWN else ""
-        sentence = (
-            f"each operation must precede the next, in a cycle: {'; '.join(steps[:_STEPS_SHOWN])}{more}"
-        )
-        findings.add("nonmonotonic", max(one.call.complete.index for one in cycle), sentence)
+        message = f"each operation must precede the next, in a cycle: {'; '.join(steps[:_STEPS_SHOWN])}{more}"
+        findings.add("nonmonotonic", max(observation.call.complete.index for observation in cycle), message)
     is_compared = any(
-        sum(seen[n].values[name] is not None for n in nodes) and len(nodes) > 1
+        sum(observations[n].values[name] is not None for n in nodes) and len(nodes) > 1
         for name, nodes in by_name.items()
     )
     cause = "" if is_compared else "no value was observed twice: there is nothing to check"
@@ -140,26 +143,38 @@ def _values(call: Call, result: Any) -> dict[str, Any]:
 
 
 def _order_by_value(
-    graph: dict[int, list[int]], seen: Sequence[_Observation], name: str, nodes: list[int], findings: Findings
+    graph: dict[int, list[int]],
+    observations: Sequence[_Observation],
+    name: str,
+    nodes: list[int],
+    findings: Findings,
 ) -> None:
-    ranks = {node: seen[node].rank(name) for node in nodes}
+    """Add edges from lower to higher values of `name`, and report a value that was created twice."""
+    ranks = {node: observations[node].rank(name) for node in nodes}
     levels = [list(equal) for _, equal in groupby(sorted(nodes, key=ranks.__getitem__), ranks.__getitem__)]
     for lower, higher in pairwise(levels):
         for node in lower:
             graph[node].append(len(graph))
         graph[len(graph)] = higher
-    for one, other in ((seen[level[0]], seen[level[1]]) for level in levels if len(level) > 1):
-        if one.created == name:
+    for first, second in (
+        (observations[level[0]], observations[level[1]]) for level in levels if len(level) > 1
+    ):
+        if first.created == name:
             findings.add(
                 "duplicate-value",
-                max(one.call.complete.index, other.call.complete.index),
-                f"operations {one.call.span} and {other.call.span} both raised {name} to {show(one.values[name])}; "
-                f"if that is allowed, pass --checker {NAME}:unique=false",
+                max(first.call.complete.index, second.call.complete.index),
+                f"operations {first.call.span} and {second.call.span} both raised {name} to "
+                f"{show(first.values[name])}; if that is allowed, pass --checker {NAME}:unique=false",
             )
 
 
-def _order_by_time(graph: dict[int, list[int]], seen: Sequence[_Observation], *, real_time: bool) -> None:
-    calls = {node: one.call for node, one in enumerate(seen) if not one.is_past}
+def _order_by_time(
+    graph: dict[int, list[int]], observations: Sequence[_Observation], *, real_time: bool
+) -> None:
+    """Add the edges of process order and, with `real_time`, from each completion to later invocations."""
+    calls = {
+        node: observation.call for node, observation in enumerate(observations) if not observation.is_past
+    }
     last: dict[int, int] = {}
     for node, call in calls.items():
         if call.process in last:
@@ -175,10 +190,13 @@ def _order_by_time(graph: dict[int, list[int]], seen: Sequence[_Observation], *,
             graph[first + ended - 1].append(node)
 
 
-def _reason(one: _Observation, other: _Observation) -> str:
-    first, second = one.call.span, other.call.span
-    for name in one.values:
-        if name in other.values and one.rank(name) < other.rank(name):
-            verb = "raised {} to" if one.created == name else "saw {} at"
-            return f"{first} {verb.format(name)} {show(one.values[name])}, and {second} saw {show(other.values[name])}"
+def _reason(earlier: _Observation, later: _Observation) -> str:
+    first, second = earlier.call.span, later.call.span
+    for name in earlier.values:
+        if name in later.values and earlier.rank(name) < later.rank(name):
+            verb = "raised {} to" if earlier.created == name else "saw {} at"
+            return (
+                f"{first} {verb.format(name)} {show(earlier.values[name])}, "
+                f"and {second} saw {show(later.values[name])}"
+            )
     return f"{first} ended before {second} began"

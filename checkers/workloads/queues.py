@@ -15,7 +15,7 @@
     never dequeued, *duplicated* if it was dequeued more often than enqueued, and *unexpected* if its enqueue had not
     begun. It is *recovered* if its enqueue was indeterminate and it was dequeued.
 
-Rules of this module
+Rules
     1. An indeterminate dequeue may have removed an element. If its ``info`` event names the element, that one is not
        lost. Otherwise it may have removed any element, and a drain all of them; if that accounts for all missing
        elements, the verdict is ``unknown``.
@@ -53,7 +53,7 @@ def check_queue(history: History, *, fifo: bool = False, redelivery: bool = Fals
     """
     findings = Findings()
     groups = _by_key(history)
-    taken_out = 0
+    dequeued = 0
     for key, calls in groups.items():
         events = [(call.call, 0, call) for call in calls if call.f == "enqueue" and call.status != "fail"]
         events += [
@@ -61,96 +61,100 @@ def check_queue(history: History, *, fifo: bool = False, redelivery: bool = Fals
             for call in calls
             if call.f in ("dequeue", "drain") and call.status == "ok"
         ]
-        inside: Counter[Any] = Counter()
-        for _, out, call in sorted(events, key=lambda event: event[:2]):
-            if not out:
-                inside[hashable(call.argument)] += 1
+        queued: Counter[Any] = Counter()
+        for _, is_dequeue, call in sorted(events, key=lambda event: event[:2]):
+            if not is_dequeue:
+                queued[hashable(call.argument)] += 1
                 continue
             for element in _taken(call):
-                taken_out += 1
-                if redelivery and inside[element] > 0:
+                dequeued += 1
+                if redelivery and queued[element] > 0:
                     continue
-                inside[element] -= 1
-                if inside[element] < 0:
-                    of = f" from queue {some([key])}" if key is not None else ""
+                queued[element] -= 1
+                if queued[element] < 0:
+                    from_queue = f" from queue {some([key])}" if key is not None else ""
                     message = (
-                        f"element {some([element])} was dequeued{of} more often than it was enqueued; the excess "
-                        f"dequeue is operation {call.span}"
+                        f"element {some([element])} was dequeued{from_queue} more often than it was enqueued; "
+                        f"the excess dequeue is operation {call.span}"
                     )
                     findings.add("not-in-queue", call.complete.index, message)
         if fifo:
             _check_fifo_order(calls, findings)
     cause = "" if groups else "nothing was enqueued: there is nothing to check"
-    notes = () if taken_out or not groups else ("nothing was dequeued, so no dequeue result was checked",)
+    notes = () if dequeued or not groups else ("nothing was dequeued, so no dequeue result was checked",)
     return findings.verdict(QUEUE, sum(map(len, groups.values())), len(groups), cause, notes)
 
 
 _NEVER = 1 << 62
-_Inside = tuple[int, int, Any]  # the return of the enqueue, the earliest removal, the element
+_Residence = tuple[
+    int, int, Any
+]  # when an element certainly entered, when it may first have left, and the element
 
 
 def _check_fifo_order(calls: Sequence[Call], findings: Findings) -> None:
     """Report elements that overtook earlier ones, and dequeues that wrongly found the queue empty."""
-    takes = [call for call in calls if call.f in ("dequeue", "drain")]
-    out = {element: call for call in takes if call.status == "ok" for element in _taken(call)}
-    puts = [
+    dequeues = [call for call in calls if call.f in ("dequeue", "drain")]
+    dequeue_of = {element: call for call in dequeues if call.status == "ok" for element in _taken(call)}
+    enqueues = [
         (hashable(call.argument), call) for call in calls if call.f == "enqueue" and call.status != "fail"
     ]
-    times = Counter(element for element, _ in puts)
-    puts = [(element, call) for element, call in puts if times[element] == 1]
-    entered = [(call.ret, element) for element, call in puts if call.ret is not None]
-    gone = _earliest_removals(takes, sum(element not in out for _, element in entered))
+    enqueue_counts = Counter(element for element, _ in enqueues)
+    enqueues = [(element, call) for element, call in enqueues if enqueue_counts[element] == 1]
+    entered = [(call.ret, element) for element, call in enqueues if call.ret is not None]
+    removal_times = _earliest_removals(dequeues, sum(element not in dequeue_of for _, element in entered))
     # Elements that were never seen again get the indeterminate dequeues, in order.
-    inside: list[_Inside] = [
-        (ret, out[element].call if element in out else next(gone), element)
+    residences: list[_Residence] = [
+        (ret, dequeue_of[element].call if element in dequeue_of else next(removal_times), element)
         for ret, element in sorted(entered, key=lambda item: item[0])
     ]
-    lasting = _LatestLeaver(inside)
-    for element, call in puts:  # in order of call
-        taken = out.get(element)
+    latest = _LatestLeaver(residences)
+    for element, call in enqueues:  # in order of call
+        taken = dequeue_of.get(element)
         if taken is None or taken.ret is None:
             continue
-        leaves, other = lasting.longest(call.call)
+        leaves, other = latest.longest(call.call)
         if leaves > taken.ret:
             message = (
                 f"element {some([other])} was enqueued before {some([element])}, but operation "
                 f"{taken.span} dequeued {some([element])} first"
             )
             findings.add("order", taken.complete.index, message)
-    _check_empty_dequeues(takes, inside, findings)
+    _check_empty_dequeues(dequeues, residences, findings)
 
 
-def _earliest_removals(takes: Sequence[Call], number: int) -> Iterator[int]:
+def _earliest_removals(dequeues: Sequence[Call], number: int) -> Iterator[int]:
     """Return the earliest times at which indeterminate operations could have removed 1 to `number` elements."""
-    lost = [call for call in takes if call.status == "info"]
-    drained = min((call.call for call in lost if call.f == "drain"), default=_NEVER)
-    taken = sorted(call.call for call in lost if call.f == "dequeue")[:number]
+    indeterminate = [call for call in dequeues if call.status == "info"]
+    drained = min((call.call for call in indeterminate if call.f == "drain"), default=_NEVER)
+    taken = sorted(call.call for call in indeterminate if call.f == "dequeue")[:number]
     return (min(time, drained) for time in [*taken, *[_NEVER] * (number - len(taken))])
 
 
-def _check_empty_dequeues(takes: Sequence[Call], inside: Sequence[_Inside], findings: Findings) -> None:
+def _check_empty_dequeues(
+    dequeues: Sequence[Call], residences: Sequence[_Residence], findings: Findings
+) -> None:
     """Report empty dequeues during which the queue always held some element."""
-    stretches: list[tuple[int, int, list[Any]]] = []  # non-empty periods: start, end, elements
-    for entered, leaves, element in inside:
+    periods: list[tuple[int, int, list[Any]]] = []  # non-empty periods: start, end, elements
+    for entered, leaves, element in residences:
         if leaves <= entered:
             continue
-        if stretches and entered < stretches[-1][1]:
-            since, until, elements = stretches[-1]
+        if periods and entered < periods[-1][1]:
+            since, until, elements = periods[-1]
             if leaves > until:
-                stretches[-1] = (since, leaves, elements)
+                periods[-1] = (since, leaves, elements)
                 elements.append(element)
         else:
-            stretches.append((entered, leaves, [element]))
-    starts = [since for since, _, _ in stretches]
-    for call in takes:
+            periods.append((entered, leaves, [element]))
+    starts = [since for since, _, _ in periods]
+    for call in dequeues:
         if call.f != "dequeue" or call.status != "ok" or call.result is not None:
             continue
-        place = bisect_left(starts, call.call) - 1
-        if place >= 0 and stretches[place][1] > (call.ret or _NEVER):
-            what = some(stretches[place][2])
+        index = bisect_left(starts, call.call) - 1
+        if index >= 0 and periods[index][1] > (call.ret or _NEVER):
+            held = some(periods[index][2])
             message = (
                 f"the dequeue {call.span} of process {call.process} found the queue empty, although "
-                f"throughout that operation the queue held at least one of these elements: {what}"
+                f"throughout that operation the queue held at least one of these elements: {held}"
             )
             findings.add("not-empty", call.complete.index, message)
 
@@ -158,18 +162,18 @@ def _check_empty_dequeues(takes: Sequence[Call], inside: Sequence[_Inside], find
 class _LatestLeaver:
     """Finds the element that leaves last among those enqueued by a given time. Times must not decrease."""
 
-    def __init__(self, inside: Sequence[_Inside]) -> None:
-        self._inside = inside
-        self._place = 0
+    def __init__(self, inside: Sequence[_Residence]) -> None:
+        self._residences = inside
+        self._index = 0
         self._last: tuple[int, Any] = (0, None)
 
     def longest(self, time: int) -> tuple[int, Any]:
         """Return that element's earliest removal, and the element."""
-        while self._place < len(self._inside) and self._inside[self._place][0] < time:
-            _, leaves, element = self._inside[self._place]
+        while self._index < len(self._residences) and self._residences[self._index][0] < time:
+            _, leaves, element = self._residences[self._index]
             if leaves > self._last[0]:
                 self._last = (leaves, element)
-            self._place += 1
+            self._index += 1
         return self._last
 
 
@@ -206,33 +210,35 @@ def _check_total(key: Any, calls: Sequence[Call], findings: Findings, *, redeliv
     ):
         findings.several(name, list(dict.fromkeys(unmatched[name])), key, last, what)
     findings.count("recovered", recovered)
-    lost = [call for call in calls if call.f in ("dequeue", "drain") and call.status == "info"]
-    perhaps = Counter(element for call in lost for element in _taken(call))
-    nameless = sum(call.result is None for call in lost)
-    missing = left[_INSIDE] - perhaps
+    indeterminate = [call for call in calls if call.f in ("dequeue", "drain") and call.status == "info"]
+    maybe_taken = Counter(element for call in indeterminate for element in _taken(call))
+    unknown_takes = sum(call.result is None for call in indeterminate)
+    missing = left[_BEFORE_DRAIN] - maybe_taken
     if not missing:
-        late = left[_LATE] - (perhaps - left[_INSIDE])  # possibly lost, but no drain followed
+        late = left[_AFTER_DRAIN] - (
+            maybe_taken - left[_BEFORE_DRAIN]
+        )  # possibly lost, but no drain followed
         if not late:
             return ""
         return (
             f"the queue {some([key])} was not drained at the end, so "
             f"{counted(late.total(), 'element')} may be either lost or still queued"
         )
-    # One of these may have taken all there was.
-    drains = any(call.f == "drain" and call.result is None for call in lost)
-    if drains or missing.total() <= nameless:
+    # An indeterminate drain may have removed every element.
+    drains = any(call.f == "drain" and call.result is None for call in indeterminate)
+    if drains or missing.total() <= unknown_takes:
         return (
             f"the queue {some([key])} is missing {counted(missing.total(), 'element')}, which "
-            f"{counted(nameless, 'dequeue')} with unknown outcome may have taken"
+            f"{counted(unknown_takes, 'dequeue')} with unknown outcome may have taken"
         )
-    puts = [
+    enqueues = [
         call
         for call in calls
         if call.f == "enqueue" and call.status == "ok" and hashable(call.argument) in missing
     ]
     by = (
-        f"enqueued by {'operation' if len(puts) == 1 else 'operations'} "
-        f"{', '.join(call.span for call in puts[:3])}{' and others' if len(puts) > 3 else ''}"
+        f"enqueued by {'operation' if len(enqueues) == 1 else 'operations'} "
+        f"{', '.join(call.span for call in enqueues[:3])}{' and others' if len(enqueues) > 3 else ''}"
     )
     findings.several(
         "lost",
@@ -245,7 +251,7 @@ def _check_total(key: Any, calls: Sequence[Call], findings: Findings, *, redeliv
 
 
 #: Kinds of enqueues: acknowledged before the last drain, acknowledged after it, and indeterminate.
-_INSIDE, _LATE, _OPEN = range(3)
+_BEFORE_DRAIN, _AFTER_DRAIN, _INDETERMINATE = range(3)
 
 
 def _match_dequeues(
@@ -256,8 +262,8 @@ def _match_dequeues(
     An enqueue that can be matched now can also be matched later, so this greedy choice is optimal.
 
     Args:
-        calls: of one queue.
-        drained: when the queue was last drained.
+        calls: the operations on one queue.
+        drained: the time at which the last drain began.
 
     Returns:
         The unmatched enqueues of each kind; the unmatched elements, by anomaly; and the number of indeterminate
@@ -271,17 +277,25 @@ def _match_dequeues(
     recovered = 0
     for _, call in sorted(events, key=lambda event: event[0]):
         if call.f == "enqueue":
-            kind = _OPEN if call.status != "ok" else _LATE if (call.ret or 0) > drained else _INSIDE
+            kind = (
+                _INDETERMINATE
+                if call.status != "ok"
+                else _AFTER_DRAIN
+                if (call.ret or 0) > drained
+                else _BEFORE_DRAIN
+            )
             left[kind][hashable(call.argument)] += 1
             begun.add(hashable(call.argument))
             continue
         for element in _taken(call):
-            kind = next((kind for kind in (_INSIDE, _LATE, _OPEN) if left[kind][element]), -1)
+            kind = next(
+                (kind for kind in (_BEFORE_DRAIN, _AFTER_DRAIN, _INDETERMINATE) if left[kind][element]), -1
+            )
             if kind < 0:
                 unmatched["duplicated" if element in begun else "unexpected"].append(element)
             else:
                 left[kind][element] -= 1
-                recovered += kind == _OPEN
+                recovered += kind == _INDETERMINATE
     return left, unmatched, recovered
 
 
@@ -291,7 +305,7 @@ def _drains(call: Call) -> bool:
 
 def _taken(call: Call) -> list[Any]:
     if call.f == "drain" and isinstance(call.result, list | tuple | set | frozenset):
-        return [hashable(one) for one in call.result]
+        return [hashable(element) for element in call.result]
     return [] if call.result is None else [hashable(call.result)]
 
 

@@ -1,14 +1,14 @@
-"""Transactions that write a value to a key more than once, so that a read does not identify its writer.
+"""Check transactions that write a value to a key more than once, so that a read does not identify its writer.
 
-Theory of operation
-    A linearization satisfies every model, and a sequentially consistent order every model without real time, so those
-    searches come first. If they do not decide, each repeated write gets a label of its
-    own, such as ``5#2``, and each read of such a value is a *choice* among those labels. With every choice made, values
-    are unique and the dependency graph decides. The history is valid iff some set of choices is.
+A linearization satisfies every model, and a sequentially consistent order satisfies every model without real time, so
+those searches come first. If they do not decide, each repeated write gets a unique label, such as ``5#2``, and each
+read of such a value is a *choice* among those labels. With every choice made, values are unique and the dependency
+graph decides. The history is valid if and only if some set of choices is.
 
-    Leaving out a read only removes constraints. So an invalid set of choices is shrunk to a *conflict*, a subset
-    that is invalid by itself, which later sets avoid. If conflicts exclude every label of one choice, their other
-    members form a new conflict. The empty conflict refutes the history.
+The search over choices learns from conflicts, like a SAT solver. Omitting a read only removes constraints, so an
+invalid set of choices is shrunk to a *conflict*: a subset that is invalid by itself, and that later sets avoid. If
+conflicts exclude every label of one choice, their other members form a new conflict. The empty conflict refutes the
+history.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.sequential import check_sequential
 
 _SEARCH_STEPS, _STEPS_PER_EVENT = 200_000, 20
-_LABELS = (
+_LABELS_NOTE = (
     "some values are written more than once, and 5#2 means the second write of 5 to its key. The example shows one "
     "way to match reads with those writes; every other way also violates the model"
 )
@@ -65,12 +65,18 @@ def check_repeated(
     if verdict.valid == "invalid":  # other choices may satisfy the weaker models
         evidence = verdict.evidence[verdict.evidence[0].startswith("anomalies found") :]
         return replace(
-            verdict, notes=(_LABELS,), evidence=evidence, violated=(verdict.model,), also_violated=(), at=()
+            verdict,
+            notes=(_LABELS_NOTE,),
+            evidence=evidence,
+            violated=(verdict.model,),
+            also_violated=(),
+            at=(),
         )
     return replace(verdict, notes=(), anomalies={})
 
 
 def _by_serial_order(history: History, budget: Budget, model: str, allow: str) -> Verdict | None:
+    """Search for a serial order. Return the verdict if it decides the model, or else None."""
     forbidden = {anomaly for name in models_in(model) if name != "causal" for anomaly in forbids(name)}
     has_real_time = "G0-realtime" in forbidden
     serial = forbids("strong-serializable" if has_real_time else "strong-session-serializable")
@@ -94,12 +100,14 @@ class _Labelled:
     def __init__(self, history: History) -> None:
         self._history = history
         self._transactions = transactions_of(history)
-        self.has_lists = any(f == "append" for one in self._transactions for f, _, _ in one.ops)
+        self.has_lists = any(
+            f == "append" for transaction in self._transactions for f, _, _ in transaction.ops
+        )
         self._initial = () if self.has_lists else (None, hashable(history.initial))
         self._writes: dict[Hashable, list[tuple[int, int]]] = {}
         self._labels: dict[tuple[int, int], str] = {}
-        for t, one in enumerate(self._transactions):
-            for step, (f, key, value) in enumerate(one.ops):
+        for t, transaction in enumerate(self._transactions):
+            for step, (f, key, value) in enumerate(transaction.ops):
                 if f != "r":
                     writes = self._writes.setdefault((key, hashable(value)), [])
                     writes.append((t, step))
@@ -109,28 +117,32 @@ class _Labelled:
         #: For each read, each of its values with the number of its choice, or with None if it is unambiguous.
         self._reads = {
             (t, step): self._choices_of(t, step, key, value)
-            for t, one in enumerate(self._transactions)
-            for step, (f, key, value) in enumerate(one.ops)
-            if f == "r" and one.committed
+            for t, transaction in enumerate(self._transactions)
+            for step, (f, key, value) in enumerate(transaction.ops)
+            if f == "r" and transaction.committed
         }
 
     def _is_repeated(self, key: Any, value: Hashable) -> bool:
         return len(self._writes.get((key, value), ())) + (value in self._initial) > 1
 
     def _choices_of(self, t: int, step: int, key: Any, result: Any) -> list[tuple[Any, int | None]]:
-        """In a list, the nth occurrence of a value is the same choice for every read."""
+        """Return each value that a read returned with the number of its choice, creating choices as needed.
+
+        In a list, the nth occurrence of a value is the same choice for every read.
+        """
         occurrences: Counter[Hashable] = Counter()
-        found: list[tuple[Any, int | None]] = []
+        values: list[tuple[Any, int | None]] = []
         for value in map(hashable, result or () if self.has_lists else [result]):
             name = (key, value, occurrences[value]) if self.has_lists else (t, step)
             if self._is_repeated(key, value) and name not in self._numbers:
                 self._numbers[name] = len(self.candidates)
                 self.candidates.append(self._likely_labels(t, step, key, value, occurrences[value]))
-            found.append((value, self._numbers.get(name)))
+            values.append((value, self._numbers.get(name)))
             occurrences[value] += 1
-        return found
+        return values
 
     def _likely_labels(self, t: int, step: int, key: Any, value: Hashable, occurrence: int) -> list[Any]:
+        """Return the labels of the writes that a read may have observed, most likely first."""
         writes = sorted(
             self._writes[key, value], key=lambda write: not self._transactions[write[0]].committed
         )
@@ -153,12 +165,12 @@ class _Labelled:
         )
 
     def history(self, choices: _Choices | None) -> History:
-        """Return the history with labels, and without the reads whose choice is open; for None, with its own values."""
+        """Return the labelled history without the reads whose choice is open; for None, the unlabelled one."""
         values = {}
-        for t, one in enumerate(self._transactions):
-            ops = one.ops if choices is None else self._steps(t, one, choices)
+        for t, transaction in enumerate(self._transactions):
+            ops = transaction.ops if choices is None else self._steps(t, transaction, choices)
             steps = [[f, key.value if isinstance(key, OtherKey) else key, value] for f, key, value in ops]
-            values[id(one.call.invoke)] = values[id(one.call.complete)] = steps
+            values[id(transaction.call.invoke)] = values[id(transaction.call.complete)] = steps
         return self._history.with_lines(
             [
                 msgspec.structs.replace(op, f="txn", key=None, value=values[id(op)])
@@ -167,14 +179,14 @@ class _Labelled:
             ]
         )
 
-    def _steps(self, t: int, one: Transaction, choices: _Choices) -> list[tuple[str, Any, Any]]:
+    def _steps(self, t: int, transaction: Transaction, choices: _Choices) -> list[tuple[str, Any, Any]]:
         steps = []
-        for step, (f, key, value) in enumerate(one.ops):
+        for step, (f, key, value) in enumerate(transaction.ops):
             if f != "r":
                 steps.append(
                     (f, key, self._labels[t, step] if self._is_repeated(key, hashable(value)) else value)
                 )
-            elif one.committed and all(
+            elif transaction.committed and all(
                 choice is None or choice in choices for _, choice in self._reads[t, step]
             ):
                 read = [
@@ -187,9 +199,9 @@ class _Labelled:
 def _by_choices(
     labelled: _Labelled, check: Callable[[History], Verdict], budget: Budget, base: Verdict
 ) -> Verdict:
-    conflicts: dict[
-        tuple[int, Any], list[_Choices]
-    ] = {}  # by the last choice and its label: the other members
+    """Search for valid choices by backtracking, learning a conflict from each invalid set."""
+    # For each conflict's last choice and label, the conflict's other members.
+    conflicts: dict[tuple[int, Any], list[_Choices]] = {}
     choices: dict[int, Any] = {}
     example: _Choices = {}
     steps_left = budget.configurations
@@ -234,7 +246,7 @@ def _choose_next(
     blamed: dict[int, Any] = {}
     for label in labels:
         known = conflicts.get((len(choices), label), ())
-        conflict = next((one for one in known if one.items() <= choices.items()), None)
+        conflict = next((candidate for candidate in known if candidate.items() <= choices.items()), None)
         if conflict is None:
             choices[len(choices)] = label
             return None
@@ -243,7 +255,7 @@ def _choose_next(
 
 
 def _minimal(numbers: list[int], is_invalid: Callable[[Sequence[int]], bool]) -> list[int]:
-    """Shrink an invalid set: the end of its shortest invalid prefix is needed, and nothing after it."""
+    """Shrink an invalid set by binary search: the end of its shortest invalid prefix is needed, and nothing later."""
     needed: list[int] = []
     size = len(numbers)
     while size := bisect_left(range(size), True, key=lambda n: is_invalid([*numbers[:n], *needed])):

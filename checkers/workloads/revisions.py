@@ -1,20 +1,18 @@
-"""Checks the revisions of a store with one global counter, such as etcd, against real time.
+"""Check the revisions of a store with one global revision counter, such as etcd, against real time.
 
-Theory of operation
-    Every change increments the revision, and each response carries one, so operations on different keys can be
-    compared. A lost write shows as soon as anything else is written, because its revision is reused. Two simultaneous
-    leaders also give one revision to different changes.
+Every change increments the revision, and each response carries one, so operations on different keys can be compared. A
+lost write shows as soon as anything else is written, because its revision is reused. Two simultaneous leaders also give
+one revision to different changes. The anomalies are:
 
-    repeated     two changes have one revision
+    repeated     two changes have the same revision
     backwards    an operation began after another had ended, and got a lower revision; or the same one, although it made
                  a change
 
-    A read reports either the store's revision or that of its key's last change (`mod_revision` in etcd). Only the
-    former can be compared across keys, which `reads=store` enables.
+A read reports either the store's revision or that of its key's last change (`mod_revision` in etcd). Only the former
+can be compared across keys, which `reads=store` enables.
 
-Rules of this module
-    1. A response without a revision is ignored.
-    2. An operation that may have changed nothing, such as a dequeue from an empty queue, counts as a read.
+A response without a revision is ignored. An operation that may have changed nothing, such as a dequeue from an empty
+queue, counts as a read.
 
 >>> from splitbrain.checkers import History, Op
 >>> lines = [Op(i, i, 0, ("invoke", "ok")[i % 2], "add", value=i // 2, revision=(None, 7)[i % 2]) for i in range(2, 6)]
@@ -34,8 +32,8 @@ from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings
 
 NAME = "revisions"
-ALL = ()  # no key, which would be a tuple of one
-#: Operations that change something whenever they succeed, but for those that write null or add 0.
+ALL = ()  # the scope of all keys; the scope of one key is a 1-tuple
+#: Operations that change something whenever they succeed, unless they write null or add 0.
 CHANGING = frozenset({
     "write", "put", "cas", "add", "append", "insert", "enqueue", "transfer", "generate", "acquire", "release",
 })  # fmt: skip
@@ -43,11 +41,11 @@ TAKING = frozenset({"dequeue", "drain"})
 
 
 def check_revisions(history: History, *, reads: str = "key") -> Verdict:
-    """Whether revisions grow as the operations follow one another; see the module.
+    """Check that revisions are unique, and increase in real-time order.
 
     Args:
         history: the history to check.
-        reads: `store` if a read tells the revision of the whole store, `key` if it may be that of its key.
+        reads: `store` if a read reports the revision of the whole store, `key` if it may report that of its key.
 
     Raises:
         HistoryError: the history is malformed.
@@ -58,31 +56,33 @@ def check_revisions(history: History, *, reads: str = "key") -> Verdict:
     calls = calls_of(history)
     with_revision = [call for call in calls if call.status == "ok" and call.complete.revision is not None]
     findings = Findings()
-    made: dict[int, Call] = {}
-    for call, before in _with_the_highest_before(with_revision, by_key=reads == "key"):
+    created_by: dict[int, Call] = {}
+    for call, before in _with_highest_predecessor(with_revision, by_key=reads == "key"):
         revision, changes = _revision(call), _changes(call)
-        if changes and made.setdefault(revision, call) is not call:
-            message = f"{_who(call)} created revision {revision}, and so did {_who(made[revision])}"
+        if changes and created_by.setdefault(revision, call) is not call:
+            message = (
+                f"{_describe(call)} created revision {revision}, and so did {_describe(created_by[revision])}"
+            )
             findings.add("repeated", call.complete.index, message)
         elif before and revision < _revision(before) + changes:
-            what = "created" if changes else "saw"
-            known = f"{_who(before)} had already returned revision {_revision(before)}"
-            message = f"{_who(call)} {what} revision {revision}, after {known}"
+            verb = "created" if changes else "saw"
+            known = f"{_describe(before)} had already returned revision {_revision(before)}"
+            message = f"{_describe(call)} {verb} revision {revision}, after {known}"
             findings.add("backwards", call.complete.index, message)
     cause = "" if with_revision else "no response has a revision: there is nothing to check"
     return findings.verdict(NAME, len(calls), len({hashable(call.key) for call in calls}), cause)
 
 
-def _with_the_highest_before(calls: list[Call], *, by_key: bool) -> Iterator[tuple[Call, Call | None]]:
+def _with_highest_predecessor(calls: list[Call], *, by_key: bool) -> Iterator[tuple[Call, Call | None]]:
     """Yield each operation with the one that has the highest revision among those that ended before it began.
 
     Args:
-        calls: in the order in which they began.
-        by_key: for a read only those of its key count.
+        calls: successful operations, in order of invocation.
+        by_key: whether a read is compared only with operations on its own key.
     """
     ended: list[tuple[int, int]] = []
     highest: dict[Hashable, Call] = {}
-    for place, call in enumerate(calls):
+    for index, call in enumerate(calls):
         while ended and ended[0][0] < call.call:
             last = calls[heappop(ended)[1]]
             for scope in (ALL, (hashable(last.key),)):
@@ -90,7 +90,7 @@ def _with_the_highest_before(calls: list[Call], *, by_key: bool) -> Iterator[tup
                     highest[scope] = last
         yield call, highest.get((hashable(call.key),) if by_key and not _changes(call) else ALL)
         assert call.ret is not None, "it has been answered"
-        heappush(ended, (call.ret, place))
+        heappush(ended, (call.ret, index))
 
 
 def _revision(call: Call) -> int:
@@ -100,11 +100,11 @@ def _revision(call: Call) -> int:
 
 
 def _changes(call: Call) -> bool:
-    """Whether it has certainly changed something."""
+    """Whether the operation certainly changed the store."""
     if call.f in TAKING:
         return bool(call.result)
     if call.f == "txn" and isinstance(call.argument, list | tuple):
-        return any(_writes(one) for one in call.argument)
+        return any(_writes(step) for step in call.argument)
     return call.f in CHANGING and (call.f not in ("write", "put", "add") or call.argument not in (None, 0))
 
 
@@ -117,5 +117,5 @@ def _writes(micro: Any) -> bool:
     )
 
 
-def _who(call: Call) -> str:
+def _describe(call: Call) -> str:
     return f"operation {call.span} of process {call.process}"

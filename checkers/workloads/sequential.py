@@ -1,4 +1,4 @@
-"""Sequential consistency (Lamport 1979): one legal order of all operations keeps the order of each process.
+"""Sequential consistency (Lamport 1979): some legal order of all operations preserves the order of each process.
 
 Real time does not count, and keys cannot be checked separately. The problem is NP-complete, so a linearization, which
 is such an order and much easier to find, is tried first.
@@ -26,7 +26,7 @@ _LINEARIZATION_STEPS, _STEPS_PER_EVENT = 20_000, 10
 def check_sequential(
     history: History, *, model: str | Model = "", budget: Budget | None = None, explain: bool = True
 ) -> Verdict:
-    """Whether the history is sequentially consistent; without a model, each key is a register that starts absent.
+    """Check sequential consistency. Without a model, each key is a register that starts absent.
 
     Raises:
         CheckerCallError: there is no model of that name.
@@ -34,7 +34,7 @@ def check_sequential(
     """
     budget = (budget or Budget()).started()
     if isinstance(model, str):
-        model = _named(model, history)
+        model = _model_named(model, history)
     history = in_terms_of(history, uses_of(model) or (), history.client_fs())
     if isinstance(model, MultiRegister):
         history = with_invoked_writes(history)
@@ -57,7 +57,7 @@ def default_register(history: History) -> Model:
     )
 
 
-def _named(name: str, history: History) -> Model:
+def _model_named(name: str, history: History) -> Model:
     if not name:
         return default_register(history)
     try:

@@ -1,8 +1,7 @@
-r"""Did anything happen at all? Counts by kind of operation, and a verdict on them.
+r"""Count the outcomes of each kind of operation, and check that every kind succeeded at least once.
 
-Rules of this module
-    1. A history in which some kind of operation never succeeded proves little, however valid it is: its
-       verdict is ``unknown``, and merged with the others it keeps them from passing.
+A history in which some kind of operation never succeeded proves little, even if it is valid. Its verdict here is
+``unknown``, which keeps the merged verdict from passing.
 
 >>> from splitbrain.checkers.history import History, Op
 >>> history = History.of([Op(0, 1, 0, "invoke", "read"), Op(1, 2, 0, "info", "read", error="timeout")])
@@ -18,41 +17,45 @@ from splitbrain.checkers.verdict import Verdict
 
 
 def counts(history: History) -> dict[str, dict[str, int]]:
-    """How many operations of each ``f`` ended ``ok``, ``fail`` and ``info``, by f in alphabetical order.
+    """Return the numbers of ``ok``, ``fail`` and ``info`` outcomes for each ``f``, sorted by ``f``.
 
     An invocation without a completion counts as ``info``.
     """
-    found: dict[str, dict[str, int]] = {}
+    by_f: dict[str, dict[str, int]] = {}
     for op in history.lines:
         if type(op.process) is not int:
             continue
-        of = found.setdefault(op.f, {"ok": 0, "fail": 0, "info": 0, "invoke": 0})
-        of[op.type] += 1
+        outcomes = by_f.setdefault(op.f, {"ok": 0, "fail": 0, "info": 0, "invoke": 0})
+        outcomes[op.type] += 1
     return {
-        f: {"ok": of["ok"], "fail": of["fail"], "info": of["invoke"] - of["ok"] - of["fail"]}
-        for f, of in sorted(found.items())
+        f: {
+            "ok": outcomes["ok"],
+            "fail": outcomes["fail"],
+            "info": outcomes["invoke"] - outcomes["ok"] - outcomes["fail"],
+        }
+        for f, outcomes in sorted(by_f.items())
     }
 
 
 def check_stats(history: History) -> Verdict:
-    """``unknown`` where nothing was done, or some kind of operation never succeeded; else ``valid``.
+    """Return ``unknown`` if there are no operations, or some kind never succeeded; otherwise ``valid``.
 
     Raises:
-        HistoryError: where an operation has more completions than invocations.
+        HistoryError: there are more completions than invocations.
     """
     by_f = counts(history)
-    if any(of["info"] < 0 for of in by_f.values()):
+    if any(outcomes["info"] < 0 for outcomes in by_f.values()):
         raise HistoryError(f"{history.source or 'history'}: there are more completions than invocations")
     never = [
-        f"no {f} ever succeeded ({of['ok']} ok, {of['fail']} fail, {of['info']} info)"
-        for f, of in by_f.items()
-        if of["ok"] == 0
+        f"no {f} ever succeeded ({outcomes['ok']} ok, {outcomes['fail']} fail, {outcomes['info']} info)"
+        for f, outcomes in by_f.items()
+        if outcomes["ok"] == 0
     ]
     if not by_f:
         never = ["the history has no client operations"]
     return Verdict(
         valid="unknown" if never else "valid",
         checker="outcomes of operations",
-        operations=sum(sum(of.values()) for of in by_f.values()),
+        operations=sum(sum(outcomes.values()) for outcomes in by_f.values()),
         cause="; ".join(never) + "; check the clients' errors, or run for longer" if never else None,
     )

@@ -1,20 +1,15 @@
-"""Checks that each watch delivers every change exactly once, and in order.
+"""Check that each watch delivers every change exactly once, and in order.
 
 Operations
-    ``write``   key k, value v: unique values; answered ``[v, revision]`` (or v, which tells less)
-    ``watch``   answered ``{"from": a, "to": b, "events": [[revision, key, value], ...]}``: all changes with a revision
-                above `a` and up to `b`. A process goes on where it ended; with an argument of 0 it starts at the
-                beginning.
+    ``write``   writes a unique value v to a key; returns ``[v, revision]``, or just v, which allows fewer checks
+    ``watch``   returns ``{"from": a, "to": b, "events": [[revision, key, value], ...]}``: all changes with a revision
+                in (a, b]. A process resumes where its last watch ended, or from the start if the argument is 0.
 
-Theory of operation
-    The reference is the union of all delivered events and acknowledged writes, by revision. A response is wrong if it
-    lacks an event of its range (gap), if its revisions do not rise (order) or lie outside its range (out-of-range), if
-    one revision has two values (diverged), or if a value was never written to its key (unexpected). A process must
-    resume where its last watch ended (not-resumed), unless a watch failed with the error "compacted". A node may lag,
-    but must be complete for the range that it reports.
-
-Rules of this module
-    1. Keys are watched together; all watches are of the same keys.
+All watches cover the same keys. The reference is the union of all delivered events and acknowledged writes, by
+revision. A response is wrong if it lacks an event of its range (gap), if its revisions do not rise (order) or lie
+outside its range (out-of-range), if one revision has two values (diverged), or if a value was never written to its key
+(unexpected). A process must resume where its last watch ended (not-resumed), unless a watch failed with the error
+"compacted". A node may lag, but must be complete for the range that it reports.
 """
 
 from __future__ import annotations
@@ -41,7 +36,7 @@ class _Event(NamedTuple):
 
 
 class _Watch(NamedTuple):
-    """A watch and its answer: the changes of ``(first, last]``."""
+    """A successful watch, with the changes that it delivered for the revisions ``(first, last]``."""
 
     call: Call
     first: int
@@ -61,17 +56,17 @@ def check_watch(history: History) -> Verdict:
     calls = calls_of(history)
     findings = Findings()
     watches = [watch for call in calls if (watch := _parse_watch(call)) is not None]
-    happened = _collect(calls, watches, findings)
-    changes = _Changes(happened)
+    by_revision = _known_changes(calls, watches, findings)
+    changes = _Changes(by_revision)
     for watch in watches:
-        _compare(watch, changes, findings)
+        _check_delivery(watch, changes, findings)
     _check_resumption(calls, watches, findings)
     _check_values(calls, watches, findings)
     cause = (
         "" if any(watch.events for watch in watches) else "no watch saw a change: there is nothing to check"
     )
     return findings.verdict(
-        NAME, len(calls), len({key for found in happened.values() for key in found}), cause
+        NAME, len(calls), len({key for changed in by_revision.values() for key in changed}), cause
     )
 
 
@@ -81,8 +76,10 @@ def _parse_watch(call: Call) -> _Watch | None:
         return None
     match call.result:
         case {"from": int(first), "to": int(last), "events": [*events]} if all(map(_is_event, events)):
-            told = tuple(_Event(revision, hashable(key), hashable(value)) for revision, key, value in events)
-            return _Watch(call, first, last, told)
+            parsed = tuple(
+                _Event(revision, hashable(key), hashable(value)) for revision, key, value in events
+            )
+            return _Watch(call, first, last, parsed)
     raise unknown_form(call, '{"from": revision, "to": revision, "events": [[revision, key, value], ...]}')
 
 
@@ -90,24 +87,25 @@ def _is_event(event: Any) -> bool:
     return isinstance(event, list | tuple) and len(event) == 3 and type(event[0]) is int
 
 
-def _collect(
+def _known_changes(
     calls: Sequence[Call], watches: Sequence[_Watch], findings: Findings
 ) -> Mapping[int, Mapping[Any, Any]]:
     """Return the known changes, as revision -> key -> value, and report conflicting ones."""
-    happened: dict[int, dict[Any, tuple[Any, Call]]] = {}
+    by_revision: dict[int, dict[Any, tuple[Any, Call]]] = {}
     acknowledged = ((call, event) for call in calls for event in _written(call))
     seen = ((watch.call, event) for watch in watches for event in watch.events)
-    for call, event in sorted([*acknowledged, *seen], key=lambda told: told[0].call):
-        known, by = happened.setdefault(event.revision, {}).setdefault(event.key, (event.value, call))
+    for call, event in sorted([*acknowledged, *seen], key=lambda pair: pair[0].call):
+        known, source = by_revision.setdefault(event.revision, {}).setdefault(event.key, (event.value, call))
         if known != event.value:
             both = (
-                f"{some([known])} according to operation {by.span}, but {some([event.value])} according to "
+                f"{some([known])} according to operation {source.span}, but {some([event.value])} according to "
                 f"operation {call.span}"
             )
             message = f"at revision {event.revision}, key {some([event.key])} has the value {both}"
-            findings.add("diverged", max(by.complete.index, call.complete.index), message)
+            findings.add("diverged", max(source.complete.index, call.complete.index), message)
     return {
-        revision: {key: value for key, (value, _) in found.items()} for revision, found in happened.items()
+        revision: {key: value for key, (value, _) in changes.items()}
+        for revision, changes in by_revision.items()
     }
 
 
@@ -135,19 +133,19 @@ class _Changes:
         The cost depends on the watch's events, not on the length of the history.
         """
         start, end = bisect_right(self.revisions, watch.first), bisect_right(self.revisions, watch.last)
-        there = {
+        delivered = {
             (event.revision, event.key)
             for event in watch.events
             if watch.first < event.revision <= watch.last
         }
-        if len(there) >= self._changes[max(start, end)] - self._changes[start]:
+        if len(delivered) >= self._changes[max(start, end)] - self._changes[start]:
             return [], 0
-        whole = Counter(revision for revision, _ in there)
-        complete = {revision for revision, count in whole.items() if count == len(self.keys[revision])}
+        counts = Counter(revision for revision, _ in delivered)
+        complete = {revision for revision, count in counts.items() if count == len(self.keys[revision])}
         first: list[int] = []
-        for place in range(start, end):
-            if self.revisions[place] not in complete:
-                first.append(self.revisions[place])
+        for index in range(start, end):
+            if self.revisions[index] not in complete:
+                first.append(self.revisions[index])
                 if len(first) == _MISSING_SHOWN:
                     break
         return first, end - start - len(complete)
@@ -156,7 +154,8 @@ class _Changes:
 _MISSING_SHOWN = 8
 
 
-def _compare(watch: _Watch, changes: _Changes, findings: Findings) -> None:
+def _check_delivery(watch: _Watch, changes: _Changes, findings: Findings) -> None:
+    """Check one watch for order, range and gaps."""
     at = watch.call.complete.index
     revisions = [event.revision for event in watch.events]
     names = {(event.revision, event.key) for event in watch.events}
@@ -175,6 +174,7 @@ def _compare(watch: _Watch, changes: _Changes, findings: Findings) -> None:
 
 
 def _check_resumption(calls: Sequence[Call], watches: Sequence[_Watch], findings: Findings) -> None:
+    """Report watches that do not begin where the previous watch of their process ended."""
     answers = {watch.call.call: watch for watch in watches}
     ended: dict[int, int] = {}
     for call in calls:
@@ -206,10 +206,10 @@ def _check_values(calls: Sequence[Call], watches: Sequence[_Watch], findings: Fi
         if call.f == "write" and call.status != "fail"
     }
     for watch in watches:
-        strange = [e.value for e in watch.events if e.value is not None and (e.key, e.value) not in written]
+        unwritten = [e.value for e in watch.events if e.value is not None and (e.key, e.value) not in written]
         findings.several(
             "unexpected",
-            strange,
+            unwritten,
             None,
             watch.call.complete.index,
             f"delivered by {watch}, but never written to that key",

@@ -10,24 +10,24 @@ Theory of operation
 
     inconsistent-offsets   two messages at one offset
     duplicate              one message at two offsets
-    aborted-read           a poll has a message whose send failed; unexpected: one that was never sent
-    precommitted-read      an operation polls what it sends itself
+    aborted-read           a poll returned a message whose send failed
+    unexpected             a poll returned a message that was never sent
+    precommitted-read      an operation polled a message that it sent itself
     lost-write             a committed message was never polled, but a later one was
     poll-skip, nonmonotonic-poll
-                           successive polls of a process leave out messages, or go back; with ``int-`` before it, within
-                           one operation
-    nonmonotonic-send      successive sends of a process to one log get falling offsets (with ``int-`` likewise)
-    G1c                    a cycle of operations, each of which polled the next one's message, or sent after it
-                           following a poll. It relies on the order of the logs, so it is checked only if all else
-                           passes
-    unseen                 see rule 4
-    commit-ahead           see rule 5
+                           successive polls of a process skip messages, or go backwards; the prefix ``int-`` means
+                           within one operation
+    nonmonotonic-send      successive sends of a process to one log get decreasing offsets; also with ``int-``
+    G1c                    a dependency cycle of sends and polls (see `cycles`). It relies on the order of the logs, so
+                           it is checked only if everything else passes
+    unseen                 a final poll lacks a message (rule 4)
+    commit-ahead           a committed offset skips an unpolled message (rule 5)
 
     The names follow Jepsen's Kafka workload, which also permits interleaved sends (its G0 and int-send-skip). Unpolled
     messages at the end of a log are only counted, except under rule 4.
 
-Rules of this module
-    1. Messages are unique in a key; else the answer is ``unknown``.
+Rules
+    1. Messages must be unique within a key; otherwise the verdict is ``unknown``.
     2. ``assign`` and ``subscribe`` reset the process's position, for polls and sends, in the logs that they do not
        name. If several processes subscribe, a log may be rebalanced at any time, so skips and rewinds between their
        polls are only counted.
@@ -50,9 +50,9 @@ from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.checkers.workloads.findings import Findings, some
 from splitbrain.checkers.workloads.logs.cycles import find_cycle
-from splitbrain.checkers.workloads.logs.messages import Book
-from splitbrain.checkers.workloads.logs.operations import OPERATIONS, Turn, turns_of
-from splitbrain.checkers.workloads.logs.positions import Between, follow_polls, follow_sends
+from splitbrain.checkers.workloads.logs.messages import MessageIndex
+from splitbrain.checkers.workloads.logs.operations import OPERATIONS, LogOperation, parse_operations
+from splitbrain.checkers.workloads.logs.positions import OffsetBounds, follow_polls, follow_sends
 
 __all__ = ["NAME", "OPERATIONS", "check_log"]
 
@@ -70,42 +70,42 @@ def check_log(history: History, *, whole: bool = False) -> Verdict:
         HistoryError: the history is malformed.
     """
     findings = Findings()
-    turns = turns_of(history)
-    book = Book(turns)
-    if book.sent_twice:
-        return Verdict(valid="unknown", checker=NAME, operations=len(turns), cause=book.sent_twice)
-    _check_messages(book, findings)
-    _check_offsets(book, findings)
-    follow_polls(book, findings)
-    between = follow_sends(book, findings)
-    _check_lost_writes(book, between, findings)
-    _check_commits(book, findings)
-    unread = _check_final_polls(book, findings) if whole else ""
-    if not findings.wrong and (cycle := find_cycle(book, between)) is not None:
+    ops = parse_operations(history)
+    log_index = MessageIndex(ops)
+    if log_index.duplicate_send:
+        return Verdict(valid="unknown", checker=NAME, operations=len(ops), cause=log_index.duplicate_send)
+    _check_messages(log_index, findings)
+    _check_offsets(log_index, findings)
+    follow_polls(log_index, findings)
+    between = follow_sends(log_index, findings)
+    _check_lost_writes(log_index, between, findings)
+    _check_commits(log_index, findings)
+    unread = _check_final_polls(log_index, findings) if whole else ""
+    if not findings.wrong and (cycle := find_cycle(log_index, between)) is not None:
         findings.add(*cycle)
     cause = (
         ""
-        if book.anything
+        if log_index.has_evidence
         else "no message was polled, and no send returned an offset: there is nothing to check"
     ) or unread
-    early = (
-        f"for {counted(book.early, 'message')}, the poll has an earlier time than the send; check for "
+    polled_early = (
+        f"for {counted(log_index.polled_early, 'message')}, the poll has an earlier time than the send; check for "
         "clock skew between clients"
     )
-    notes = [early] if book.early else []
-    return findings.verdict(NAME, len(turns), len(book.logs), cause, notes)
+    notes = [polled_early] if log_index.polled_early else []
+    return findings.verdict(NAME, len(ops), len(log_index.logs), cause, notes)
 
 
-def _check_messages(book: Book, findings: Findings) -> None:
+def _check_messages(log_index: MessageIndex, findings: Findings) -> None:
     """Report polled messages that were never sent, were aborted, or come from the polling transaction."""
-    for turn in book.turns:
-        for key, _, message in turn.polls:
-            sender = book.senders.get((key, message))
-            what = f"{turn} polled message {some([message])} from key {key}"
-            at = turn.call.complete.index
+    for op in log_index.ops:
+        for key, _, message in op.polls:
+            sender = log_index.senders.get((key, message))
+            what = f"{op} polled message {some([message])} from key {key}"
+            at = op.call.complete.index
             if sender is None:
                 findings.add("unexpected", at, f"{what}, but no client sent that message")
-            elif sender is turn:
+            elif sender is op:
                 findings.add(
                     "precommitted-read",
                     at,
@@ -117,46 +117,49 @@ def _check_messages(book: Book, findings: Findings) -> None:
                 )
 
 
-def _check_offsets(book: Book, findings: Findings) -> None:
+def _check_offsets(log_index: MessageIndex, findings: Findings) -> None:
     """Report offsets with several messages, and messages with several offsets."""
-    for key, log in book.logs.items():
+    for key, log in log_index.logs.items():
         first: dict[object, int] = {}
-        for offset in book.offsets[key]:
-            found = log[offset]
-            if len(found) > 1:
-                told = " and ".join(
-                    f"message {some([message])} ({place})" for message, place in list(found.items())[:3]
+        for offset in log_index.offsets[key]:
+            messages = log[offset]
+            if len(messages) > 1:
+                described = " and ".join(
+                    f"message {some([message])} ({sighting})"
+                    for message, sighting in list(messages.items())[:3]
                 )
-                at = max(place.turn.call.complete.index for place in found.values())
+                at = max(sighting.op.call.complete.index for sighting in messages.values())
                 findings.add(
                     "inconsistent-offsets",
                     at,
-                    f"offset {offset} of key {key} holds different messages: {told}",
+                    f"offset {offset} of key {key} holds different messages: {described}",
                 )
-            for message, place in found.items():
+            for message, sighting in messages.items():
                 before = first.setdefault(message, offset)
                 if before != offset:
-                    at = max(place.turn.call.complete.index, log[before][message].turn.call.complete.index)
-                    where = f"{log[before][message]} at offset {before}, and {place} at offset {offset}"
+                    at = max(sighting.op.call.complete.index, log[before][message].op.call.complete.index)
+                    where = f"{log[before][message]} at offset {before}, and {sighting} at offset {offset}"
                     findings.add("duplicate", at, f"message {some([message])} of key {key} was {where}")
 
 
-def _check_lost_writes(book: Book, between: Mapping[tuple[str, object], Between], findings: Findings) -> None:
+def _check_lost_writes(
+    log_index: MessageIndex, between: Mapping[tuple[str, object], OffsetBounds], findings: Findings
+) -> None:
     """Report committed messages that every poll skipped.
 
     Args:
-        book: the index of all messages.
+        log_index: the index of all messages.
         between: the bounds on the offsets that are unknown.
         findings: receives the anomalies.
     """
     unseen = 0
-    for (key, message), sender in book.senders.items():
-        if (key, message) in book.polled or not book.happened(sender):
+    for (key, message), sender in log_index.senders.items():
+        if (key, message) in log_index.polled or not log_index.happened(sender):
             continue
-        offset = book.offset_of(key, message)
+        offset = log_index.offset_of(key, message)
         before = between[key, message].high if offset is None else None
         highest = offset if offset is not None else before - 1 if before is not None else None
-        end = book.ends.get(key)
+        end = log_index.ends.get(key)
         if end is None or highest is None or highest > end[0]:
             unseen += 1
             continue
@@ -175,60 +178,62 @@ def _check_lost_writes(book: Book, between: Mapping[tuple[str, object], Between]
     findings.count("unseen", unseen)
 
 
-def _check_commits(book: Book, findings: Findings) -> None:
+def _check_commits(log_index: MessageIndex, findings: Findings) -> None:
     """Report committed offsets that lie beyond an unpolled message (rule 5)."""
-    for turn in book.turns:
-        told = turn.call.result if turn.keys is not None and turn.call.status == "ok" else None
-        committed = told.get("committed") if isinstance(told, Mapping) else None
+    for op in log_index.ops:
+        result = op.call.result if op.keys is not None and op.call.status == "ok" else None
+        committed = result.get("committed") if isinstance(result, Mapping) else None
         for key, end in committed.items() if isinstance(committed, Mapping) else ():
             skipped = [
                 message
-                for offset in book.offsets.get(key, ())
+                for offset in log_index.offsets.get(key, ())
                 if offset < end
-                for message in book.logs[key][offset]
-                if _is_unread(book, key, message, turn)
+                for message in log_index.logs[key][offset]
+                if _is_unread(log_index, key, message, op)
             ]
-            what = f"never polled, but skipped by the committed offset ({turn} saw committed offset {end})"
-            findings.several("commit-ahead", skipped, key, turn.call.complete.index, what)
+            what = f"never polled, but skipped by the committed offset ({op} saw committed offset {end})"
+            findings.several("commit-ahead", skipped, key, op.call.complete.index, what)
 
 
-def _is_unread(book: Book, key: str, message: object, asked: Turn) -> bool:
-    """Whether a message was acknowledged before `asked` began, and no poll of it began before `asked` ended."""
-    sender, reader = book.senders.get((key, message)), book.polled.get((key, message))
-    if sender is None or sender.call.status != "ok" or (sender.call.ret or 0) > asked.call.call:
+def _is_unread(log_index: MessageIndex, key: str, message: object, assignment: LogOperation) -> bool:
+    """Whether a message was acknowledged before `assignment` began, and no poll of it began before that ended."""
+    sender, reader = log_index.senders.get((key, message)), log_index.polled.get((key, message))
+    if sender is None or sender.call.status != "ok" or (sender.call.ret or 0) > assignment.call.call:
         return False
-    return reader is None or reader.call.call > (asked.call.ret or 0)
+    return reader is None or reader.call.call > (assignment.call.ret or 0)
 
 
-def _check_final_polls(book: Book, findings: Findings) -> str:
+def _check_final_polls(log_index: MessageIndex, findings: Findings) -> str:
     """Check the final polls (rule 4). Return the cause of an unknown verdict if a log has none, else ""."""
-    known: dict[str, list[tuple[object, int]]] = {}  # messages, and since when they must be there
-    for (key, message), sender in book.senders.items():
-        reader = book.polled.get((key, message))
+    known: dict[
+        str, list[tuple[object, int]]
+    ] = {}  # for each key, its messages and the time from which each must be in the log
+    for (key, message), sender in log_index.senders.items():
+        reader = log_index.polled.get((key, message))
         since = [
-            turn.call.ret
-            for turn in (sender if sender.call.status == "ok" else None, reader)
-            if turn is not None and turn.call.ret is not None
+            op.call.ret
+            for op in (sender if sender.call.status == "ok" else None, reader)
+            if op is not None and op.call.ret is not None
         ]
         if since and sender.call.status != "fail":
             known.setdefault(key, []).append((message, min(since)))
     at_beginning: dict[object, frozenset[str]] = {}
     read: set[str] = set()
-    for turn in book.turns:
-        process = turn.call.process
-        if turn.keys is not None:
-            at_beginning[process] = turn.keys if turn.anew and turn.call.status == "ok" else frozenset()
-        elif turn.has_polls and turn.call.status == "ok":
-            seen = {(key, message) for key, _, message in turn.polls}
+    for op in log_index.ops:
+        process = op.call.process
+        if op.keys is not None:
+            at_beginning[process] = op.keys if op.from_start and op.call.status == "ok" else frozenset()
+        elif op.has_polls and op.call.status == "ok":
+            seen = {(key, message) for key, _, message in op.polls}
             for key in sorted(at_beginning.pop(process, frozenset())):
                 read.add(key)
                 missing = [
                     message
                     for message, since in known.get(key, ())
-                    if since < turn.call.call and (key, message) not in seen
+                    if since < op.call.call and (key, message) not in seen
                 ]
-                what = f"acknowledged, but missing when {turn} polled the whole log"
-                findings.several("unseen", missing, key, turn.call.complete.index, what)
+                what = f"acknowledged, but missing when {op} polled the whole log"
+                findings.several("unseen", missing, key, op.call.complete.index, what)
     unread = sorted(known.keys() - read)
     return (
         (

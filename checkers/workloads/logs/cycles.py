@@ -1,16 +1,15 @@
-"""Finds dependency cycles (G1c) among operations that polled each other's messages.
+"""Find dependency cycles (G1c) among log operations that polled each other's messages.
 
-Theory of operation
-    The events are polls, sends, and the ends of operations. Each of these comes before the next:
+The nodes of the graph are polls, sends, and the ends of operations. Its edges order:
 
-    - the polls of a process, one after the other, and what it sends after a poll
-    - the polls and sends of an operation, and its end
-    - the sends to a log, in the order of offsets
-    - the ends of all operations that sent to a log up to an offset, and a poll up to there
+- the polls of a process, and each poll before the process's later sends
+- the polls and sends of an operation before its end
+- the sends to a log, by offset
+- the ends of all operations that sent to a log up to an offset, before a poll that reaches that offset
 
-    There are no other edges: an operation's sends to several logs may be concurrent, so interleaved sends alone never
-    form a cycle. Each log has a chain of auxiliary *marks*, one for each offset, which keeps the number of edges for
-    the last rule linear.
+There are no other edges: an operation's sends to several logs may be concurrent, so interleaved sends alone never form
+a cycle. Each log has a chain of auxiliary *marks*, one for each offset, which keeps the number of edges for the last
+rule linear.
 """
 
 from __future__ import annotations
@@ -21,47 +20,48 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.checkers.workloads.logs.messages import Book
-from splitbrain.checkers.workloads.logs.operations import Polled, Turn
-from splitbrain.checkers.workloads.logs.positions import Between
+from splitbrain.checkers.workloads.logs.messages import MessageIndex
+from splitbrain.checkers.workloads.logs.operations import LogOperation, Polled
+from splitbrain.checkers.workloads.logs.positions import OffsetBounds
 
-_STARTS = 32  # events of a cycle from which a shorter one is looked for
-_SHOWN = 6
+_STARTS = 32  # the number of nodes of a cycle from which to search for a shorter one
+_STEPS_SHOWN = 6
 
 
 class _Event(NamedTuple):
-    """A node of the graph: a poll, a send, the end of an operation, or a mark, which has no `turn`."""
+    """A node of the graph: a poll, a send, the end of an operation, or a mark, which has no `op`."""
 
-    turn: Turn | None
+    op: LogOperation | None
     kind: str
     key: str = ""
     offset: int | None = None
 
 
-class _Order:
-    def __init__(self, book: Book, between: Mapping[tuple[str, object], Between]) -> None:
+class _Graph:
+    """The dependency graph: `events` holds its nodes, and `before` the predecessors of each."""
+
+    def __init__(self, log_index: MessageIndex, between: Mapping[tuple[str, object], OffsetBounds]) -> None:
         self.events: list[_Event] = []
         self.before: list[list[int]] = []
-        self._book = book
+        self._book = log_index
         self._between = between
         self._marks: dict[tuple[str, int], int] = {}
         self._sends: dict[tuple[str, int], int] = {}
-        self._unplaced: list[tuple[int, Between]] = []  # sends with unknown offsets
-        for key, offsets in book.offsets.items():
+        self._unplaced: list[tuple[int, OffsetBounds]] = []  # sends with unknown offsets
+        for key, offsets in log_index.offsets.items():
             for offset in offsets:
                 self._marks[key, offset] = self._add(_Event(None, "mark", key, offset))
         last_polls: dict[int, int] = {}
-        for turn in book.turns:
-            self._add_turn(turn, last_polls)
-        for key, offsets in book.offsets.items():
+        for op in log_index.ops:
+            self._add_turn(op, last_polls)
+        for key, offsets in log_index.offsets.items():
             sends = [self._sends[key, offset] for offset in offsets if (key, offset) in self._sends]
             self._chain(sends)
             self._chain([self._marks[key, offset] for offset in offsets])
         for node, (low, high) in self._unplaced:
             key = self.events[node].key
-            end = book.ends.get(key, (None,))[
-                0
-            ]  # if no message was lost, these are behind all that was polled
+            # Unless it was lost, a message with an unknown offset follows everything that was polled.
+            end = log_index.ends.get(key, (None,))[0]
             self.before[node] += [self._sends[key, offset] for offset in (low, end) if offset is not None]
             if high is not None:
                 self.before[self._sends[key, high]].append(node)
@@ -75,54 +75,59 @@ class _Order:
         for first, second in itertools.pairwise(nodes):
             self.before[second].append(first)
 
-    def _add_turn(self, turn: Turn, last_polls: dict[int, int]) -> None:
-        process = turn.call.process
-        happened = self._book.happened(turn)
-        mine: list[int] = []
+    def _add_turn(self, op: LogOperation, last_polls: dict[int, int]) -> None:
+        process = op.call.process
+        happened = self._book.happened(op)
+        nodes: list[int] = []
         sent: list[int] = []  # marks that wait for the end of the operation
-        for step in turn.steps:
+        for step in op.steps:
             before = [last_polls[process]] if process in last_polls else []
             if isinstance(step, Polled):
                 ends = [self._end(key, messages) for key, messages in step.logs]
-                node = self._add(_Event(turn, "poll"), *before, *(end for end in ends if end is not None))
+                node = self._add(_Event(op, "poll"), *before, *(end for end in ends if end is not None))
                 last_polls[process] = node
-                mine.append(node)
+                nodes.append(node)
             elif happened:
                 offset = self._book.offset_of(step.key, step.value)
-                node = self._add(_Event(turn, "send", step.key, offset), *before)
-                mine.append(node)
+                node = self._add(_Event(op, "send", step.key, offset), *before)
+                nodes.append(node)
                 if offset is not None:
                     self._sends[step.key, offset] = node
                     sent.append(self._marks[step.key, offset])
                 else:
                     self._unplaced.append((node, self._between[step.key, step.value]))
         if sent:
-            end = self._add(_Event(turn, "end"), *mine)
+            end = self._add(_Event(op, "end"), *nodes)
             for mark in sent:
                 self.before[mark].append(end)
 
     def _end(self, key: str, messages: Sequence[tuple[int | None, object]]) -> int | None:
         """Return the mark of the highest offset that a poll returned."""
-        offsets = (told if told is not None else self._book.offset_of(key, value) for told, value in messages)
+        offsets = (
+            reported if reported is not None else self._book.offset_of(key, value)
+            for reported, value in messages
+        )
         known = [offset for offset in offsets if offset is not None]
         return self._marks[key, max(known)] if known else None
 
 
-def find_cycle(book: Book, between: Mapping[tuple[str, object], Between]) -> tuple[str, int, str] | None:
+def find_cycle(
+    log_index: MessageIndex, between: Mapping[tuple[str, object], OffsetBounds]
+) -> tuple[str, int, str] | None:
     """Return the anomaly's name, the index at which it shows, and a message; None if there is no cycle."""
-    order = _Order(book, between)
+    order = _Graph(log_index, between)
     try:
         graphlib.TopologicalSorter(dict(enumerate(order.before))).prepare()
     except graphlib.CycleError as error:
         events = [order.events[node] for node in _shortest(order.before, error.args[1][1:])]
-        at = max(event.turn.call.complete.index for event in events if event.turn is not None)
+        at = max(event.op.call.complete.index for event in events if event.op is not None)
         lost = any(event.kind == "send" and event.offset is None for event in events)
         return "lost-write" if lost else "G1c", at, _explain(events)
     return None
 
 
 def _shortest(before: Sequence[Sequence[int]], cycle: Sequence[int]) -> list[int]:
-    """A shortest cycle through one of the first nodes of this one, each node before the next."""
+    """Return a shortest cycle through one of the first nodes of `cycle`, in the direction of the edges."""
     from splitbrain.checkers.verdict import digraphs  # noqa: PLC0415 - imports networkx
 
     graph = digraphs.from_successors(dict(enumerate(before))).reverse(copy=True)
@@ -131,9 +136,8 @@ def _shortest(before: Sequence[Sequence[int]], cycle: Sequence[int]) -> list[int
 
 def _explain(events: Sequence[_Event]) -> str:
     """Explain why each operation of a cycle precedes the next."""
-    start = next(
-        n for n, event in enumerate(events) if event.kind == "end"
-    )  # every cycle has a poll, which follows an end
+    # Every cycle has an end, since it has a poll that follows one.
+    start = next(n for n, event in enumerate(events) if event.kind == "end")
     events = [*events[start:], *events[:start], events[start]]
     steps: list[tuple[_Event, _Event, _Event | None]] = []
     last = events[0]
@@ -144,29 +148,31 @@ def _explain(events: Sequence[_Event]) -> str:
             continue
         if last.kind == event.kind == following.kind == "send" and last.key == following.key:
             continue  # an intermediate send to the same log
-        assert last.turn is not None
-        assert event.turn is not None
-        if mark is not None or last.turn.call is not event.turn.call:
+        assert last.op is not None
+        assert event.op is not None
+        if mark is not None or last.op.call is not event.op.call:
             steps.append((last, event, mark))
         last, mark = event, None
     names: dict[str, str] = {}  # by the span of the operation
-    links = [_link(*step, names) for step in steps[:_SHOWN]]
-    more = f". The cycle has {counted(len(steps) - _SHOWN, 'more step')}" if len(steps) > _SHOWN else ""
+    links = [_link(*step, names) for step in steps[:_STEPS_SHOWN]]
+    more = (
+        f". The cycle has {counted(len(steps) - _STEPS_SHOWN, 'more step')}"
+        if len(steps) > _STEPS_SHOWN
+        else ""
+    )
     legend = ", ".join(f"{name} = {span}" for span, name in names.items())
     return f"these operations form a dependency cycle: {legend}. {'. '.join(links)}{more}"
 
 
 def _link(first: _Event, second: _Event, mark: _Event | None, names: dict[str, str]) -> str:
-    """Explain why the operation of one event precedes that of the next; operations that are new get a name."""
-    assert first.turn is not None
-    assert second.turn is not None
-    one, other = (
-        names.setdefault(turn.call.span, f"T{len(names) + 1}") for turn in (first.turn, second.turn)
-    )
+    """Explain why the operation of one event precedes that of the next, adding new operations to `names`."""
+    assert first.op is not None
+    assert second.op is not None
+    one, other = (names.setdefault(op.call.span, f"T{len(names) + 1}") for op in (first.op, second.op))
     if mark is not None:
         reason = f"{one} sent a message to key {mark.key}, and {other} polled that message or a later one"
     elif not first.kind == second.kind == "send":
-        reason = f"process {second.turn.call.process} ran them in this order"
+        reason = f"process {second.op.call.process} ran them in this order"
     elif second.offset is None:
         reason = f"both sent to key {second.key}, and the message of {other} was never polled"
     elif first.offset is None:

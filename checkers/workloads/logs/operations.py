@@ -1,19 +1,19 @@
-"""Parses operations on logs, as splitbrain, Jepsen and Maelstrom record them, into one form.
+"""Parse operations on logs, as splitbrain, Jepsen and Maelstrom record them, into one form.
 
 Operations
-    ``send``       key k, value v: answered ``[offset, v]``, or v where the offset is not known
-    ``poll``       answered ``{key: [[offset, value], ...]}``
-    ``txn``        a list of ``["send", key, value]`` and ``["poll"]``, answered ``["send", key, [offset, value]]`` and
-                   ``["poll", {key: [[offset, value], ...]}]``. A ``send`` and a ``poll`` may have such lists too.
+    ``send``       has key k and value v; returns ``[offset, v]``, or just v if the offset is unknown
+    ``poll``       returns ``{key: [[offset, value], ...]}``
+    ``txn``        a list of ``["send", key, value]`` and ``["poll"]``; returns ``["send", key, [offset, value]]`` and
+                   ``["poll", {key: [[offset, value], ...]}]``. A ``send`` or ``poll`` may have such a list too.
     ``assign``, ``subscribe``
-                   a list of keys: from now on the process polls these; ``{"keys": [...]}`` from their beginnings
+                   a list of the keys that the process polls from now on; ``{"keys": [...]}`` also rewinds them
     ``crash``, ``debug-topic-partitions``
                    recorded by Jepsen's clients, and ignored
 
-Rules of this module
+Rules
     1. Sends are taken from the invocation. Polls are taken from the completion, even if the transaction failed.
-    2. Keys are compared as text, since those of JSON objects are text: the polls of key 1 stand under "1".
-    3. An offset that is null or negative is not known (Kafka says -1).
+    2. Keys are compared as text, because JSON object keys are text: the polled messages of key 1 are under "1".
+    3. A null or negative offset is unknown (Kafka reports -1).
     4. An ``ok`` response of another form is rejected. In other completions, such a value is ignored.
 """
 
@@ -48,22 +48,22 @@ class Polled(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Turn:
+class LogOperation:
     """An operation with its parsed steps.
 
     Attributes:
         call: the operation.
-        steps: its sends and polls in their order.
-        keys: of ``assign`` and ``subscribe``, the logs that the process polls from now on; else None.
-        anew: whether it polls them from their beginnings.
-        told: whether the results of all its steps are known.
+        steps: its sends and polls, in order.
+        keys: for ``assign`` and ``subscribe``, the logs that the process polls from now on; otherwise None.
+        from_start: whether it polls those logs from their start.
+        has_results: whether the results of all its steps are known.
     """
 
     call: Call
     steps: tuple[Sent | Polled, ...] = ()
     keys: frozenset[str] | None = None
-    anew: bool = False
-    told: bool = True
+    from_start: bool = False
+    has_results: bool = True
 
     @property
     def sends(self) -> Iterator[Sent]:
@@ -88,62 +88,68 @@ class Turn:
         return f"operation {self.call.span} of process {self.call.process}"
 
 
-def turns_of(history: History) -> list[Turn]:
+def parse_operations(history: History) -> list[LogOperation]:
     """Parse all operations, in the order of their calls.
 
     Raises:
         HistoryError: the history is malformed, or has transactions of other steps.
     """
     calls = calls_of(history)
-    strange = next((c for c in calls if c.f == "txn" and c.argument and not _steps(c, c.argument)), None)
-    if strange is not None:
+    malformed = next((c for c in calls if c.f == "txn" and c.argument and not _steps(c, c.argument)), None)
+    if malformed is not None:
         raise HistoryError(
-            f"{history.where(strange.invoke.index)}: txn of {show(hashable(strange.argument), _SHOWN)} is not a "
+            f"{history.where(malformed.invoke.index)}: txn of {show(hashable(malformed.argument), _SHOWN)} is not a "
             "list of "
             '["send", key, value] and ["poll"]: choose another checker'
         )
-    return [_assignment(call) if call.f in _ASSIGN else _turn(call) for call in calls]
+    return [_parse_assignment(call) if call.f in _ASSIGN else _parse_steps(call) for call in calls]
 
 
 def name_of(key: Any) -> str:
-    """The key as text, by rule 2."""
+    """Return a key as text (rule 2)."""
     return key if isinstance(key, str) else show(hashable(key))
 
 
-def _assignment(call: Call) -> Turn:
+def _parse_assignment(call: Call) -> LogOperation:
     value = call.argument if call.argument is not None else call.result
     if isinstance(value, Mapping):
-        return Turn(call, keys=frozenset(map(name_of, value.get("keys") or ())), anew=True)
+        return LogOperation(call, keys=frozenset(map(name_of, value.get("keys") or ())), from_start=True)
     several = isinstance(value, list | tuple | set | frozenset)
-    return Turn(call, keys=frozenset(map(name_of, value if several else [value])))
+    return LogOperation(call, keys=frozenset(map(name_of, value if several else [value])))
 
 
-def _turn(call: Call) -> Turn:
-    asked, told = _steps(call, call.argument), _steps(call, call.result)
-    unasked = not asked or call.argument is None  # some clients record their steps only in the completion
-    if unasked and call.status == "ok":
-        asked = told
+def _parse_steps(call: Call) -> LogOperation:
+    requested, returned = _steps(call, call.argument), _steps(call, call.result)
+    from_completion = (
+        not requested or call.argument is None
+    )  # some clients record their steps only in the completion
+    if from_completion and call.status == "ok":
+        requested = returned
     steps: list[Sent | Polled] = []
     known = True
-    for place, step in enumerate(asked):
-        answer = told[place] if place < len(told) and _f(told[place]) == _f(step) else None
-        done = (
-            _sent(step, answer, unasked=unasked)
-            if _f(step) == "send"
-            else _polled(answer, empty=call.status == "ok")
+    for position, step in enumerate(requested):
+        answer = (
+            returned[position]
+            if position < len(returned) and _step_kind(returned[position]) == _step_kind(step)
+            else None
         )
-        if done is not None:
-            steps.append(done)
+        parsed = (
+            _parse_send(step, answer, from_completion=from_completion)
+            if _step_kind(step) == "send"
+            else _parse_poll(answer, empty=call.status == "ok")
+        )
+        if parsed is not None:
+            steps.append(parsed)
         elif call.status == "ok":
             raise unknown_form(call, "the invoked sends and polls, with [offset, message] for each message")
         else:
             known = False
-    return Turn(call, tuple(steps), told=known)
+    return LogOperation(call, tuple(steps), has_results=known)
 
 
 def _steps(call: Call, value: Any) -> Sequence[Any]:
-    """The value of an operation as a list of steps."""
-    if call.key is None and isinstance(value, list | tuple) and value and all(map(_f, value)):
+    """Return the argument or result of an operation as a list of steps."""
+    if call.key is None and isinstance(value, list | tuple) and value and all(map(_step_kind, value)):
         return value
     if call.f == "send":
         return [["send", call.key, value]]
@@ -152,7 +158,7 @@ def _steps(call: Call, value: Any) -> Sequence[Any]:
     return []
 
 
-def _f(step: Any) -> str | None:
+def _step_kind(step: Any) -> str | None:
     """Return ``send`` or ``poll``; None if the value is not a step."""
     if isinstance(step, list | tuple) and step and isinstance(step[0], str):
         name = step[0].removeprefix(":")
@@ -161,22 +167,27 @@ def _f(step: Any) -> str | None:
     return None
 
 
-def _sent(asked: Sequence[Any], answer: Any, *, unasked: bool) -> Sent | None:
+def _parse_send(requested: Sequence[Any], answer: Any, *, from_completion: bool) -> Sent | None:
     """Parse a send; return None if the response names another message."""
-    key, value = name_of(asked[1]), hashable(asked[2])
-    told = value if answer is None else hashable(answer[2])
-    if told is None or (told == value and not unasked):
+    key, value = name_of(requested[1]), hashable(requested[2])
+    returned = value if answer is None else hashable(answer[2])
+    if returned is None or (returned == value and not from_completion):
         return Sent(key, value, None)
-    if isinstance(told, tuple) and len(told) == 2 and _is_offset(told[0]) and (unasked or told[1] == value):
-        return Sent(key, told[1], None if told[0] is None or told[0] < 0 else told[0])
-    return Sent(key, told, None) if unasked else None
+    if (
+        isinstance(returned, tuple)
+        and len(returned) == 2
+        and _is_offset(returned[0])
+        and (from_completion or returned[1] == value)
+    ):
+        return Sent(key, returned[1], None if returned[0] is None or returned[0] < 0 else returned[0])
+    return Sent(key, returned, None) if from_completion else None
 
 
 def _is_offset(value: Any) -> bool:
     return value is None or type(value) is int
 
 
-def _polled(answer: Any, *, empty: bool) -> Polled | None:
+def _parse_poll(answer: Any, *, empty: bool) -> Polled | None:
     """Parse a poll's result; return None if it is malformed. Null is an empty poll if `empty`, and else unknown."""
     if answer is None:
         return None
@@ -185,12 +196,12 @@ def _polled(answer: Any, *, empty: bool) -> Polled | None:
         return Polled(()) if empty else None
     if not isinstance(logs, Mapping):
         return None
-    found: list[tuple[str, Any]] = []
+    parsed: list[tuple[str, Any]] = []
     for key, messages in logs.items():
         if not isinstance(messages, list | tuple):
             return None
         pairs = tuple(map(hashable, messages))
         if not all(isinstance(pair, tuple) and len(pair) == 2 and _is_offset(pair[0]) for pair in pairs):
             return None
-        found.append((name_of(key), pairs))
-    return Polled(tuple(found))
+        parsed.append((name_of(key), pairs))
+    return Polled(tuple(parsed))

@@ -1,4 +1,7 @@
-"""How each process goes through the logs: its polls leave nothing out and never go back, nor do its sends."""
+"""Check each process's progress through the logs: polls must neither skip nor rewind, and send offsets must rise.
+
+A message's *number* is its position among the known offsets of its log, which ignores gaps between offsets.
+"""
 
 from __future__ import annotations
 
@@ -6,102 +9,113 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from splitbrain.checkers.workloads.findings import Findings
-from splitbrain.checkers.workloads.logs.messages import Book
-from splitbrain.checkers.workloads.logs.operations import Polled, Turn
+from splitbrain.checkers.workloads.logs.messages import MessageIndex
+from splitbrain.checkers.workloads.logs.operations import LogOperation, Polled
 
 
 @dataclass(slots=True)
-class _Place:
-    """Where a process is in a log, as numbers of known messages from the beginning.
+class _Position:
+    """The position of a process in one log.
 
     Attributes:
-        after: the last message of its last operation that succeeded.
-        turn: that operation.
-        perhaps: the last ones of operations of unknown outcome since then, which may count or not.
-        beyond: whether one of those polled nobody knows what.
+        after: the number of the last message that a successful operation polled.
+        op: that operation.
+        perhaps: the last numbers polled by later indeterminate operations, after which the process may also continue.
+        beyond: whether one of those has unknown results, so that the process may be anywhere further on.
     """
 
     after: int
-    turn: Turn
+    op: LogOperation
     perhaps: set[int] = field(default_factory=set)
     beyond: bool = False
 
     def continues(self, number: int) -> bool:
-        """Whether a poll may go on with the message of this number."""
+        """Whether the next poll may start with the message of this number."""
         return number - 1 == self.after or number - 1 in self.perhaps or (self.beyond and number > self.after)
 
 
-def follow_polls(book: Book, findings: Findings) -> None:
-    """Note where polls of one process, or of one operation, skip messages or go back."""
+def follow_polls(log_index: MessageIndex, findings: Findings) -> None:
+    """Report polls that skip messages or go backwards, within one operation or between those of one process."""
     numbers = {
         key: {offset: number for number, offset in enumerate(offsets)}
-        for key, offsets in book.offsets.items()
+        for key, offsets in log_index.offsets.items()
     }
-    processes: dict[int, dict[str, _Place]] = {}
-    subscribers = {turn.call.process for turn in book.turns if turn.call.f == "subscribe" and _counts(turn)}
-    handed: set[int] = set()  # processes of which the system may take logs at any time
-    for turn in book.turns:
-        process = turn.call.process
-        places = processes.setdefault(process, {})
-        if turn.keys is not None:
-            if _counts(turn):
-                (handed.add if turn.call.f == "subscribe" and len(subscribers) > 1 else handed.discard)(
+    processes: dict[int, dict[str, _Position]] = {}
+    subscribers = {
+        op.call.process for op in log_index.ops if op.call.f == "subscribe" and _may_have_happened(op)
+    }
+    rebalanced: set[int] = set()  # processes whose logs may be rebalanced at any time
+    for op in log_index.ops:
+        process = op.call.process
+        positions = processes.setdefault(process, {})
+        if op.keys is not None:
+            if _may_have_happened(op):
+                (rebalanced.add if op.call.f == "subscribe" and len(subscribers) > 1 else rebalanced.discard)(
                     process
                 )
-                processes[process] = {k: p for k, p in places.items() if k in turn.keys and not turn.anew}
+                processes[process] = {
+                    k: p for k, p in positions.items() if k in op.keys and not op.from_start
+                }
             continue
-        here: dict[str, int] = {}
-        for step in turn.steps:
+        current: dict[str, int] = {}
+        for step in op.steps:
             if isinstance(step, Polled):
-                _follow_poll(book, turn, step, places, here, numbers, findings, free=process in handed)
-        _move(places, turn, here)
+                _follow_poll(
+                    log_index, op, step, positions, current, numbers, findings, free=process in rebalanced
+                )
+        _advance(positions, op, current)
 
 
-def _counts(turn: Turn) -> bool:
-    return turn.call.status != "fail"
+def _may_have_happened(op: LogOperation) -> bool:
+    return op.call.status != "fail"
 
 
 def _follow_poll(
-    book: Book,
-    turn: Turn,
+    log_index: MessageIndex,
+    op: LogOperation,
     poll: Polled,
-    places: dict[str, _Place],
-    here: dict[str, int],
+    positions: dict[str, _Position],
+    current: dict[str, int],
     numbers: dict[str, dict[int, int]],
     findings: Findings,
     *,
     free: bool,
 ) -> None:
-    """Go through one poll; `here` is where the operation is in each log."""
+    """Check one poll, and update `current`, the operation's last message in each log.
+
+    With `free`, the log may have been rebalanced, so a jump between two polls is only counted.
+    """
     for key, messages in poll.logs:
-        between = True  # two polls, and not within one
-        for told, message in messages:
-            offset = told if told is not None else book.offset_of(key, message)
+        is_first = True  # whether this is the poll's first message from the log
+        for reported, message in messages:
+            offset = reported if reported is not None else log_index.offset_of(key, message)
             if offset is None:
                 continue
             number = numbers[key][offset]
-            place = places.get(key)
-            if key in here:
-                before, since, right, inside = here[key], "", number == here[key] + 1, "int-"
-            elif place is not None:
-                before, since, right, inside = (
-                    place.after,
-                    f" (polled in operation {place.turn.call.span})",
-                    place.continues(number),
+            position = positions.get(key)
+            if key in current:
+                before, since, is_next, prefix = current[key], "", number == current[key] + 1, "int-"
+            elif position is not None:
+                before, since, is_next, prefix = (
+                    position.after,
+                    f" (polled in operation {position.op.call.span})",
+                    position.continues(number),
                     "",
                 )
             else:
-                right = True
-            if not right:
-                offsets = book.offsets[key]
+                is_next = True
+            if not is_next:
+                offsets = log_index.offsets[key]
                 name = "nonmonotonic-poll" if number <= before else "poll-skip"
-                sentence = (
-                    f"{turn} polled offset {offset} of key {key} right after offset {offsets[before]}{since}, "
+                description = (
+                    f"{op} polled offset {offset} of key {key} right after offset {offsets[before]}{since}, "
                     f"{_jump(offsets, before, number)}"
                 )
-                findings.add(inside + name, turn.call.complete.index, sentence, wrong=not (free and between))
-            here[key] = number
-            between = False
+                findings.add(
+                    prefix + name, op.call.complete.index, description, wrong=not (free and is_first)
+                )
+            current[key] = number
+            is_first = False
 
 
 def _jump(offsets: list[int], previous: int, current: int) -> str:
@@ -114,68 +128,72 @@ def _jump(offsets: list[int], previous: int, current: int) -> str:
     return f"skipping {len(skipped)} messages (offsets {skipped[0]} to {skipped[-1]})"
 
 
-def _move(places: dict[str, _Place], turn: Turn, here: dict[str, int]) -> None:
-    """Where the process is after the operation."""
-    if turn.call.status == "ok":
-        for key, number in here.items():
-            places[key] = _Place(number, turn)
-    elif turn.call.status == "info":
-        for key, place in places.items():
-            place.beyond |= not turn.told
-            if key in here:
-                place.perhaps.add(here[key])
+def _advance(positions: dict[str, _Position], op: LogOperation, current: dict[str, int]) -> None:
+    """Update the positions of a process after one of its operations."""
+    if op.call.status == "ok":
+        for key, number in current.items():
+            positions[key] = _Position(number, op)
+    elif op.call.status == "info":
+        for key, position in positions.items():
+            position.beyond |= not op.has_results
+            if key in current:
+                position.perhaps.add(current[key])
 
 
-class Between(NamedTuple):
-    """Offsets of the messages that a process sent to a log before and after one whose offset nobody told."""
+class OffsetBounds(NamedTuple):
+    """Bounds on an unknown offset: those of the same process's previous and next sends to the log."""
 
     low: int | None
     high: int | None
 
 
-def follow_sends(book: Book, findings: Findings) -> dict[tuple[str, Any], Between]:
-    """Note where successive sends of a process to one log get falling offsets.
+def follow_sends(log_index: MessageIndex, findings: Findings) -> dict[tuple[str, Any], OffsetBounds]:
+    """Report successive sends of a process to one log whose offsets do not increase.
 
     Returns:
-        for each message without a known offset what is known of it, by key and message.
+        The bounds for each (key, message) whose offset is unknown.
     """
-    between: dict[tuple[str, Any], Between] = {}
-    processes: dict[int, dict[str, tuple[int, Turn]]] = {}
+    bounds: dict[tuple[str, Any], OffsetBounds] = {}
+    processes: dict[int, dict[str, tuple[int, LogOperation]]] = {}
     waiting: dict[int, dict[str, list[Any]]] = {}
-    for turn in book.turns:
-        process = turn.call.process
-        if turn.keys is not None and _counts(turn):
+    for op in log_index.ops:
+        process = op.call.process
+        if op.keys is not None and _may_have_happened(op):
             processes[process] = {
-                k: place for k, place in processes.get(process, {}).items() if k in turn.keys
+                k: last_send for k, last_send in processes.get(process, {}).items() if k in op.keys
             }
-            waiting[process] = {k: some for k, some in waiting.get(process, {}).items() if k in turn.keys}
-        if not book.happened(turn):
+            waiting[process] = {
+                k: messages for k, messages in waiting.get(process, {}).items() if k in op.keys
+            }
+        if not log_index.happened(op):
             continue
-        places = processes.setdefault(process, {})
-        if turn.call.status == "info":  # it may have happened after all that its process did later
-            places = dict(places)
+        last_sends = processes.setdefault(process, {})
+        if op.call.status == "info":  # it may have taken effect after the later operations of its process
+            last_sends = dict(last_sends)
         unplaced = waiting.setdefault(process, {})
-        if turn.call.status == "info":
-            unplaced = {key: list(some) for key, some in unplaced.items()}
-        for sent in turn.sends:
+        if op.call.status == "info":
+            unplaced = {key: list(messages) for key, messages in unplaced.items()}
+        for sent in op.sends:
             key = sent.key
-            offset = sent.offset if sent.offset is not None else book.offset_of(key, sent.value)
+            offset = sent.offset if sent.offset is not None else log_index.offset_of(key, sent.value)
             if offset is None:
                 unplaced.setdefault(key, []).append(sent.value)
-                between[key, sent.value] = Between(places[key][0] if key in places else None, None)
+                bounds[key, sent.value] = OffsetBounds(
+                    last_sends[key][0] if key in last_sends else None, None
+                )
                 continue
             for message in unplaced.pop(key, ()):
-                low, high = between[key, message]
-                between[key, message] = Between(low, offset if high is None else min(offset, high))
-            before = places.get(key)
+                low, high = bounds[key, message]
+                bounds[key, message] = OffsetBounds(low, offset if high is None else min(offset, high))
+            before = last_sends.get(key)
             if before is not None and offset <= before[0]:
-                inside = before[1] is turn
-                since = "in the same operation" if inside else f"in operation {before[1].call.span}"
-                sentence = (
-                    f"{turn} sent a message to key {key} at offset {offset}, after it had sent one at "
+                is_same_op = before[1] is op
+                since = "in the same operation" if is_same_op else f"in operation {before[1].call.span}"
+                description = (
+                    f"{op} sent a message to key {key} at offset {offset}, after it had sent one at "
                     f"offset {before[0]} {since}; offsets must increase"
                 )
-                name = "int-nonmonotonic-send" if inside else "nonmonotonic-send"
-                findings.add(name, turn.call.complete.index, sentence)
-            places[key] = (offset, turn)
-    return between
+                name = "int-nonmonotonic-send" if is_same_op else "nonmonotonic-send"
+                findings.add(name, op.call.complete.index, description)
+            last_sends[key] = (offset, op)
+    return bounds
