@@ -25,7 +25,9 @@ from splitbrain.nemesis.target import CLIENTS
 
 Condition = Literal["service_started", "service_healthy", "service_completed_successfully"]
 
-STOP_GRACE_S, HEALTH_TIME_S = 10.0, 30.0
+STOP_GRACE_S = 10.0  # Docker's default between the stop signal and SIGKILL
+HEALTH_TIME_S = 30.0  # its default interval and timeout of a health check
+HEALTH_CHARS = 200  # how much of a failed health check's output a message shows
 _UNITS_S = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
 _DURATION_PART = re.compile(rf"([\d.]+)({'|'.join(_UNITS_S)})")
 
@@ -62,9 +64,9 @@ class ServiceSpec(msgspec.Struct, frozen=True):
     """One service.
 
     Attributes:
-        is_job: another service waits for its end.
-        ports: its TCP ports that are published, and then those that are only exposed.
-        is_published: one of them is.
+        is_job: it is a one-shot job, whose completion another service waits for.
+        ports: its published TCP ports, followed by those that are only exposed.
+        is_published: it has a published port.
     """
 
     name: str
@@ -93,12 +95,15 @@ class Deployment(msgspec.Struct, frozen=True):
     def nodes(self) -> dict[str, ServiceSpec]:
         """The service of each node, in the order of the replicas. A job has no node."""
         return {
-            node: one for one in self.services.values() if not one.is_job for node in self.nodes_of(one.name)
+            node: service
+            for service in self.services.values()
+            if not service.is_job
+            for node in self.nodes_of(service.name)
         }
 
     def services_of_nodes(self, finished: Collection[str]) -> dict[str, str]:
         """Return the name of the service of each node, other than those that turned out to be jobs."""
-        return {node: one.name for node, one in self.nodes.items() if node not in finished}
+        return {node: service.name for node, service in self.nodes.items() if node not in finished}
 
     def nodes_of(self, service: str) -> list[str]:
         """Return a name for each replica of a service."""
@@ -111,7 +116,9 @@ class Deployment(msgspec.Struct, frozen=True):
 
     def start_order(self) -> list[list[str]]:
         """Return groups of services, each of which depends only on earlier groups."""
-        sorter = graphlib.TopologicalSorter({name: one.depends_on for name, one in self.services.items()})
+        sorter = graphlib.TopologicalSorter(
+            {name: service.depends_on for name, service in self.services.items()}
+        )
         sorter.prepare()
         groups = []
         while group := sorted(sorter.get_ready()):
@@ -128,7 +135,12 @@ def from_compose(document: Mapping[str, Any], profiles: Collection[str] | None =
         if profiles is None or not entry.get("profiles") or not set(entry["profiles"]).isdisjoint(profiles)
     }
     needs = {name: _dependencies(entry, entries) for name, entry in entries.items()}
-    jobs = {name for one in needs.values() for name in one if one[name] == "service_completed_successfully"}
+    jobs = {
+        name
+        for conditions in needs.values()
+        for name in conditions
+        if conditions[name] == "service_completed_successfully"
+    }
     return Deployment(
         {
             name: _service(name, entries[name], needs[name], document, is_job=name in jobs)
@@ -204,10 +216,10 @@ def health_check_of_image(config: Mapping[str, Any], own: HealthCheck | None) ->
 def _tcp_ports(entries: Collection[Any]) -> list[int]:
     """Return the container's side of each entry; of a range, its first port."""
     texts = (
-        f"{one['target']}/{one.get('protocol', 'tcp')}" if isinstance(one, Mapping) else str(one)
-        for one in entries
+        f"{entry['target']}/{entry.get('protocol', 'tcp')}" if isinstance(entry, Mapping) else str(entry)
+        for entry in entries
     )
-    return [int(found[1]) for text in texts if (found := re.search(r"(\d+)(-\d+)?(/tcp)?$", text))]
+    return [int(match[1]) for text in texts if (match := re.search(r"(\d+)(-\d+)?(/tcp)?$", text))]
 
 
 def _seconds(text: str | None, default_s: float) -> float:
@@ -219,4 +231,4 @@ def _seconds(text: str | None, default_s: float) -> float:
 
 def _natural(name: str) -> list[int | str]:
     """Return a sort key that puts n2 before n10."""
-    return [int(part) if place % 2 else part for place, part in enumerate(re.split("([0-9]+)", name))]
+    return [int(part) if index % 2 else part for index, part in enumerate(re.split("([0-9]+)", name))]

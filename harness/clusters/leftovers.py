@@ -14,7 +14,7 @@ import time
 
 from splitbrain.harness.clusters import log_masking
 from splitbrain.harness.clusters.compose import provider as compose
-from splitbrain.harness.clusters.docker import containers
+from splitbrain.harness.clusters.docker import leftovers as docker
 from splitbrain.harness.clusters.real.host import cgroups, scratch
 from splitbrain.nemesis.linux import netns
 
@@ -25,10 +25,10 @@ GIVE_UP_S = 600.0
 
 
 def sweep() -> list[str]:
-    """Remove all of it; returns sentences on what was done."""
+    """Remove all leftovers, and return a message for each."""
     # Our containers keep the networks of a compose project in use.
     # Logs are masked after their writers have ended, and before the scratch directories go.
-    parts = (netns, containers, compose, log_masking, scratch, cgroups)
+    parts = (netns, docker, compose, log_masking, scratch, cgroups)
     return [line for part in parts for line in part.sweep()]
 
 
@@ -36,10 +36,10 @@ def main() -> None:
     """Sweep until nothing can be left."""
     began_s = time.monotonic()
     for pause_s in PAUSES_S:
-        found = sweep()
+        messages = sweep()
         time.sleep(pause_s)
-    while any(line.startswith(COULD_NOT) for line in found) and time.monotonic() - began_s < GIVE_UP_S:
-        found = sweep()
+    while any(line.startswith(COULD_NOT) for line in messages) and time.monotonic() - began_s < GIVE_UP_S:
+        messages = sweep()
         time.sleep(RETRY_S)
 
 

@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.clusters import leftovers
-from splitbrain.harness.clusters.docker import containers, images
+from splitbrain.harness.clusters.docker import images
+from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.errors import SetupError
 from tests.system.verdicts import Repeated, TestedTooLittle
 
@@ -64,7 +65,7 @@ def pytest_collection_modifyitems(config, items):
 def engine():
     """The Docker engine, where it has an image for nodes."""
     try:
-        client = containers.engine()
+        client = connect_engine()
         if (why := images.problem(client)) is not None:
             pytest.skip(why)
     except SetupError as error:

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.clusters.compose.project import LABEL, PREFIX, tool
-from splitbrain.harness.clusters.docker import containers, images
+from splitbrain.harness.clusters.docker import images
+from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.errors import SetupError
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(300)]
@@ -31,7 +32,7 @@ def file(tmp_path):
         pytest.skip("not root, or no etcd; on Debian: apt-get install etcd-server")
     try:
         tool()
-        with closing(containers.engine()) as client:
+        with closing(connect_engine()) as client:
             if images.problem(client, images.BASE):
                 pytest.skip("no base image; make it with docker/make-base")
     except SetupError as error:
@@ -53,7 +54,7 @@ def file(tmp_path):
 
 def deployed():
     """Containers by name: identity, and whether each runs; and all projects of ours."""
-    with closing(containers.engine()) as client:
+    with closing(connect_engine()) as client:
         there = client.containers.list(all=True, filters={"label": LABEL}, ignore_removed=True)
         networks = client.networks.list(filters={"label": LABEL})
     projects = {one.labels[LABEL] for one in there} | {one.attrs["Labels"][LABEL] for one in networks}

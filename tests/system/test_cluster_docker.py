@@ -16,9 +16,10 @@ import pytest
 
 from splitbrain.harness import config, plan
 from splitbrain.harness.clusters.base import RefusedError
-from splitbrain.harness.clusters.docker import containers as docker_box
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker import provider as docker
+from splitbrain.harness.clusters.docker.engine import connect_engine
+from splitbrain.harness.clusters.docker.leftovers import OWNER_LABEL
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems.raft import RaftDriver
 from splitbrain.nemesis.node_exits import unexcused
@@ -43,7 +44,7 @@ pytestmark = [pytest.mark.system, pytest.mark.timeout(900)]
 def engine():
     try:
         docker.probe()
-        client = docker_box.engine()
+        client = connect_engine()
     except SetupError as error:
         pytest.skip(str(error))
     yield client
@@ -66,11 +67,11 @@ def command(store, *options):
 
 def left_by(engine, pid):
     """Containers and networks that name this process as their owner."""
-    of_ours = {"label": docker_box.OWNER_LABEL}
+    of_ours = {"label": OWNER_LABEL}
     containers = engine.containers.list(all=True, filters=of_ours, ignore_removed=True)
     labels = [(one.name, one.labels) for one in containers]
     labels += [(one.name, one.attrs["Labels"]) for one in engine.networks.list(filters=of_ours)]
-    return [name for name, found in labels if found[docker_box.OWNER_LABEL].startswith(f"{pid}:")]
+    return [name for name, found in labels if found[OWNER_LABEL].startswith(f"{pid}:")]
 
 
 def results_of(summary):
@@ -176,8 +177,8 @@ def test_votes_that_are_forgotten_are_found_by_what_nodes_say_of_themselves(engi
 
 BY_EXEC = """
 import sys
-from splitbrain.harness.clusters.docker.containers import Box
-Box.is_here = property(lambda self: False)
+from splitbrain.harness.clusters.docker.run_containers import RunContainers
+RunContainers.is_here = property(lambda self: False)
 from splitbrain.harness.cli import main
 sys.exit(main(sys.argv[1:]))
 """
@@ -374,7 +375,7 @@ def test_the_power_takes_what_was_not_synced(engine, tmp_path, way, torn):
     asked = {"cluster": "docker", "nodes": 1, "faults": ["power-loss"], "time_limit_s": 5.0}
     asked["disk_backend"] = "shim"
     cluster = docker.create(plan.draw(config.load(None, asked), 1), RaftDriver(), tmp_path)
-    box = cluster.machines._box
+    box = cluster.machines._containers
     if way == "docker exec":
         box._is_here = False
 
@@ -414,7 +415,7 @@ def test_latency_is_what_was_asked_and_a_container_that_ended_gets_its_rules_aga
         config.load(None, {"cluster": "docker", "nodes": 3, "faults": [], "time_limit_s": 5.0}), 1
     )
     cluster = docker.create(planned, RaftDriver(), tmp_path)
-    box = cluster.machines._box
+    box = cluster.machines._containers
     if way == "docker exec":
         box._is_here = False
     elif not box.is_here and box._is_here is False:

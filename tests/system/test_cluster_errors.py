@@ -14,8 +14,9 @@ import pytest
 
 from splitbrain.harness import config, plan
 from splitbrain.harness.clusters import make_cluster
-from splitbrain.harness.clusters.docker import containers
 from splitbrain.harness.clusters.docker import provider as docker
+from splitbrain.harness.clusters.docker.engine import connect_engine
+from splitbrain.harness.clusters.docker.leftovers import OWNER_LABEL
 from splitbrain.harness.clusters.local import provider as local
 from splitbrain.harness.errors import SetupError, SplitbrainError
 from splitbrain.harness.systems.raft import RaftDriver
@@ -48,8 +49,8 @@ class Misspelt(RaftService):
 
 def labelled():
     """Containers and networks of ours."""
-    with closing(containers.engine()) as client:
-        of_ours = {"label": f"{containers.OWNER_LABEL}={owners.identity(os.getpid())}"}
+    with closing(connect_engine()) as client:
+        of_ours = {"label": f"{OWNER_LABEL}={owners.identity(os.getpid())}"}
         return client.containers.list(all=True, filters=of_ours) + client.networks.list(filters=of_ours)
 
 
@@ -128,7 +129,7 @@ def test_docker_is_not_running(tmp_path):
 
 def test_an_image_cannot_be_built(tmp_path):
     try:
-        containers.engine().close()
+        connect_engine().close()
     except SetupError as error:
         pytest.skip(str(error))
     done = subprocess.run(

@@ -14,8 +14,9 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.clusters.docker import containers, images
-from splitbrain.harness.clusters.docker.containers import Box
+from splitbrain.harness.clusters.docker import images
+from splitbrain.harness.clusters.docker.engine import connect_engine
+from splitbrain.harness.clusters.docker.run_containers import RunContainers
 from splitbrain.harness.clusters.ssh import provider as ssh
 from splitbrain.harness.clusters.ssh import site as ssh_site
 from splitbrain.harness.clusters.ssh.connections import CommandError, Pool, parse_host, pool_for
@@ -38,7 +39,7 @@ def hosts(tmp_path_factory, engine):
     engine.images.build(
         path=str(Path(__file__).parent / "sshd"), tag=IMAGE, rm=True, buildargs={"BASE": images.node_image()}
     )
-    box = Box(engine)
+    box = RunContainers(engine)
     pool = None
     try:
         yield_of = _start(box, directory)
@@ -198,10 +199,10 @@ def test_what_was_being_started_while_the_run_ended_goes_too(hosts):
 @pytest.mark.long
 def test_hosts_whose_tmp_takes_no_programs(hosts, tmp_path, monkeypatch):
     """Libraries could not be loaded from there, not even that by which nodes read JSON."""
-    with contextlib.closing(containers.engine()) as client:
+    with contextlib.closing(connect_engine()) as client:
         kind = type(client.containers)
         monkeypatch.setattr(kind, "create", partialmethod(kind.create, tmpfs={"/tmp": "rw,noexec"}))
-        box = Box(client)
+        box = RunContainers(client)
         try:
             names, keys = _start(box, tmp_path)
             done = subprocess.run(

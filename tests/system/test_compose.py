@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.clusters.docker import containers, images
+from splitbrain.harness.clusters.docker import images
+from splitbrain.harness.clusters.docker.engine import connect_engine
 from splitbrain.harness.errors import SetupError
 
 pytestmark = [pytest.mark.system, pytest.mark.exclusive, pytest.mark.timeout(600)]
@@ -38,7 +39,7 @@ def environment():
     if shutil.which("docker-compose") is None or shutil.which("curl") is None:
         pytest.skip("no docker-compose or no curl; on Debian: apt-get install docker-compose curl")
     try:
-        with closing(containers.engine()) as client:
+        with closing(connect_engine()) as client:
             missing = [images.problem(client, name) for name in (None, images.IMAGE, images.LB_IMAGE)]
     except SetupError as error:
         pytest.skip(str(error))

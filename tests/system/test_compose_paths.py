@@ -66,7 +66,7 @@ def test_no_packet_passes_a_partition(engine, tmp_path):
     (tmp_path / "nodes").mkdir()
 
     def send(phase, source, target):
-        containers = cluster.machines._there._containers
+        containers = cluster.machines._deployed_nodes._containers
         paths = paths_to(containers[target])
         assert containers[source].exec_run(["python3", "-c", SENDER, phase, json.dumps(paths)]) == (0, b"")
         return {f"{phase}:{path}" for path in paths}

@@ -78,7 +78,7 @@ assert main(["warmup"]) == 0
 """,
     "docker": """
 import http.server
-from splitbrain.harness.clusters.docker import containers
+from splitbrain.harness.clusters.docker.engine import connect_engine
 asked = []
 class Engine(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
@@ -90,7 +90,7 @@ server = http.server.HTTPServer(("127.0.0.1", 0), Engine)
 background(server.serve_forever)
 for name in [name for name in os.environ if name.startswith("DOCKER_")]: del os.environ[name]
 os.environ["DOCKER_HOST"] = f"tcp://127.0.0.1:{server.server_port}"
-client = containers.engine()
+client = connect_engine()
 assert client.containers.list(all=True, filters={"label": "x"}, ignore_removed=True) == client.networks.list() == []
 assert any(path.startswith("/v1.44/containers/json") for path in asked)
 """,

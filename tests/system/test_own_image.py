@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from splitbrain.harness.clusters.docker.containers import OWNER_LABEL
+from splitbrain.harness.clusters.docker.leftovers import OWNER_LABEL
 from tests.system.verdicts import PLANNED, demand_valid, one_after_another, wait_for_answers
 
 pytestmark = [pytest.mark.system, pytest.mark.timeout(400)]

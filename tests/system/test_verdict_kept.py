@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.clusters import leftovers
-from splitbrain.harness.clusters.docker import containers
+from splitbrain.harness.clusters.docker.leftovers import OWNER_LABEL
 from tests.system.engine_proxy import EngineProxy
 
 pytestmark = [pytest.mark.system, pytest.mark.exclusive, pytest.mark.timeout(300)]
@@ -39,13 +39,13 @@ def wait_for_load(store, lines=30):
 
 
 def left_by(engine, pid):
-    of_ours = {"label": containers.OWNER_LABEL}
+    of_ours = {"label": OWNER_LABEL}
     found = [
         (one.name, one.labels)
         for one in engine.containers.list(all=True, filters=of_ours, ignore_removed=True)
     ]
     found += [(one.name, one.attrs["Labels"]) for one in engine.networks.list(filters=of_ours)]
-    return [name for name, labels in found if labels[containers.OWNER_LABEL].startswith(f"{pid}:")]
+    return [name for name, labels in found if labels[OWNER_LABEL].startswith(f"{pid}:")]
 
 
 def soon_nothing(look, seconds=40):

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import importlib
 import socket
 import threading
 import time
@@ -21,42 +20,50 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.clusters.deployment import STOP_GRACE_S, RestartPolicy, ServiceSpec
+from docker.errors import APIError, NotFound
+from docker.models.containers import Container
+
+from splitbrain.harness.clusters.deployment import HEALTH_CHARS, STOP_GRACE_S, RestartPolicy, ServiceSpec
 from splitbrain.harness.clusters.docker import images
-from splitbrain.harness.clusters.docker.containers import Box, short
+from splitbrain.harness.clusters.docker.engine import (
+    ENGINE_ERRORS,
+    Engine,
+    error_summary,
+    id_of,
+)
+from splitbrain.harness.clusters.docker.run_containers import RunContainers
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.nemesis.linux.backend import Backend
 from splitbrain.nemesis.linux.network import Network
 from splitbrain.nemesis.target import ProcessState
 
-GONE_S = 10.0
+KILL_TIMEOUT_S = 10.0  # for a killed container to stop
 POLL_S = 0.005
 EXIT_NOTICE_S = 1.0  # by which the engine's state may lag behind an exit
-HEALTH_CHARS = 200
 
 
 class Deployed:
-    """The containers of the nodes.
+    """The user's containers that are the nodes of a run.
 
     Args:
-        client: of the Docker engine.
+        client: the Docker engine.
         containers: the container of each node.
-        box: for their helper containers.
+        helpers: creates their helper containers.
 
     Attributes:
-        networks: those of all nodes, the most widely shared one first.
-        addresses: of each node, in the first of these that it has.
+        networks: the networks of all nodes, the most widely shared one first.
+        addresses: each node's address, in the first of these networks that it has.
 
     Raises:
-        ConfigError: some cannot be tested.
+        ConfigError: a container has no network namespace of its own, or no address.
     """
 
-    def __init__(self, client: Any, containers: Mapping[str, Any], box: Box) -> None:
-        self._client, self._box = client, box
+    def __init__(self, client: Engine, containers: Mapping[str, Container], helpers: RunContainers) -> None:
+        self._client, self._helpers = client, helpers
         self._containers = dict(containers)
         for node, container in containers.items():
-            _check(node, container)
+            _require_own_network(node, container)
         self._started = {
             node: container.attrs["State"]["StartedAt"] for node, container in containers.items()
         }
@@ -71,8 +78,8 @@ class Deployed:
         endpoints = self._containers[node].attrs["NetworkSettings"]["Networks"]
         return {
             name: address
-            for name, one in endpoints.items()
-            if (address := one.get("IPAddress") or (one.get("IPAMConfig") or {}).get("IPv4Address"))
+            for name, endpoint in endpoints.items()
+            if (address := endpoint.get("IPAddress") or (endpoint.get("IPAMConfig") or {}).get("IPv4Address"))
         }
 
     def _address(self, node: str) -> str:
@@ -88,12 +95,12 @@ class Deployed:
         """Return whether the first network's bridge is on this machine; else its addresses mean other hosts here."""
         network = self._client.networks.get(self.networks[0])
         bridge = (network.attrs["Options"] or {}).get(
-            "com.docker.network.bridge.name", f"br-{network.id[:12]}"
+            "com.docker.network.bridge.name", f"br-{id_of(network)[:12]}"
         )
         container = min(self._containers.values(), key=lambda one: not one.attrs["State"]["Pid"])
         try:  # another engine's bridge may have the same name, so a container must be one of our processes too
             mounts = Path(f"/proc/{container.attrs['State']['Pid']}/mountinfo").read_text(encoding="utf-8")
-            return container.id in mounts and socket.if_nametoindex(bridge) > 0
+            return id_of(container) in mounts and socket.if_nametoindex(bridge) > 0
         except OSError:
             return False
 
@@ -115,7 +122,7 @@ class Deployed:
         """Ignore an error of the engine if the container has exited, which it may do at any moment."""
         try:
             yield
-        except importlib.import_module("docker").errors.APIError:
+        except APIError:
             deadline = time.monotonic() + EXIT_NOTICE_S
             while self.state(node) != "down":
                 if time.monotonic() > deadline:
@@ -144,15 +151,15 @@ class Deployed:
         return f"its health check reports {health['Status']}" + (output and f": {output}")
 
     def kill(self, node: str) -> None:
-        """SIGKILL to all of it, after which Docker does not start it by itself."""
+        """Send SIGKILL and wait for the container to stop; Docker does not restart it by itself after that."""
         with self._unless_exited(node):
             self._containers[node].kill()
-        deadline = time.monotonic() + GONE_S
+        deadline = time.monotonic() + KILL_TIMEOUT_S
         while self._state(node)["Running"]:
             if time.monotonic() > deadline:
                 raise SetupError(f"container {node} did not end")
             time.sleep(POLL_S)
-        self._box.stop_helper(node)
+        self._helpers.stop_helper(node)
 
     def start_paused(self, node: str) -> None:
         """Start a container and its helper. Its network has no rules yet, so it is paused at once."""
@@ -173,7 +180,7 @@ class Deployed:
 
     def _start_helper(self, node: str) -> None:
         with self._unless_exited(node):
-            self._box.start_helper(node, images.node_image(), self._containers[node])
+            self._helpers.start_helper(node, images.node_image(), self._containers[node])
 
     def _state(self, node: str) -> Mapping[str, Any]:
         self._containers[node].reload()
@@ -181,7 +188,7 @@ class Deployed:
         return state
 
     def how_it_ended(self, node: str) -> str:
-        """What became of the process that was there."""
+        """Describe how the incarnation that the run knows has ended."""
         state = self._state(node)
         if state["Running"] and not state.get("Restarting"):
             return "a restart by Docker"
@@ -189,20 +196,20 @@ class Deployed:
 
     @property
     def ids(self) -> list[str]:
-        """Of the containers."""
-        return [container.id for container in self._containers.values()]
+        """The IDs of the containers."""
+        return [id_of(container) for container in self._containers.values()]
 
-    def container(self, node: str) -> Any:
+    def container(self, node: str) -> Container:
         """Return the SDK's object for a node's container."""
         return self._containers[node]
 
     def network_by(self, backend: Backend, client_port: int = 0) -> Network:
         """Return their network, whose rules the helpers write."""
         return Network(
-            self._box.reach(),
+            self._helpers.reach(),
             self.addresses,
             backend,
-            python=self._box.python,
+            python=self._helpers.python,
             published_ports=self._published_ports,
             client_port=client_port,
         )
@@ -220,73 +227,78 @@ class Deployed:
         lines = {}
         for network in reversed(self.networks):
             for container in self._client.containers.list(filters={"network": network}, ignore_removed=True):
-                there = container.attrs["NetworkSettings"]["Networks"].get(network) or {}
-                names = [container.name, *(there.get("Aliases") or ()), *(there.get("DNSNames") or ())]
-                if there.get("IPAddress"):
+                endpoint = container.attrs["NetworkSettings"]["Networks"].get(network) or {}
+                names = [
+                    str(container.name),
+                    *(endpoint.get("Aliases") or ()),
+                    *(endpoint.get("DNSNames") or ()),
+                ]
+                if endpoint.get("IPAddress"):
                     names.append(container.attrs["Config"]["Hostname"])
-                    lines[container.id] = f"{there['IPAddress']} {' '.join(dict.fromkeys(names))}\n"
+                    lines[container.id] = f"{endpoint['IPAddress']} {' '.join(dict.fromkeys(names))}\n"
         down = (node for node, container in self._containers.items() if container.id not in lines)
         return "".join([*lines.values(), *(f"{self.addresses[node]} {node}\n" for node in down)])
 
 
-def spec_of(container: Any) -> ServiceSpec:
+def spec_of(container: Container) -> ServiceSpec:
     """Describe a container that was started without a file."""
     policy = container.attrs["HostConfig"].get("RestartPolicy") or {}
     return ServiceSpec(
-        container.name,
+        str(container.name),
         restart=RestartPolicy.named(policy.get("Name", ""), policy.get("MaximumRetryCount", 0)),
         stop_grace_s=container.attrs["Config"].get("StopTimeout") or STOP_GRACE_S,
     )
 
 
-def named(client: Any, names: Sequence[str]) -> dict[str, Any]:
-    """Running containers, by name.
-
-    Raises:
-        ConfigError: none of that name is running.
-    """
-    found = {}
+def named(client: Engine, names: Sequence[str]) -> dict[str, Container]:
+    """Return the containers with these names, or raise `ConfigError` if one is missing or stopped."""
+    containers = {}
     for name in names:
         try:
-            found[name] = client.containers.get(name)
-        except Exception as error:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
-            if type(error).__name__ != "NotFound":
-                raise SetupError(f"cluster 'compose': {short(error)}") from None
-            there = ", ".join(one.name for one in client.containers.list(ignore_removed=True)) or "none"
-            raise ConfigError(f"there is no container {name!r}; running: {there}") from None
-        if found[name].status not in ("running", "paused"):
-            raise ConfigError(f"container {name} is {found[name].status}; start it with: docker start {name}")
-    return found
+            containers[name] = client.containers.get(name)
+        except NotFound:
+            running = (
+                ", ".join(str(other.name) for other in client.containers.list(ignore_removed=True)) or "none"
+            )
+            raise ConfigError(f"there is no container {name!r}; running: {running}") from None
+        except ENGINE_ERRORS as error:
+            raise SetupError(f"cluster 'compose': {error_summary(error)}") from None
+        if containers[name].status not in ("running", "paused"):
+            raise ConfigError(
+                f"container {name} is {containers[name].status}; start it with: docker start {name}"
+            )
+    return containers
 
 
-def can_pause(client: Any) -> bool:
+def can_pause(client: Engine) -> bool:
     """Return whether the engine has a freezer, which a rootless one has only with control groups v2."""
     return bool(client.info().get("CgroupDriver") != "none")
 
 
-def leave_whole(client: Any, ids: Sequence[str], backend: Backend) -> None:
-    """Let containers be as they were before a run: all go on, and no rule of ours is left."""
-    found = {}
-    for one in ids:
-        with contextlib.suppress(Exception):  # the SDK's own kinds: it has been removed
-            container = client.containers.get(one)
-            (
-                container.unpause if container.status == "paused" else container.start
-            )()  # nothing happens if it runs
+def restore(client: Engine, ids: Sequence[str], backend: Backend) -> None:
+    """Restore containers after a run: unpause or start them, and remove our network rules."""
+    running = {}
+    for container_id in ids:
+        with contextlib.suppress(*ENGINE_ERRORS):  # it has been removed
+            container = client.containers.get(container_id)
+            if container.status == "paused":
+                container.unpause()
+            else:
+                container.start()  # has no effect if it is running
             container.reload()
             if container.status == "running":
-                found[container.name] = container
-    if found:
-        box = Box(client)
+                running[str(container.name)] = container
+    if running:
+        helpers = RunContainers(client)
         try:
-            deployed = Deployed(client, found, box)
+            deployed = Deployed(client, running, helpers)
             deployed.start_helpers()
             asyncio.run(deployed.network_by(backend).heal())
         finally:
-            box.remove()
+            helpers.remove()
 
 
-def _check(node: str, container: Any) -> None:
+def _require_own_network(node: str, container: Container) -> None:
     """Raise `ConfigError` unless the container has a network namespace of its own."""
     mode = container.attrs["HostConfig"]["NetworkMode"]
     if mode == "host" or "host" in container.attrs["NetworkSettings"]["Networks"]:

@@ -7,17 +7,26 @@ subnet, so each network is created again, with the subnet that it got.
 
 from __future__ import annotations
 
-import importlib
 import ipaddress
 from collections.abc import Iterator, Mapping
 from typing import Any
 
+from docker.errors import APIError
+from docker.models.containers import Container
+from docker.models.networks import Network
+
+from splitbrain.harness.clusters.docker.engine import (
+    Engine,
+    id_of,
+)
 from splitbrain.harness.errors import SetupError
 
 TRIES_MAX = 5
 
 
-def fix_addresses(client: Any, network: Any, containers: Mapping[Any, Mapping[str, str]]) -> None:
+def fix_addresses(
+    client: Engine, network: Network, containers: Mapping[Container, Mapping[str, str]]
+) -> None:
     """Fix the addresses in a network, before any of these containers has started.
 
     Each comes with the service of each of its links. Compose 1 links a container only to those that run.
@@ -38,7 +47,7 @@ def fix_addresses(client: Any, network: Any, containers: Mapping[Any, Mapping[st
         network.connect(
             container,
             # Compose 1 reconnects a container that lacks its short ID as an alias.
-            aliases=[*(endpoint.get("Aliases") or ()), container.id[:12]],
+            aliases=[*(endpoint.get("Aliases") or ()), id_of(container)[:12]],
             links=[link.partition(":")[::2] for link in endpoint.get("Links") or ()]
             or [(service, alias) for alias, service in containers[container].items() if alias != service],
             ipv4_address=chosen[container].get("IPv4Address") or next(free, None),
@@ -49,7 +58,7 @@ def fix_addresses(client: Any, network: Any, containers: Mapping[Any, Mapping[st
         )
 
 
-def _with_explicit_subnet(client: Any, network: Any) -> Any:
+def _with_explicit_subnet(client: Engine, network: Network) -> Network:
     attrs = network.attrs
     options = {
         name.lower(): attrs[name] for name in ("Driver", "Options", "Internal", "Labels", "Attachable")
@@ -58,13 +67,13 @@ def _with_explicit_subnet(client: Any, network: Any) -> Any:
     for _ in range(TRIES_MAX):
         network.remove()
         try:
-            return client.networks.create(network.name, ipam=network.attrs["IPAM"], **options)
-        except importlib.import_module("docker").errors.APIError:  # another project has just taken the subnet
-            network = client.networks.create(network.name, **options)
+            return client.networks.create(str(network.name), ipam=network.attrs["IPAM"], **options)
+        except APIError:  # another project has just taken the subnet
+            network = client.networks.create(str(network.name), **options)
     raise SetupError(f"no subnet could be reserved for the network {network.name}")
 
 
-def _ipv4_pool(network: Any) -> Mapping[str, Any]:
+def _ipv4_pool(network: Network) -> Mapping[str, Any]:
     return next((pool for pool in network.attrs["IPAM"]["Config"] or () if "." in pool.get("Subnet", "")), {})
 
 

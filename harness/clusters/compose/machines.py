@@ -13,7 +13,9 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from splitbrain.harness.clusters.compose.deployed import Deployed, leave_whole, named, spec_of
+from docker.models.containers import Container
+
+from splitbrain.harness.clusters.compose.deployed import Deployed, named, restore, spec_of
 from splitbrain.harness.clusters.compose.fixed_addresses import fix_addresses
 from splitbrain.harness.clusters.compose.project import (
     LABEL,
@@ -24,8 +26,14 @@ from splitbrain.harness.clusters.compose.project import (
 )
 from splitbrain.harness.clusters.deployment import Deployment
 from splitbrain.harness.clusters.docker.client_container import ClientContainer, has_route
-from splitbrain.harness.clusters.docker.containers import Box, engine, exec_in, in_thread
+from splitbrain.harness.clusters.docker.engine import (
+    connect_engine,
+    exec_in,
+    id_of,
+    in_thread,
+)
 from splitbrain.harness.clusters.docker.output import Outputs
+from splitbrain.harness.clusters.docker.run_containers import RunContainers
 from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.clusters.real.host.commands import run_process
 from splitbrain.harness.clusters.real.http import Connection
@@ -41,7 +49,7 @@ from splitbrain.nemesis.target import LinkProbe, ProcessState
 T = TypeVar("T")
 
 HOSTS = Path("/etc/hosts")
-IDS = "containers"  # that a run has taken as they were
+IDS = "containers"  # a file in the scratch directory: the IDs of the user's own containers, for `provider.sweep`
 SERVICE_LABEL, NUMBER_LABEL = "com.docker.compose.service", "com.docker.compose.container-number"
 INSPECTION_S = 3.0  # an exit ends a container's output, so the engine is rarely asked while that is open
 WITH_HOSTS = 'mount --bind "$0" /etc/hosts && exec "$@"'
@@ -54,8 +62,8 @@ class ComposeMachines(Machines):
         super().__init__(plan, service, directory, backend)
         file = plan.config.compose_file
         self._deployment = deployment_with_nodes(Path(file), plan.nodes) if file else Deployment({})
-        self._client = engine()
-        self._box = Box(self._client)
+        self._client = connect_engine()
+        self._helpers = RunContainers(self._client)
         self._outputs = Outputs(self)
         self._clients: ClientContainer | None = None
         self._project = Project(Path(file)) if file else None
@@ -63,10 +71,10 @@ class ComposeMachines(Machines):
         self._scratch = scratch.make(plan.config.cluster)
         self._changes_begun = self._changes_done = 0  # kills and starts of containers
         self._inspected_s: dict[str, float] = {}
-        self._keys = f"sb{uuid.uuid4().hex[:8]}-"
+        self._key_prefix = f"sb{uuid.uuid4().hex[:8]}-"  # unique to the run
 
     @property
-    def _there(self) -> Deployed:
+    def _deployed_nodes(self) -> Deployed:
         assert self._deployed is not None, "the cluster is open"
         return self._deployed
 
@@ -76,19 +84,19 @@ class ComposeMachines(Machines):
         if self._project is not None:
             await self._deploy(self._project)
         self._deployed = await self._call(
-            "no containers", lambda: Deployed(self._client, self._found(), self._box)
+            "no containers", lambda: Deployed(self._client, self._node_containers(), self._helpers)
         )
         if self._project is None:
-            self.specs |= {node: spec_of(self._there.container(node)) for node in self._names}
+            self.specs |= {node: spec_of(self._deployed_nodes.container(node)) for node in self._names}
             (self._scratch / IDS).write_text("\n".join(self._deployed.ids), encoding="utf-8")
         self._write_hosts()
-        await self._call("a helper container was not started", self._there.start_helpers)
+        await self._call("a helper container was not started", self._deployed_nodes.start_helpers)
         if self._project is None:  # only now, because a paused container refuses it
             await self._call("cannot read the output of the nodes", self._attach_all)
         if not await self._can_run_clients_here():
-            self._clients = ClientContainer(self._client, self._box, self)
-            await self._clients.open(self._there.networks)
-        self.network = self._there.network_by(self.backend, self.service.client_port)
+            self._clients = ClientContainer(self._client, self._helpers, self)
+            await self._clients.open(self._deployed_nodes.networks)
+        self.network = self._deployed_nodes.network_by(self.backend, self.service.client_port)
         for node in self._names:
             if await self.state(node) == "down":
                 await self.network.leave(node)
@@ -118,17 +126,17 @@ class ComposeMachines(Machines):
 
     def _take_over_restarts(self) -> None:
         """Leave restarts to the supervisor. After Docker's, a container would lack its network faults and its log."""
-        for node, container in self._found().items():
+        for node, container in self._node_containers().items():
             if self.specs[node].restart.condition != "never":
-                container.update(restart_policy={"Name": "no"})
+                container.update(restart_policy={"Name": "no"})  # type: ignore[arg-type]  # the stubs lack "no"
 
     async def _can_run_clients_here(self) -> bool:
         """Clients need a route to the nodes, and root for an /etc/hosts with their names."""
         up = [node for node in self._names if await self.state(node) != "down"] or self._names
         return (
             os.geteuid() == 0
-            and await self._call("the network could not be inspected", self._there.is_near)
-            and await has_route(self._there.addresses[up[0]], self.service.client_port)
+            and await self._call("the network could not be inspected", self._deployed_nodes.is_near)
+            and await has_route(self._deployed_nodes.addresses[up[0]], self.service.client_port)
         )
 
     async def close(self) -> None:
@@ -148,7 +156,7 @@ class ComposeMachines(Machines):
         )
         try:
             async with asyncio.timeout(UP_TIMEOUT_S):
-                _, said = await process.communicate()
+                _, messages = await process.communicate()
         except TimeoutError:
             raise SetupError(
                 f"cluster 'compose': the services were not up within {UP_TIMEOUT_S:g} s"
@@ -159,26 +167,25 @@ class ComposeMachines(Machines):
                 await process.wait()
         if process.returncode:
             raise SetupError(
-                f"cluster 'compose': {self.plan.config.compose_file}: {last_words(said.decode(errors='replace'))}"
+                f"cluster 'compose': {self.plan.config.compose_file}: {last_words(messages.decode(errors='replace'))}"
                 f"; see the logs in {self.directory / 'nodes'}"
             )
 
-    def _of_project(self) -> list[Any]:
+    def _of_project(self) -> list[Container]:
         assert self._project is not None, "there is a file"
-        found: list[Any] = self._client.containers.list(
+        return self._client.containers.list(
             all=True, filters={"label": f"{LABEL}={self._project.name}"}, ignore_removed=True
         )
-        return found
 
     def _refuse_shared_data(self) -> None:
-        """Two databases on the same files would destroy them."""
+        """Reject a writable mount that a running container also has: two databases would destroy the files."""
         ours = self._of_project()
-        mine = {one.id for one in ours}
+        our_ids = {one.id for one in ours}
         used = {
             mount["Source"]: one.name
             for one in self._client.containers.list(ignore_removed=True)
             for mount in one.attrs["Mounts"]
-            if one.id not in mine and mount["RW"]
+            if one.id not in our_ids and mount["RW"]
         }
         for container in ours:
             for mount in container.attrs["Mounts"]:
@@ -189,12 +196,12 @@ class ComposeMachines(Machines):
                         "--node"
                     )
 
-    def _containers(self) -> dict[str, Any]:
+    def _containers(self) -> dict[str, Container]:
         """Return the containers by the names of their logs, including jobs and other services that are no nodes."""
         if self._project is None:
             return named(self._client, self._names)
         containers = sorted(self._of_project(), key=lambda one: int(one.labels[NUMBER_LABEL]))
-        found: dict[str, Any] = {}
+        by_name: dict[str, Container] = {}
         for service in self._deployment.services:
             replicas = [one for one in containers if one.labels[SERVICE_LABEL] == service]
             names = self._deployment.nodes_of(service)
@@ -202,10 +209,10 @@ class ComposeMachines(Machines):
                 raise SetupError(
                     f"Compose has created {len(replicas)} of {len(names)} containers for {service}"
                 )
-            found.update(zip(names, replicas, strict=True))
-        return found
+            by_name.update(zip(names, replicas, strict=True))
+        return by_name
 
-    def _found(self) -> dict[str, Any]:
+    def _node_containers(self) -> dict[str, Container]:
         """Return the container of each node."""
         containers = self._containers()
         return {node: containers[node] for node in self._names}
@@ -214,41 +221,41 @@ class ComposeMachines(Machines):
         for node, container in self._containers().items():
             self._outputs.attach(node, container)
 
-    async def _call(self, what: str, call: Callable[[], T]) -> T:
-        return await in_thread("compose", what, call)
+    async def _call(self, failure: str, call: Callable[[], T]) -> T:
+        return await in_thread("compose", failure, call)
 
     def _write_hosts(self) -> None:
-        """In place, since it is mounted."""
+        """Write the clients' /etc/hosts; in place, since it is a bind mount."""
         (self._scratch / HOSTS.name).write_text(
-            HOSTS.read_text(encoding="utf-8") + "\n" + self._there.names(), encoding="utf-8"
+            HOSTS.read_text(encoding="utf-8") + "\n" + self._deployed_nodes.names(), encoding="utf-8"
         )
 
     def client_command(self, argv: Sequence[str]) -> Sequence[str]:
         if self._clients is not None:
-            return self._clients.command([*argv, self._keys])
+            return self._clients.command([*argv, self._key_prefix])
         hosts = str(self._scratch / HOSTS.name)
-        return ["unshare", "--mount", "sh", "-c", WITH_HOSTS, hosts, *argv, self._keys]
+        return ["unshare", "--mount", "sh", "-c", WITH_HOSTS, hosts, *argv, self._key_prefix]
 
     def addresses(self) -> dict[str, str]:
-        return dict(self._there.addresses)
+        return dict(self._deployed_nodes.addresses)
 
     def remove(self) -> None:
         with contextlib.closing(self._client):
             try:
                 self._outputs.close()
-                self._box.remove()
+                self._helpers.remove()
             finally:
                 if self._project is not None:
                     self._project.down()
                 elif self._deployed is not None:
-                    leave_whole(self._client, self._deployed.ids, self.backend)
+                    restore(self._client, self._deployed.ids, self.backend)
                 shutil.rmtree(self._scratch, ignore_errors=True)  # until now, a sweep needs the ids in it
 
     async def dial(self, node: str) -> Connection:
         if self._clients is not None:
-            return await self._clients.dial(self._there.addresses[node], self.service.client_port)
+            return await self._clients.dial(self._deployed_nodes.addresses[node], self.service.client_port)
         return Connection(
-            *await asyncio.open_connection(self._there.addresses[node], self.service.client_port)
+            *await asyncio.open_connection(self._deployed_nodes.addresses[node], self.service.client_port)
         )
 
     # -- processes ----------------------------------------------------------------------------------------------
@@ -263,24 +270,28 @@ class ComposeMachines(Machines):
         incarnation = len(self.nodes[node].incarnations)
         if await self.state(node) != "down":
             return None
-        how = await self._call(f"{node} could not be inspected", lambda: self._there.how_it_ended(node))
+        status = await self._call(
+            f"{node} could not be inspected", lambda: self._deployed_nodes.how_it_ended(node)
+        )
         await asyncio.to_thread(self._outputs.drain, node)
         if self.network is not None and incarnation == len(self.nodes[node].incarnations):
             await self.network.leave(node)
-        return how
+        return status
 
     async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
         del timeout_s  # Docker cannot end the program
-        return await run_process(exec_in(self._there.container(node).id, command))
+        return await run_process(exec_in(id_of(self._deployed_nodes.container(node)), command))
 
     async def health_problem(self, node: str) -> str:
-        return await self._call(f"{node} could not be inspected", lambda: self._there.health_problem(node))
+        return await self._call(
+            f"{node} could not be inspected", lambda: self._deployed_nodes.health_problem(node)
+        )
 
     async def kill(self, node: str) -> None:
         assert self.network is not None, "the cluster is open"
         self._changes_begun += 1
         await self.network.leave(node)  # its rules go with it
-        await self._call(f"{node} was not killed", lambda: self._there.kill(node))
+        await self._call(f"{node} was not killed", lambda: self._deployed_nodes.kill(node))
         self._changes_done += 1
 
     async def start(self, node: str) -> None:
@@ -288,18 +299,18 @@ class ComposeMachines(Machines):
         if is_down and len(self.nodes[node].incarnations) == 1:
             return  # Compose has started it, and the supervisor will judge its exit
         if is_down:
-            await self._call(f"{node} was not started", lambda: self._there.cancel_restart(node))
+            await self._call(f"{node} was not started", lambda: self._deployed_nodes.cancel_restart(node))
         if is_down or not self._outputs.is_attached(node):  # a restart policy may have applied during `up`
             await self._call(
                 f"cannot read the output of {node}",
-                lambda: self._outputs.attach(node, self._there.container(node)),
+                lambda: self._outputs.attach(node, self._deployed_nodes.container(node)),
             )
         if not is_down:
             return
-        before = self._there.addresses[node]
+        before = self._deployed_nodes.addresses[node]
         self._changes_begun += 1
-        await self._call(f"{node} was not started", lambda: self._there.start_paused(node))
-        after = self._there.addresses[node]
+        await self._call(f"{node} was not started", lambda: self._deployed_nodes.start_paused(node))
+        after = self._deployed_nodes.addresses[node]
         if after != before:
             await asyncio.to_thread(self._write_hosts)
         if self.network is not None and await self.state(node) != "down":
@@ -311,20 +322,20 @@ class ComposeMachines(Machines):
     async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
         """Probe a link. A container answers without its network rules while it is being killed or started."""
         done = self._changes_done
-        found = await super().probe_link(src, dst, count)
+        probe = await super().probe_link(src, dst, count)
         if self._changes_begun != done:
             raise NetworkError("a container was killed or started during the probe")
-        return found
+        return probe
 
     async def send_signal(self, node: str, number: signal.Signals) -> None:
         if number == signal.SIGTERM:
-            await self._call(f"{node} was not stopped", lambda: self._there.terminate(node))
+            await self._call(f"{node} was not stopped", lambda: self._deployed_nodes.terminate(node))
             return
         assert number in (signal.SIGSTOP, signal.SIGCONT), "no other fault of this cluster sends signals"
         await self._call(
             f"{node} was not paused or resumed",
-            lambda: self._there.set_paused(node, is_paused=number == signal.SIGSTOP),
+            lambda: self._deployed_nodes.set_paused(node, is_paused=number == signal.SIGSTOP),
         )
 
     async def state(self, node: str) -> ProcessState:
-        return await self._call(f"{node} could not be inspected", lambda: self._there.state(node))
+        return await self._call(f"{node} could not be inspected", lambda: self._deployed_nodes.state(node))

@@ -1,9 +1,8 @@
-"""A compose file, as the tool that it was written for reads it: `docker compose`, or the older `docker-compose`.
+"""Resolves, starts and removes a Compose file with `docker compose`, or with the older `docker-compose`.
 
-Rules of this module
-    1. A run has a project of its own: its containers, networks and volumes are new, and go with the run. The project
-       that the user has started from the same file is another one, and is never touched.
-    2. Its name tells whose it is, so that the leftovers of a killed run are found.
+Each run has a Compose project of its own, with new containers, networks and volumes, which are removed with the run. A
+project that the user has started from the same file is never touched. The project's name identifies the machine and the
+process that own it, so that the leftovers of a killed run can be found.
 """
 
 from __future__ import annotations
@@ -20,9 +19,16 @@ from pathlib import Path
 from typing import Any
 
 import yaml
+from docker.models.containers import Container
+from docker.models.networks import Network
+from docker.models.volumes import Volume
 
 from splitbrain.harness.clusters.deployment import Deployment, from_compose
-from splitbrain.harness.clusters.docker.containers import engine, this_host
+from splitbrain.harness.clusters.docker.engine import (
+    Engine,
+    connect_engine,
+)
+from splitbrain.harness.clusters.docker.leftovers import this_host
 from splitbrain.harness.clusters.real.host.docker_context import context_name
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.errors import ConfigError, SetupError
@@ -30,7 +36,7 @@ from splitbrain.nemesis.linux import owners
 
 LABEL = "com.docker.compose.project"
 PREFIX = "splitbrain"
-ASK_TIMEOUT_S = 60.0
+QUERY_TIMEOUT_S = 60.0
 UP_TIMEOUT_S = 900.0  # images may have to be fetched or built
 DOWN = ("down", "--volumes", "--remove-orphans", "--rmi", "local", "--timeout", "0")
 
@@ -39,15 +45,11 @@ _numbers = itertools.count(1)
 
 @functools.cache
 def tool() -> tuple[str, ...]:
-    """The command that there is.
-
-    Raises:
-        SetupError: there is none.
-    """
+    """Return the command of the installed Compose, or raise `SetupError`."""
     for command in (("docker", "compose"), ("docker-compose",)):
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):
             if not subprocess.run(  # noqa: S603 - fixed words
-                [*command, "version"], capture_output=True, check=False, timeout=ASK_TIMEOUT_S
+                [*command, "version"], capture_output=True, check=False, timeout=QUERY_TIMEOUT_S
             ).returncode:
                 # docker-compose 1 ignores DOCKER_CONTEXT.
                 context = context_name()
@@ -92,7 +94,7 @@ def _document(file: Path) -> Any:
 
 @functools.lru_cache(maxsize=8)
 def _resolved(file: Path, _inputs: object) -> Any:
-    return yaml.safe_load(_run(file, "--project-name", PREFIX, "config", timeout_s=ASK_TIMEOUT_S))
+    return yaml.safe_load(_run(file, "--project-name", PREFIX, "config", timeout_s=QUERY_TIMEOUT_S))
 
 
 def built_names(file: Path, service: str) -> list[str]:
@@ -105,7 +107,7 @@ def built_names(file: Path, service: str) -> list[str]:
 
 def built_image(file: Path, service: str, names: Sequence[str]) -> str:
     """Return which of these names the image of a service has. Like `compose up`, build it only if it is missing."""
-    with contextlib.closing(engine()) as client:
+    with contextlib.closing(connect_engine()) as client:
         if not any(map(client.images.list, names)):
             _run(
                 file,
@@ -121,80 +123,72 @@ def built_image(file: Path, service: str, names: Sequence[str]) -> str:
 def _run(file: Path, *words: str, timeout_s: float) -> str:
     command = [*tool(), "--file", str(file), *words]
     try:
-        done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=timeout_s)  # noqa: S603
+        result = subprocess.run(command, capture_output=True, text=True, check=False, timeout=timeout_s)  # noqa: S603
     except subprocess.TimeoutExpired:
         raise SetupError(f"compose file {file}: Compose did not finish within {timeout_s:g} s") from None
-    if done.returncode:
-        raise ConfigError(f"compose file {file}: {last_words(mask(done.stderr))}; fix the file")
-    return done.stdout
+    if result.returncode:
+        raise ConfigError(f"compose file {file}: {last_words(mask(result.stderr))}; fix the file")
+    return result.stdout
 
 
-def last_words(said: str) -> str:
-    """What a tool said that matters: its last lines, as one."""
-    lines = [line.strip() for line in said.splitlines() if line.strip()]
+def last_words(output: str) -> str:
+    """Return the last lines of a tool's error output as one short line."""
+    lines = [line.strip() for line in output.splitlines() if line.strip()]
     return " ".join(lines[-3:])[-300:] or "no error message"
 
 
-def _mine() -> str:
-    """What the names of all projects begin with that are looked after from this machine."""
+def _host_prefix() -> str:
+    """Return the prefix of the names of all projects that this machine owns."""
     return f"{PREFIX}-{zlib.crc32(this_host().encode()):08x}-"
 
 
 class Project:
-    """One start of a compose file.
-
-    Attributes:
-        name: of the project.
-    """
+    """The Compose project of one run."""
 
     def __init__(self, file: Path) -> None:
         owner = owners.identity(os.getpid()).replace(":", "-")
-        self.name = f"{_mine()}{owner}-{next(_numbers)}"
+        self.name = f"{_host_prefix()}{owner}-{next(_numbers)}"
         self._command = [*tool(), "--file", str(file), "--project-name", self.name]
         self._file = file
 
     def command(self, *words: str) -> Sequence[str]:
-        """The command line that does something to the project."""
+        """Return the command line that applies a Compose subcommand to the project."""
         return [*self._command, *words]
 
     def down(self) -> None:
-        """Remove whatever there is of it.
-
-        Raises:
-            SetupError: something is left.
-        """
-        done = subprocess.run(  # noqa: S603 - the user's own file
+        """Remove the project's containers, networks and volumes, or raise `SetupError`."""
+        result = subprocess.run(  # noqa: S603 - the user's own file
             self.command(*DOWN), capture_output=True, text=True, check=False, timeout=UP_TIMEOUT_S
         )
-        if done.returncode:
+        if result.returncode:
             raise SetupError(
-                f"cluster 'compose': {self.name} was not removed: {last_words(done.stderr)}; remove it with: "
+                f"cluster 'compose': {self.name} was not removed: {last_words(result.stderr)}; remove it with: "
                 "splitbrain doctor --heal"
             )
 
 
-def left(client: Any) -> list[tuple[str, Any]]:
-    """What projects of runs that are gone have left: containers first, which keep the rest in use."""
-    kinds = (
+def left(client: Engine) -> list[tuple[str, Container | Network | Volume]]:
+    """Return each leftover of a killed run with its kind; containers come first, because they keep the rest in use."""
+    kinds: tuple[tuple[str, Sequence[Container | Network | Volume]], ...] = (
         ("container", client.containers.list(all=True, filters={"label": LABEL}, ignore_removed=True)),
         ("network", client.networks.list(filters={"label": LABEL})),
         ("volume", client.volumes.list(filters={"label": LABEL})),
     )
     return [
-        (kind, thing)
-        for kind, things in kinds
-        for thing in things
-        if is_left((thing.labels if kind == "container" else thing.attrs["Labels"])[LABEL])
+        (kind, resource)
+        for kind, resources in kinds
+        for resource in resources
+        if is_left((resource.labels if isinstance(resource, Container) else resource.attrs["Labels"])[LABEL])
     ]
 
 
 def is_left(name: str) -> bool:
-    """Whether a project is one of ours whose run is gone.
+    """Whether a project belongs to a run on this machine whose process is gone.
 
-    >>> is_left("shop"), is_left(f"{_mine()}1-gone-1")
+    >>> is_left("shop"), is_left(f"{_host_prefix()}1-gone-1")
     (False, True)
     """
-    if not name.startswith(_mine()):
+    if not name.startswith(_host_prefix()):
         return False
-    pid, started, _ = name.removeprefix(_mine()).split("-")
+    pid, started, _ = name.removeprefix(_host_prefix()).split("-")
     return not owners.is_alive(f"{pid}:{started}")

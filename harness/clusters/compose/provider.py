@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import contextlib
-import importlib.util
 import os
 import sys
 from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import Any
 
 import msgspec
+from docker.models.containers import Container
 
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
-from splitbrain.harness.clusters.compose.deployed import Deployed, can_pause, leave_whole, named
+from splitbrain.harness.clusters.compose.deployed import Deployed, can_pause, named, restore
 from splitbrain.harness.clusters.compose.machines import IDS, ComposeMachines
 from splitbrain.harness.clusters.compose.project import (
     deployment_of,
@@ -22,7 +21,13 @@ from splitbrain.harness.clusters.compose.project import (
 )
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker import provider as docker
-from splitbrain.harness.clusters.docker.containers import Box, engine, short
+from splitbrain.harness.clusters.docker.engine import (
+    STEP_ERRORS,
+    Engine,
+    connect_engine,
+    error_summary,
+)
+from splitbrain.harness.clusters.docker.run_containers import RunContainers
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.config import Config
@@ -34,6 +39,7 @@ from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.plan.faults import FaultError
 from splitbrain.nemesis.target import CLIENTS
 
+HEAL_ERRORS: tuple[type[Exception], ...] = (*STEP_ERRORS, ConfigError)
 NO_FREEZER = dict.fromkeys(
     ("pause", "slow"), "this Docker engine has no control groups, so it cannot pause containers"
 )
@@ -51,9 +57,9 @@ def with_nodes(config: Config) -> Config:
         nodes = deployment.nodes
         chosen = {name: [node for node in nodes if name in (node, nodes[node].name)] for name in names}
         if unknown := next((name for name in names if not chosen[name]), None):
-            what = "only a job called" if unknown in deployment.services else "no service"
+            problem = "only a job called" if unknown in deployment.services else "no service"
             raise ConfigError(
-                f"{config.compose_file} has {what} {unknown!r}; it has {', '.join(nodes)}: name each "
+                f"{config.compose_file} has {problem} {unknown!r}; it has {', '.join(nodes)}: name each "
                 "service that is a node with --node"
             )
         names = tuple(node for name in names for node in chosen[name]) or tuple(nodes)
@@ -70,7 +76,7 @@ def with_nodes(config: Config) -> Config:
     return msgspec.structs.replace(config, hosts=names, nodes=len(names))
 
 
-def _abilities(client: Any) -> Mapping[str, str]:
+def _abilities(client: Engine) -> Mapping[str, str]:
     """Return the faults beyond the network that this engine can inject."""
     has_freezer = can_pause(client)
     return {name: how for name, how in abilities.COMPOSE.items() if has_freezer or name not in NO_FREEZER}
@@ -83,9 +89,9 @@ def check(plan: Plan) -> None:
         ConfigError: a container does not suit, or a fault has no backend.
         SetupError: there is no engine, or the image cannot be built.
     """
-    with contextlib.closing(engine()) as client:
+    with contextlib.closing(connect_engine()) as client:
         if not plan.config.compose_file:
-            Deployed(client, named(client, plan.nodes), Box(client))
+            Deployed(client, named(client, plan.nodes), RunContainers(client))
         images.ensure(client, _log)
         others = _abilities(client)
     try:
@@ -100,30 +106,28 @@ def _log(line: str) -> None:
 
 
 def sweep() -> list[str]:
-    """Remove copies of runs that are gone, heal the containers that they broke; says what was done, and what not."""
-    if importlib.util.find_spec("docker") is None:
-        return []
+    """Remove the projects of killed runs, and heal the user's containers; return a message for each step or failure."""
     try:
-        client = engine()
+        client = connect_engine()
     except SetupError:
-        return []  # the containers of `docker` are looked for as well, and that is told there
-    found = []
+        return []  # the sweep of `docker` reports it
+    messages = []
     with contextlib.closing(client):
-        for kind, thing in left(client):
+        for kind, resource in left(client):
             try:
-                thing.remove(force=True, v=True) if kind == "container" else thing.remove()
-                found.append(f"removed {kind} {thing.name}")
-            except Exception as error:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
-                found.append(f"could not remove {kind} {thing.name}: {short(error)}")
+                resource.remove(force=True, v=True) if isinstance(resource, Container) else resource.remove()
+                messages.append(f"removed {kind} {resource.name}")
+            except STEP_ERRORS as error:
+                messages.append(f"could not remove {kind} {resource.name}: {error_summary(error)}")
         for directory in scratch.left():
             if os.access(directory, os.W_OK) and (directory / IDS).exists():
                 ids = (directory / IDS).read_text(encoding="utf-8").split()
                 try:
-                    leave_whole(client, ids, backends.choose(docker.cached_probe()))
-                    found.append(f"healed {len(ids)} containers")
-                except Exception as error:  # noqa: BLE001 - likewise
-                    found.append(f"could not heal containers: {short(error)}")
-    return found
+                    restore(client, ids, backends.choose(docker.cached_probe()))
+                    messages.append(f"healed {len(ids)} containers")
+                except HEAL_ERRORS as error:
+                    messages.append(f"could not heal containers: {error_summary(error)}")
+    return messages
 
 
 def abilities_for(plan: Plan) -> Collection[str]:
@@ -135,7 +139,7 @@ def abilities_for(plan: Plan) -> Collection[str]:
 def examine(config: Config) -> Examination:
     """Find out which faults work here, or raise `SetupError`."""
     del config
-    with contextlib.closing(engine()) as client:
+    with contextlib.closing(connect_engine()) as client:
         return Examination(docker.probe(), _abilities(client), {})
 
 

@@ -1,11 +1,11 @@
-"""Builds an image from a folder with a `Dockerfile`, also where the engine has no builder that the SDK knows.
+"""Builds an image from a folder with a `Dockerfile`, also on an engine whose builder the SDK cannot use.
 
-Rules of this module
-    1. The engine's own builder comes first. Only where it refuses the work as a whole, and not a step of it, are the
-       steps performed here; a step that fails is the recipe's fault, and is told.
-    2. Steps are performed in one container, which is committed at the end. It carries no label, for the image would
-       have it too; it ends and removes itself after `STEPS_S`, should we be killed.
-    3. Only what our recipes use is understood: FROM with ARG, and ENV, COPY, RUN, USER, VOLUME, EXPOSE and CMD.
+The engine's builder is tried first. If it fails before any step has begun, `_Steps` performs the steps in one container
+and commits it. That fallback understands only what our own Dockerfiles use: FROM with ARG, and ENV, COPY, RUN, USER,
+VOLUME, EXPOSE and CMD.
+
+The fallback's container has no owner label, because the image would inherit it. If the harness is killed, the container
+exits after `STEPS_S` and removes itself.
 """
 
 from __future__ import annotations
@@ -19,12 +19,21 @@ from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path, PurePosixPath
 from typing import Any
 
-from splitbrain.harness.clusters.docker.containers import short
+from docker.models.containers import Container
+from docker.models.images import Image
+
+from splitbrain.harness.clusters.docker.engine import (
+    ENGINE_ERRORS,
+    STEP_ERRORS,
+    Engine,
+    error_summary,
+    run_script,
+)
 from splitbrain.harness.errors import SetupError
 
 STEPS_S = 1800
-LAST_WORDS = 3
-KEPT = ("VOLUME", "CMD")  # said of the image as it is committed
+TAIL_LINES = 3  # of a failed step's output, for the error message
+METADATA = ("VOLUME", "CMD")  # instructions that are passed on to the commit
 
 
 class BuildError(Exception):
@@ -32,16 +41,9 @@ class BuildError(Exception):
 
 
 def build(
-    client: Any, context: Path, tag: str, arguments: Mapping[str, str], labels: Mapping[str, str]
-) -> Any:
-    """Build it; returns the image.
-
-    Args:
-        client: of the engine.
-        context: the folder.
-        tag: its name.
-        arguments: for ARG.
-        labels: of the image.
+    client: Engine, context: Path, tag: str, arguments: Mapping[str, str], labels: Mapping[str, str]
+) -> Image:
+    """Build and return the image of the folder `context`; `arguments` are the values for ARG.
 
     Raises:
         BuildError: a step failed, or there is no builder and a step cannot be performed without one.
@@ -50,31 +52,32 @@ def build(
         image, _ = client.images.build(
             path=str(context), tag=tag, buildargs=dict(arguments), labels=dict(labels), rm=True, forcerm=True
         )
-    except Exception as error:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
-        if words := _said_by_steps(error):
-            raise BuildError(" / ".join([short(error), *words])) from None
+    except STEP_ERRORS as error:
+        if words := _output_of_failed_step(error):
+            raise BuildError(" / ".join([error_summary(error), *words])) from None
         try:
             return _Steps(client, context, tag, labels).perform(arguments)
-        except Exception as other:  # noqa: BLE001 - likewise
+        except STEP_ERRORS as other:
             raise BuildError(
-                f"the engine's builder failed ({short(error)}), and so did building without it: {short(other)}"
+                f"the engine's builder failed ({error_summary(error)}), and so did building without it: "
+                f"{error_summary(other)}"
             ) from None
     return image
 
 
-def _said_by_steps(error: Exception) -> list[str]:
-    """The last words of the step that failed; none where no step was begun."""
+def _output_of_failed_step(error: Exception) -> list[str]:
+    """Return the last output lines of the step that failed; none if no step began."""
     log = getattr(error, "build_log", None) or ()
-    said = [str(part.get("stream", "")).strip() for part in log if isinstance(part, dict)]
-    said = [line for line in said if line]
-    if not said:
+    lines = [str(part.get("stream", "")).strip() for part in log if isinstance(part, dict)]
+    lines = [line for line in lines if line]
+    if not lines:
         return []
-    dull = ("Step ", "--->", "Removing", "Successfully")
-    return [line for line in said if not line.startswith(dull)][-LAST_WORDS:] or said[-1:]
+    noise = ("Step ", "--->", "Removing", "Successfully")
+    return [line for line in lines if not line.startswith(noise)][-TAIL_LINES:] or lines[-1:]
 
 
 def steps(recipe: str) -> Iterator[tuple[str, str]]:
-    r"""The instructions of a Dockerfile.
+    r"""Yield each instruction of a Dockerfile with its arguments.
 
     >>> list(steps("# why\nARG BASE=a\nRUN one \\\n # not this\n && two\n"))
     [('ARG', 'BASE=a'), ('RUN', 'one && two')]
@@ -89,77 +92,85 @@ def steps(recipe: str) -> Iterator[tuple[str, str]]:
 
 
 class _Steps:
-    """The steps of one image."""
+    """Builds one image without a builder."""
 
-    def __init__(self, client: Any, context: Path, tag: str, labels: Mapping[str, str]) -> None:
+    def __init__(self, client: Engine, context: Path, tag: str, labels: Mapping[str, str]) -> None:
         self._client = client
         self._context = context
         self._tag = tag
         self._labels = labels
-        self._container: Any = None
+        self._started: Container | None = None
         self._user = ""
         self._environment: dict[str, str] = {}
         self._changes: list[str] = []
 
-    def perform(self, arguments: Mapping[str, str]) -> Any:
-        """All of them; returns the image."""
-        known: dict[str, str] = {}
-        does: dict[str, Callable[[str], None]] = {"RUN": self._run, "COPY": self._copy, "ENV": self._env}
+    @property
+    def _container(self) -> Container:
+        if self._started is None:
+            raise SetupError("the Dockerfile has a step before its FROM")
+        return self._started
+
+    def perform(self, arguments: Mapping[str, str]) -> Image:
+        """Perform all steps, and return the image."""
+        variables: dict[str, str] = {}
+        handlers: dict[str, Callable[[str], None]] = {"RUN": self._run, "COPY": self._copy, "ENV": self._env}
         try:
-            for word, rest in steps((self._context / "Dockerfile").read_text(encoding="utf-8")):
-                if word == "ARG":
+            for instruction, rest in steps((self._context / "Dockerfile").read_text(encoding="utf-8")):
+                if instruction == "ARG":
                     name, _, value = rest.partition("=")
-                    known[name] = arguments.get(name, value)
-                elif word == "FROM":
-                    self._begin(string.Template(rest).safe_substitute(known))
-                elif word == "USER":
+                    variables[name] = arguments.get(name, value)
+                elif instruction == "FROM":
+                    self._begin(string.Template(rest).safe_substitute(variables))
+                elif instruction == "USER":
                     self._user = rest
-                elif word in KEPT:
-                    self._changes.append(f"{word} {rest}")
-                elif word == "EXPOSE":
+                elif instruction in METADATA:
+                    self._changes.append(f"{instruction} {rest}")
+                elif instruction == "EXPOSE":
                     self._changes += [f"EXPOSE {port}" for port in rest.split()]
-                elif word in does:
-                    does[word](rest)
+                elif instruction in handlers:
+                    handlers[instruction](rest)
                 else:
-                    raise SetupError(f"the step {word} needs a builder")
+                    raise SetupError(f"the step {instruction} needs a builder")
             return self._commit()
         finally:
-            if self._container is not None:
-                with contextlib.suppress(Exception):  # it removes itself
-                    self._container.remove(force=True, v=True)
+            if self._started is not None:
+                with contextlib.suppress(*ENGINE_ERRORS):  # it removes itself later
+                    self._started.remove(force=True, v=True)
 
     def _begin(self, base: str) -> None:
-        made_of = self._client.images.get(base).attrs["Config"]
-        self._user = made_of.get("User") or ""
-        entry, nap = made_of.get("Entrypoint") or [], str(STEPS_S)
+        config = self._client.images.get(base).attrs["Config"]
+        self._user = config.get("User") or ""
+        entry, lifetime = config.get("Entrypoint") or [], str(STEPS_S)
         self._changes = [f"ENTRYPOINT {json.dumps(entry)}"] if entry else []
-        self._changes.append(f"CMD {json.dumps(made_of.get('Cmd') or [])}")
-        how = {"entrypoint": ["sleep"], "command": [nap]} if entry else {"command": ["sleep", nap]}
-        self._container = self._client.containers.run(base, user="0", auto_remove=True, detach=True, **how)
+        self._changes.append(f"CMD {json.dumps(config.get('Cmd') or [])}")
+        options: dict[str, Any] = (
+            {"entrypoint": ["sleep"], "command": [lifetime]} if entry else {"command": ["sleep", lifetime]}
+        )
+        self._started = self._client.containers.run(base, user="0", auto_remove=True, detach=True, **options)
 
     def _run(self, script: str) -> None:
-        code, said = self._container.exec_run(
-            ["sh", "-c", script], user=self._user or "0", environment=self._environment
-        )
+        code, output = run_script(self._container, script, self._user or "0", self._environment)
         if code:
-            words = said.decode(errors="replace").strip().splitlines()[-LAST_WORDS:]
+            words = output.splitlines()[-TAIL_LINES:]
             raise SetupError(f"{script[:80]!r} failed: {' / '.join(words)}")
 
-    def _copy(self, what: str) -> None:
-        """A file to a place or into a folder, or what is in a folder into another one."""
-        source, there = what.split()
-        here = self._context / source
-        place = PurePosixPath(there) / (here.name if there.endswith("/") and here.is_file() else "")
+    def _copy(self, arguments: str) -> None:
+        """Perform COPY: of a file to a path or into a folder, or of a folder's contents into another."""
+        source, destination = arguments.split()
+        path = self._context / source
+        target = PurePosixPath(destination) / (
+            path.name if destination.endswith("/") and path.is_file() else ""
+        )
         packed = io.BytesIO()
         with tarfile.open(fileobj=packed, mode="w") as tar:
-            tar.add(here, str(place.relative_to("/")), filter=owned_by_root)
+            tar.add(path, str(target.relative_to("/")), filter=owned_by_root)
         self._container.put_archive("/", packed.getvalue())
 
     def _env(self, pairs: str) -> None:
         self._environment |= dict(pair.split("=", 1) for pair in pairs.split())
         self._changes.append(f"ENV {pairs}")
 
-    def _commit(self) -> Any:
+    def _commit(self) -> Image:
         name, _, version = self._tag.partition(":")
         changes = [*self._changes, f"USER {self._user or '0'}"]
         changes += [f"LABEL {key}={json.dumps(value)}" for key, value in self._labels.items()]

@@ -21,10 +21,14 @@ from typing import Any
 import msgspec
 
 import splitbrain
-from splitbrain import checkers, harness
+from splitbrain import _compat, checkers, harness
 from splitbrain.harness.clusters.docker import images
 from splitbrain.harness.clusters.docker.builder import owned_by_root
-from splitbrain.harness.clusters.docker.containers import IDLE, Box, in_thread
+from splitbrain.harness.clusters.docker.engine import (
+    Engine,
+    in_thread,
+)
+from splitbrain.harness.clusters.docker.run_containers import IDLE, RunContainers
 from splitbrain.harness.clusters.real.host import bundle, scratch
 from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import Machines
@@ -55,10 +59,10 @@ async def has_route(address: str, port: int) -> bool:
 
 
 class ClientContainer:
-    """The clients' container of one run, which is removed with its `Box`."""
+    """The clients' container of one run, which is removed with its `RunContainers`."""
 
-    def __init__(self, client: Any, box: Box, machines: Machines) -> None:
-        self._client, self._box, self._machines = client, box, machines
+    def __init__(self, client: Engine, containers: RunContainers, machines: Machines) -> None:
+        self._client, self._containers, self._machines = client, containers, machines
         self._relay: relay.Relay | None = None
 
     async def open(self, networks: Sequence[str] = (), address: str | None = None) -> None:
@@ -82,7 +86,7 @@ class ClientContainer:
     def _start(self, networks: Sequence[str], address: str | None) -> None:
         code, environment = self._code() if self._machines.service.access == "adapter" else (b"", {})
         options: dict[str, Any] = {"network_mode": networks[0]} if networks else {"address": address}
-        self._box.create(
+        self._containers.create(
             NAME,
             images.node_image(),
             IDLE,
@@ -93,10 +97,10 @@ class ClientContainer:
             **options,
         )
         for network in networks[1:]:
-            self._client.networks.get(network).connect(self._box.container(NAME))
+            self._client.networks.get(network).connect(self._containers.container(NAME))
         if code:
-            self._box.container(NAME).put_archive("/", code)
-        self._box.start(NAME)
+            self._containers.container(NAME).put_archive("/", code)
+        self._containers.start(NAME)
 
     def _code(self) -> tuple[bytes, dict[str, str]]:
         """Return an archive of all that an adapter's clients need, and their environment."""
@@ -125,7 +129,7 @@ class ClientContainer:
 
     def command(self, argv: Sequence[str]) -> list[str]:
         """Return the command line that runs a Python command line in the container."""
-        return self._box.exec_command(NAME, ["python3", *argv[1:]])
+        return self._containers.exec_command(NAME, ["python3", *argv[1:]])
 
     async def dial(self, address: str, port: int) -> Connection:
         """Connect through the relay, or raise `OSError`."""
@@ -138,11 +142,11 @@ class ClientContainer:
             await cancel(self._relay.receiver)
 
 
-def _imports_of(place: str, file: Path) -> client_imports.Imports:
-    argv = [sys.executable, "-m", client_imports.__name__, system_name(place), str(file)]
-    done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=IMPORT_TIMEOUT_S)  # noqa: S603
-    if done.returncode:
-        raise SetupError(mask(done.stderr).strip().rpartition("\n")[2])
+def _imports_of(spec: str, file: Path) -> client_imports.Imports:
+    argv = [sys.executable, "-m", client_imports.__name__, system_name(spec), str(file)]
+    result = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=IMPORT_TIMEOUT_S)  # noqa: S603
+    if result.returncode:
+        raise SetupError(mask(result.stderr).strip().rpartition("\n")[2])
     return msgspec.json.decode(file.read_bytes(), type=client_imports.Imports)
 
 
@@ -153,7 +157,12 @@ def _files_in(paths: Iterable[Path]) -> Iterator[Path]:
 
 def _our_modules() -> Iterator[tuple[Path, Path]]:
     """Yield the modules that the image of a node lacks: where each goes, and where it is."""
-    for package, pattern in ((splitbrain, "*.py"), (checkers, "**/*.py"), (harness, "**/*.py")):
+    for package, pattern in (
+        (splitbrain, "*.py"),
+        (_compat, "*.py"),
+        (checkers, "**/*.py"),
+        (harness, "**/*.py"),
+    ):
         folder = Path(package.__path__[0])
         for file in folder.glob(pattern):
             yield Path(images.ROOT, *package.__name__.split("."), file.relative_to(folder)), file

@@ -1,12 +1,8 @@
-"""The images that `--cluster docker` runs: that of a node, and that of the load balancer.
+"""Builds the images that `--cluster docker` runs: that of a node, and that of the load balancer.
 
-Rules of this module
-    1. Nothing is fetched in a build, which often reaches no package index: `bundle` brings what a node is made of.
-    2. The image of a node is tagged by the digest of the code that it holds, so that a run gets its own code, whatever
-       another checkout builds meanwhile; `latest` is for people. The last `KEPT` are kept.
-    3. The base is what `--base` names; else the one that docker/make-base made before; else the one of the Dockerfile,
-       from a registry; and where none can be reached, one that docker/make-base makes now, which is said.
-    4. Each step of a build is reported when it begins, and again every `PROGRESS_INTERVAL_S` until it ends.
+A build downloads nothing, since it often cannot reach a package index; `bundle` supplies the code and the libraries. A
+node's image is tagged with the digest of its code, so a run gets its own code even while another checkout builds. The
+tag `latest` is only for use by hand.
 """
 
 from __future__ import annotations
@@ -21,11 +17,22 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path, PurePosixPath
-from typing import Any
+
+from docker.errors import ImageNotFound
+from docker.models.images import Image
 
 import splitbrain
 from splitbrain.harness.clusters.docker import builder
-from splitbrain.harness.clusters.docker.containers import engine, output_of, short, temporary
+from splitbrain.harness.clusters.docker.engine import (
+    ENGINE_ERRORS,
+    STEP_ERRORS,
+    Engine,
+    connect_engine,
+    error_summary,
+    id_of,
+    output_of,
+)
+from splitbrain.harness.clusters.docker.run_containers import temporary
 from splitbrain.harness.clusters.real.faults.shims import KINDS
 from splitbrain.harness.clusters.real.host import bundle, scratch
 from splitbrain.harness.config.paths import is_image_archive
@@ -34,7 +41,7 @@ from splitbrain.harness.errors import SetupError
 IMAGE, LB_IMAGE = "splitbrain-node", "splitbrain-lb"
 NAME_LABEL, SHIMS_LABEL = "splitbrain.image", "splitbrain.shims"
 TAG_LENGTH = 12
-KEPT = 6
+VERSIONS_KEPT = 6  # of each name, the newest stay
 BASE, REGISTRY_BASE = "splitbrain-base", "python:3.11-slim"
 ROOT = PurePosixPath("/opt/splitbrain")
 PYTHON_LABEL = "splitbrain.python"
@@ -44,15 +51,11 @@ _PRINT_VERSION = (
 BASE_TIMEOUT_S = 900
 PROGRESS_INTERVAL_S = 10.0
 
-Say = Callable[[str], None]
+Log = Callable[[str], None]  # shows a line of progress to the user
 
 
 def recipes() -> Path:
-    """The folder `docker/` of the project: in a checkout beside the packages, else among them.
-
-    Raises:
-        SetupError: it is in neither place.
-    """
+    """Return the folder `docker/`: beside the packages in a checkout, and among them in an installation."""
     here = Path(splitbrain.__file__).parent
     for place in (here.parent / "docker", here / "docker"):
         if (place / "Dockerfile").exists():
@@ -61,59 +64,55 @@ def recipes() -> Path:
 
 
 def library(kind: str) -> PurePosixPath:
-    """Where the library of a kind lies in the image."""
+    """Return the path in the image of an `LD_PRELOAD` shim, by its kind."""
     return ROOT / bundle.SHIMS / f"libsb{kind}.so"
 
 
 @functools.cache
 def node_image() -> str:
-    """The image of a node that holds the code which is installed here, made as it is made here."""
-    made_of = bundle.digest().encode() + (recipes() / "Dockerfile").read_bytes()
-    return f"{IMAGE}:{hashlib.sha256(made_of).hexdigest()[:TAG_LENGTH]}"
+    """Return the name and tag of the node image for the installed code and Dockerfile."""
+    inputs = bundle.digest().encode() + (recipes() / "Dockerfile").read_bytes()
+    return f"{IMAGE}:{hashlib.sha256(inputs).hexdigest()[:TAG_LENGTH]}"
 
 
-def problem(client: Any, image: str | None = None) -> str | None:
-    """Why an image (by default that of a node, of this code) cannot be used; None where it can."""
+def problem(client: Engine, image: str | None = None) -> str | None:
+    """Return why an image, by default `node_image()`, cannot be used; None if it can."""
     wanted = image or node_image()
     try:
         client.images.get(wanted)
-    except Exception as error:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
-        if type(error).__name__ == "ImageNotFound":
-            return f"no image {wanted}"
-        return f"no image {wanted} ({short(error)})"
+    except ImageNotFound:
+        return f"no image {wanted}"
+    except ENGINE_ERRORS as error:
+        return f"no image {wanted} ({error_summary(error)})"
     return None
 
 
-def shims_of(client: Any) -> tuple[str, ...]:
-    """The kinds of library in the image of a node."""
+def shims_of(client: Engine) -> tuple[str, ...]:
+    """Return the kinds of shim that the node image contains."""
     return tuple(client.images.get(node_image()).labels.get(SHIMS_LABEL, "").split())
 
 
-def ensure(client: Any, say: Say, *, balancer: bool = False) -> None:
-    """Build what is missing or old.
-
-    Raises:
-        SetupError: it cannot be built.
-    """
+def ensure(client: Engine, log: Log, *, balancer: bool = False) -> None:
+    """Build the images that are missing or outdated, or raise `SetupError`."""
     for image in (node_image(), LB_IMAGE)[: 1 + balancer]:
         if (why := problem(client, image)) is not None:
-            say(f"{why}; building it")
-            base = find_base(client, None, say)
-            with progress(say, f"building {image} on {base}"):
+            log(f"{why}; building it")
+            base = find_base(client, None, log)
+            with progress(log, f"building {image} on {base}"):
                 build(client, image, base)
 
 
 @contextlib.contextmanager
-def progress(say: Say, step: str) -> Iterator[None]:
+def progress(log: Log, step: str) -> Iterator[None]:
     """Report that a slow step has begun, that it is still running, and how long it took."""
     started_s = time.monotonic()
     is_over = threading.Event()
 
     def report() -> None:
         while not is_over.wait(PROGRESS_INTERVAL_S):
-            say(f"{step}: {time.monotonic() - started_s:.0f} s")
+            log(f"{step}: {time.monotonic() - started_s:.0f} s")
 
-    say(step)
+    log(step)
     reporter = threading.Thread(target=report, daemon=True)
     reporter.start()
     try:
@@ -121,25 +120,27 @@ def progress(say: Say, step: str) -> Iterator[None]:
     finally:
         is_over.set()
         reporter.join()
-    say(f"{step}: done in {time.monotonic() - started_s:.0f} s")
+    log(f"{step}: done in {time.monotonic() - started_s:.0f} s")
 
 
-def find_base(client: Any, wanted: str | None, say: Say) -> str:
-    """The image to build on; see rule 3.
+def find_base(client: Engine, wanted: str | None, log: Log) -> str:
+    """Return the image to build on, or raise `SetupError`.
 
-    Raises:
-        SetupError: none can be had.
+    The choices, in order: the one that `--base` names; one that docker/make-base made earlier; `REGISTRY_BASE` from a
+    registry; one that docker/make-base makes now.
     """
     if wanted is not None:
         return wanted
     if client.images.list(name=BASE):
         return BASE
     try:
-        with progress(say, f"pulling {REGISTRY_BASE}"):
-            client.images.pull(*REGISTRY_BASE.split(":"))
-    except Exception as error:  # noqa: BLE001 - as above
-        say(f"no {REGISTRY_BASE} from a registry ({short(error)}); making {BASE} of Debian packages instead")
-        with progress(say, f"making {BASE}, which takes a few minutes the first time"):
+        with progress(log, f"pulling {REGISTRY_BASE}"):
+            client.images.pull(REGISTRY_BASE)
+    except STEP_ERRORS as error:
+        log(
+            f"no {REGISTRY_BASE} from a registry ({error_summary(error)}); making {BASE} of Debian packages instead"
+        )
+        with progress(log, f"making {BASE}, which takes a few minutes the first time"):
             _make_base()
         return BASE
     return REGISTRY_BASE
@@ -156,56 +157,54 @@ def _make_base() -> None:
         raise SetupError(f"image {BASE}: {words[0]}")
 
 
-def pulled(client: Any, name: str, say: Say, remedy: str = "build it first") -> Any:
+def pulled(client: Engine, name: str, log: Log, remedy: str = "build it first") -> Image:
     """Return an image, after pulling it if the engine lacks it, or loading its archive; or raise `SetupError`."""
     if is_image_archive(name):
         return _loaded(client, name)
     try:
         if problem(client, name) is not None:
-            with progress(say, f"pulling {name}"):
+            with progress(log, f"pulling {name}"):
                 client.images.pull(name)
         return client.images.get(name)
-    except Exception as error:  # noqa: BLE001 - as above
+    except STEP_ERRORS as error:
         raise SetupError(
-            f"there is no image {name}, and it cannot be pulled ({short(error)}); {remedy}"
+            f"there is no image {name}, and it cannot be pulled ({error_summary(error)}); {remedy}"
         ) from None
 
 
-def _loaded(client: Any, archive: str) -> Any:
+def _loaded(client: Engine, archive: str) -> Image:
     try:
         with Path(archive).open("rb") as file:
-            (image,) = {one.id: one for one in client.images.load(file)}.values()
-    except Exception as error:  # noqa: BLE001 - as above
+            (image,) = {candidate.id: candidate for candidate in client.images.load(file)}.values()
+    except STEP_ERRORS as error:
         raise SetupError(
-            f"image archive {archive}: {short(error)}; give one of `docker save` with a single image"
+            f"image archive {archive}: {error_summary(error)}; give one of `docker save` with a single image"
         ) from None
     return image
 
 
-def _python_of(client: Any, base: str) -> str:
+def _python_of(client: Engine, base: str) -> str:
     """Return the version of a base image's Python, for which compiled libraries must be built."""
     try:
         with temporary(client, base, ["python3", "-c", _PRINT_VERSION]) as container:
             return output_of(container).strip()
-    except Exception as error:  # noqa: BLE001 - as above
-        raise SetupError(f"image {base}: {short(error)}; give a base with Python 3.11 or newer") from None
+    except STEP_ERRORS as error:
+        raise SetupError(
+            f"image {base}: {error_summary(error)}; give a base with Python 3.11 or newer"
+        ) from None
 
 
-def _architecture(client: Any) -> str:
+def _architecture(client: Engine) -> str:
     return str(client.version().get("Arch") or platform.machine())
 
 
-def platform_of(client: Any) -> tuple[str, str]:
+def platform_of(client: Engine) -> tuple[str, str]:
     """Return the Python version and the architecture of the image of a node."""
     return client.images.get(node_image()).labels[PYTHON_LABEL], _architecture(client)
 
 
-def build(client: Any, image: str, base: str) -> None:
-    """Build an image on a base.
-
-    Raises:
-        SetupError: the build failed; with the engine's last words.
-    """
+def build(client: Engine, image: str, base: str) -> None:
+    """Build an image on a base and remove its oldest versions; a `SetupError` has the end of the build's output."""
     name = image.partition(":")[0]
     labels = {NAME_LABEL: name}
     if image == node_image():
@@ -219,15 +218,17 @@ def build(client: Any, image: str, base: str) -> None:
                 "and give it with --base"
             ) from None
     built.tag(name, "latest")
-    for old in sorted(client.images.list(name=name), key=lambda one: one.attrs["Created"])[:-KEPT]:
-        with contextlib.suppress(Exception):  # in use by a run that goes on
-            client.images.remove(old.id, force=True)
+    for old in sorted(client.images.list(name=name), key=lambda candidate: candidate.attrs["Created"])[
+        :-VERSIONS_KEPT
+    ]:
+        with contextlib.suppress(*ENGINE_ERRORS):  # another run is using it
+            client.images.remove(id_of(old), force=True)
     client.images.prune(filters={"dangling": True, "label": f"{NAME_LABEL}={name}"})
 
 
 @contextlib.contextmanager
 def _context(image: str, labels: dict[str, str], machine: str) -> Iterator[Path]:
-    """A directory with all that a build for such a machine needs."""
+    """Yield a temporary build context for this architecture. For a node's image, add `SHIMS_LABEL` to the labels."""
     with scratch.passing("image") as name:
         context = Path(name)
         if image == node_image():
@@ -240,13 +241,13 @@ def _context(image: str, labels: dict[str, str], machine: str) -> Iterator[Path]
         yield context
 
 
-def build_all(base: str | None, say: Say) -> list[str]:
-    """Build both images; returns their names."""
-    with contextlib.closing(engine()) as client:
-        on = find_base(client, base, say)
-        pulled(client, on, say, "where no registry is reachable, make a base with docker/make-base")
+def build_all(base: str | None, log: Log) -> list[str]:
+    """Build both images, and return their names."""
+    with contextlib.closing(connect_engine()) as client:
+        chosen_base = find_base(client, base, log)
+        pulled(client, chosen_base, log, "where no registry is reachable, make a base with docker/make-base")
         for image in (node_image(), LB_IMAGE):
-            with progress(say, f"building {image} on {on}"):
-                build(client, image, on)
-            say(f"built {image} on {on}, {client.images.get(image).attrs['Size'] >> 20} MB")
+            with progress(log, f"building {image} on {chosen_base}"):
+                build(client, image, chosen_base)
+            log(f"built {image} on {chosen_base}, {client.images.get(image).attrs['Size'] >> 20} MB")
     return [node_image(), LB_IMAGE]

@@ -1,6 +1,6 @@
 """Runs a command in a container, as `docker exec -i -u USER` does, on a machine without that program.
 
-Run as a file, `python .../inside.py CONTAINER USER COMMAND...`: so it starts without all that the harness imports.
+It is run as a file, `python .../inside.py CONTAINER USER COMMAND...`, so that it starts without importing the harness.
 """
 
 from __future__ import annotations
@@ -15,41 +15,41 @@ import threading
 from pathlib import Path
 from typing import Any
 
-HEADER_BYTES = 8  # which stream, three of padding, and the length
-STREAMS = {1: 1, 2: 2}
+HEADER_BYTES = 8  # of a frame of output: the stream, three bytes of padding, and the length
+STREAMS = {1: 1, 2: 2}  # from the stream in a frame to our file descriptor
 
 
 def main() -> int:
-    """Hand on what comes on standard input and what the command prints; its exit code."""
-    # Our own folder has the name of the SDK, and is where a file that is run looks first.
+    """Relay standard input and the command's output; return its exit code."""
+    # Python puts this file's folder first on the path, where our modules could hide those that the SDK imports.
     sys.path[:] = [
-        place for place in sys.path if Path(place or ".").resolve() != Path(__file__).parent.resolve()
+        entry for entry in sys.path if Path(entry or ".").resolve() != Path(__file__).parent.resolve()
     ]
     api = importlib.import_module("docker").from_env().api
-    number = api.exec_create(sys.argv[1], sys.argv[3:], stdin=True, user=sys.argv[2])["Id"]
-    stream: Any = api.exec_start(number, socket=True)
-    end: socket.socket = getattr(stream, "_sock", stream)
-    end.settimeout(None)
-    threading.Thread(target=_feed, args=(end,), daemon=True).start()
-    while header := _exactly(end, HEADER_BYTES):
+    exec_id = api.exec_create(sys.argv[1], sys.argv[3:], stdin=True, user=sys.argv[2])["Id"]
+    stream: Any = api.exec_start(exec_id, socket=True)
+    sock: socket.socket = getattr(stream, "_sock", stream)
+    sock.settimeout(None)
+    threading.Thread(target=_relay_input, args=(sock,), daemon=True).start()
+    while header := _read_exactly(sock, HEADER_BYTES):
         kind, length = struct.unpack(">BxxxL", header)
-        os.write(STREAMS.get(kind, 2), _exactly(end, length))
-    return int(api.exec_inspect(number)["ExitCode"] or 0)
+        os.write(STREAMS.get(kind, 2), _read_exactly(sock, length))
+    return int(api.exec_inspect(exec_id)["ExitCode"] or 0)
 
 
-def _feed(end: socket.socket) -> None:
+def _relay_input(sock: socket.socket) -> None:
     with contextlib.suppress(OSError):
         while part := os.read(0, 1 << 16):
-            end.sendall(part)
-        end.shutdown(socket.SHUT_WR)
+            sock.sendall(part)
+        sock.shutdown(socket.SHUT_WR)
 
 
-def _exactly(end: socket.socket, length: int) -> bytes:
-    """So many bytes; fewer only where the stream has ended."""
-    found = b""
-    while len(found) < length and (part := end.recv(length - len(found))):
-        found += part
-    return found if len(found) == length else b""
+def _read_exactly(sock: socket.socket, length: int) -> bytes:
+    """Read exactly so many bytes; return b"" if the stream ends first."""
+    data = b""
+    while len(data) < length and (part := sock.recv(length - len(data))):
+        data += part
+    return data if len(data) == length else b""
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The machines of `--cluster docker`."""
+"""The machines of `--cluster docker`: a container for each node, and if needed for the load balancer and clients."""
 
 from __future__ import annotations
 
@@ -16,9 +16,17 @@ from typing import Any, TypeVar
 from splitbrain.harness.clusters.base import LOAD_BALANCER
 from splitbrain.harness.clusters.docker import client_container, images, system_image
 from splitbrain.harness.clusters.docker import node as docker_node
-from splitbrain.harness.clusters.docker.containers import Box, engine, exec_in, in_thread
+from splitbrain.harness.clusters.docker.engine import (
+    STEP_ERRORS,
+    connect_engine,
+    exec_in,
+    id_of,
+    in_thread,
+    responds,
+)
 from splitbrain.harness.clusters.docker.node import CONTROL, DATA, SHIM_FILES
 from splitbrain.harness.clusters.docker.output import Outputs
+from splitbrain.harness.clusters.docker.run_containers import RunContainers
 from splitbrain.harness.clusters.docker.user_image import UserImage
 from splitbrain.harness.clusters.real import retention
 from splitbrain.harness.clusters.real.faults import shims
@@ -41,7 +49,9 @@ from splitbrain.nemesis.target import Damage, ProcessState
 
 T = TypeVar("T")
 
-KEPT = PurePosixPath("/run/kept.tar")  # what is to be kept of the data
+KEPT_ARCHIVE = PurePosixPath(
+    "/run/kept.tar"
+)  # in a container: the archive of the files to keep after the run
 
 
 def installations(plan: Plan) -> tuple[Path, ...]:
@@ -57,23 +67,23 @@ class DockerMachines(Machines):
 
     def __init__(self, plan: Plan, service: Service, directory: Path, backend: Backend) -> None:
         super().__init__(plan, service, directory, backend)
-        self._client = engine()
-        self._box = Box(self._client)
+        self._client = connect_engine()
+        self._containers = RunContainers(self._client)
         self._outputs = Outputs(self)
-        self._box.shared = installations(plan)
+        self._containers.shared = installations(plan)
         self._scratch: Path | None = None
         self._image: UserImage | None = None
         self._clients: client_container.ClientContainer | None = None
         self._first_argv: dict[str, list[str]] = {}
-        self._options: dict[str, list[str]] = {}  # that follow it at the node's next start
-        self._made: set[str] = set()  # nodes whose container was started once
+        self._options: dict[str, list[str]] = {}  # what is appended to it at the node's next start
+        self._started: set[str] = set()  # nodes whose container was started once
 
     async def open(self, launch: Launch) -> None:
-        box = self._box
+        containers = self._containers
         self._scratch = scratch.make(self.plan.config.cluster)
         self.shims = ShimFiles(self._scratch, self._names)
         self._addresses = await asyncio.to_thread(
-            box.make_network, (*self._names, LOAD_BALANCER, client_container.NAME)
+            containers.make_network, (*self._names, LOAD_BALANCER, client_container.NAME)
         )
         lb_address = self._addresses.pop(LOAD_BALANCER)
         self._first_argv = {node: self._argv("python3", node, DATA) for node in self._names}
@@ -91,13 +101,17 @@ class DockerMachines(Machines):
         if self.plan.config.via == "lb":
             await self._call("the load balancer was not started", lambda: self._start_balancer(lb_address))
             self._addresses[LOAD_BALANCER] = lb_address
-        await asyncio.to_thread(lambda: box.is_here)  # may wait
+        await asyncio.to_thread(lambda: containers.is_here)  # the first call may block
         if not await self._can_dial_directly():
-            self._clients = client_container.ClientContainer(self._client, box, self)
+            self._clients = client_container.ClientContainer(self._client, containers, self)
             await self._clients.open(address=self._addresses[client_container.NAME])
         nodes = {node: self._addresses[node] for node in self._names}
         self.network = Network(
-            box.reach(), nodes, self.backend, python=box.python, client_port=self.service.client_port
+            containers.reach(),
+            nodes,
+            self.backend,
+            python=containers.python,
+            client_port=self.service.client_port,
         )
 
     async def repair_start(self, restart: Restart) -> bool:
@@ -111,7 +125,9 @@ class DockerMachines(Machines):
             await self.wipe(node)
             await asyncio.to_thread(self._outputs.drain, node)
             self.log_file(node).write_bytes(b"")  # the refusal may have been a panic
-            await self._call(f"the user of {node} was not changed", lambda: image.hand_over(self._box, node))
+            await self._call(
+                f"the user of {node} was not changed", lambda: image.hand_over(self._containers, node)
+            )
 
         await restart(reset)
         return True
@@ -125,10 +141,10 @@ class DockerMachines(Machines):
             "limits": self.limits,
         }
         if self._image is not None:
-            self._image.create(self._box, node, argv, **options)
+            self._image.create(self._containers, node, argv, **options)
         else:
             command = docker_node.keeper(argv, waits=self.fuse.is_used)
-            self._box.create(node, system_image.image_of(self.service), command, **options)
+            self._containers.create(node, system_image.image_of(self.service), command, **options)
 
     def _environment(self, node: str) -> dict[str, str]:
         libraries = {kind: images.library(kind) for kind in self.shim_kinds}
@@ -139,27 +155,29 @@ class DockerMachines(Machines):
         return variables | self.fuse.environment(DATA)
 
     async def read_assertions(self, node: str) -> bytes:
-        return await asyncio.to_thread(self._box.read, node, self._assertions_file(node, DATA, CONTROL))
+        return await asyncio.to_thread(
+            self._containers.read, node, self._assertions_file(node, DATA, CONTROL)
+        )
 
     def _start_balancer(self, address: str) -> None:
         nodes = {node: self._addresses[node] for node in self._names}
         config = balancer.config(self.service, nodes).encode()
         file = PurePosixPath("/etc/haproxy/run.cfg")
         argv = ["haproxy", "-W", "-db", "-f", str(file)]
-        self._box.create(LOAD_BALANCER, images.LB_IMAGE, argv, address=address)
-        self._box.put(LOAD_BALANCER, file, config)
+        self._containers.create(LOAD_BALANCER, images.LB_IMAGE, argv, address=address)
+        self._containers.put(LOAD_BALANCER, file, config)
         self._start_container(LOAD_BALANCER)
 
     def _start_container(self, name: str) -> None:
-        self._outputs.attach(name, self._box.container(name))
-        self._box.start(name)
+        self._outputs.attach(name, self._containers.container(name))
+        self._containers.start(name)
 
-    async def _call(self, what: str, call: Callable[[], T]) -> T:
-        return await in_thread(self.plan.config.cluster, what, call)
+    async def _call(self, failure: str, call: Callable[[], T]) -> T:
+        return await in_thread(self.plan.config.cluster, failure, call)
 
     async def _can_dial_directly(self) -> bool:
         """Whether containers are reachable by their addresses."""
-        return self._box.is_near() and await client_container.has_route(
+        return self._containers.is_near() and await client_container.has_route(
             self._addresses[self._names[0]], self.service.client_port
         )
 
@@ -173,28 +191,29 @@ class DockerMachines(Machines):
     def remove(self) -> None:
         try:
             self._outputs.close()
-            if self._box.answers():
+            if responds(self._client):
                 self._fetch_kept_files()
         finally:
             self.fuse.close()
             if self._scratch is not None:
                 shutil.rmtree(self._scratch, ignore_errors=True)
             try:
-                self._box.remove()
+                self._containers.remove()
             finally:
                 self._client.close()
 
     def _fetch_kept_files(self) -> None:
         keep = self.service.keep or ()
         for node in self._names if keep or self.fetches_data else ():
-            with contextlib.suppress(Exception):  # no verdict depends on them, and the cleanup must go on
+            with contextlib.suppress(*STEP_ERRORS):  # no verdict depends on them, and the cleanup must go on
                 script = retention.packing(PurePosixPath(DATA), keep, with_data=self.fetches_data)
-                self._box.run(node, f"{script} >{KEPT}")
-                retention.unpack(self._box.get(node, KEPT), self.directory / "nodes")
+                self._containers.run(node, f"{script} >{KEPT_ARCHIVE}")
+                retention.unpack(self._containers.get(node, KEPT_ARCHIVE), self.directory / "nodes")
                 retention.unpack(
-                    (self.directory / "nodes" / KEPT.name).read_bytes(), self.directory / "nodes" / node
+                    (self.directory / "nodes" / KEPT_ARCHIVE.name).read_bytes(),
+                    self.directory / "nodes" / node,
                 )
-                (self.directory / "nodes" / KEPT.name).unlink()
+                (self.directory / "nodes" / KEPT_ARCHIVE.name).unlink()
 
     async def dial(self, node: str) -> Connection:
         port = balancer.PORT if node == LOAD_BALANCER else self.service.client_port
@@ -203,55 +222,57 @@ class DockerMachines(Machines):
         return Connection(*await asyncio.open_connection(self._addresses[node], port))
 
     def facts(self) -> dict[str, Any]:
-        reached = {"network_reached_by": "nsenter" if self._box.uses_nsenter else "docker exec"}
+        reached = {"network_reached_by": "nsenter" if self._containers.uses_nsenter else "docker exec"}
         dialled = {"clients_dial": "from a container" if self._clients else "addresses"}
         return super().facts() | reached | dialled
 
     # -- processes ----------------------------------------------------------------------------------------------
 
     async def exit_status(self, node: str) -> str | None:
-        how = await self._call(f"{node} could not be inspected", lambda: docker_node.ended(self._box, node))
-        if how is not None:
+        status = await self._call(
+            f"{node} could not be inspected", lambda: docker_node.ended(self._containers, node)
+        )
+        if status is not None:
             await asyncio.to_thread(self._outputs.drain, node)
-            if self.network is not None and not await asyncio.to_thread(self._box.is_running, node):
+            if self.network is not None and not await asyncio.to_thread(self._containers.is_running, node):
                 await self.network.leave(node)
-        return how
+        return status
 
     async def kill(self, node: str) -> None:
-        await self._call(f"{node} was not killed", lambda: docker_node.kill(self._box, node))
+        await self._call(f"{node} was not killed", lambda: docker_node.kill(self._containers, node))
 
     async def lose_unsynced(self, node: str, *, torn: bool) -> power.Loss:
-        """From here where the container's files can be seen from here, which takes milliseconds."""
-        box = self._box
-        if box.is_here:
+        """Discard unsynced data; directly if the container's files are visible here, which takes milliseconds."""
+        containers = self._containers
+        if containers.is_here:
             assert self.shims is not None, "the cluster is open"
-            data = Path(f"/proc/{box.pid(node)}/root{DATA}")
+            data = Path(f"/proc/{containers.pid(node)}/root{DATA}")
             return await asyncio.to_thread(power.cut, data, self.shims.synced(node), torn=torn)
         synced = Path(SHIM_FILES / shims.file_of(node, shims.SYNCED))
         script = shlex.join(power.argv(DATA, synced, torn=torn))
         return power.loss_in(
-            await self._call(f"cannot inject data loss on {node}", lambda: box.run(node, script))
+            await self._call(f"cannot inject data loss on {node}", lambda: containers.run(node, script))
         )
 
     async def start(self, node: str) -> None:
-        if node in self._made and await asyncio.to_thread(self._box.is_running, node):
+        if node in self._started and await asyncio.to_thread(self._containers.is_running, node):
             await self._update_command_line(node)
-            await self._call(f"{node} was not started", lambda: docker_node.start(self._box, node))
+            await self._call(f"{node} was not started", lambda: docker_node.start(self._containers, node))
             return
         await self._call(f"{node} was not started", lambda: self._start_container(node))
         if image := self._image:
             await self._call(
                 f"the helper of {node} was not started",
-                lambda: image.start_helper(self._box, node, self._environment(node)),
+                lambda: image.start_helper(self._containers, node, self._environment(node)),
             )
         if self.fuse.is_used:
             await self._mount_in_container(node)
-        if node in self._made and self.network is not None:
+        if node in self._started and self.network is not None:
             async with self.network_lock:
                 await self.network.refresh(node)
         if self._image or self.fuse.is_used:
-            await self._call(f"{node} was not started", lambda: docker_node.start(self._box, node))
-        self._made.add(node)
+            await self._call(f"{node} was not started", lambda: docker_node.start(self._containers, node))
+        self._started.add(node)
 
     async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
         argv = beside_node(self._argv("python3", node, DATA), command, timeout_s)
@@ -264,7 +285,7 @@ class DockerMachines(Machines):
                 *launcher.COMMAND,
                 argv[-1],
             ]
-        return await run_process(exec_in(self._box.container(node).id, argv))
+        return await run_process(exec_in(id_of(self._containers.container(node)), argv))
 
     async def _update_command_line(self, node: str) -> None:
         """A container's command line is fixed, so the words that differ from it now are appended."""
@@ -273,48 +294,55 @@ class DockerMachines(Machines):
         if options != self._options.get(node, []):
             await self._call(
                 f"cannot change the command line of {node}",
-                lambda: docker_node.add_options(self._box, node, options),
+                lambda: docker_node.add_options(self._containers, node, options),
             )
             self._options[node] = options
 
     async def _mount_in_container(self, node: str) -> None:
         """Put a FUSE disk over the volume of a container that has just started."""
-        if not await asyncio.to_thread(lambda: self._box.is_here):
+        if not await asyncio.to_thread(lambda: self._containers.is_here):
             raise SetupError(
                 "cluster 'docker': a FUSE disk needs containers whose processes are visible from here; give "
                 "--disk-backend shim, or use --cluster local"
             )
-        pid = self._box.pid(node)
+        pid = self._containers.pid(node)
         assert self.shims is not None, "the cluster is open"
         real = Path(f"/proc/{pid}/root{DATA}")
         await self.fuse.mount(node, pid, DATA, real=real, rule_file=self.shims.disk_rule(node))
 
     def pids(self, node: str) -> Sequence[int]:
-        return (
-            tree.members(self._box.pid(node))[2:] if self._box.is_here else ()
-        )  # after Docker's init and the script
+        # The first two processes are Docker's init and the keeper.
+        return tree.members(self._containers.pid(node))[2:] if self._containers.is_here else ()
 
     async def send_signal(self, node: str, number: signal.Signals) -> None:
-        await self._call(f"no {number.name} to {node}", lambda: docker_node.send(self._box, node, number))
+        await self._call(
+            f"no {number.name} to {node}", lambda: docker_node.send(self._containers, node, number)
+        )
 
     async def state(self, node: str) -> ProcessState:
         return state_of(
-            await self._call(f"cannot read the state of {node}", lambda: docker_node.stat(self._box, node))
+            await self._call(
+                f"cannot read the state of {node}", lambda: docker_node.stat(self._containers, node)
+            )
         )
 
     async def wall_ahead_ms(self, node: str) -> float:
-        """From a process in the container, which has the node's environment."""
+        """Read the clock with a process in the container, which has the node's environment."""
         return ahead_ms(
-            await self._call(f"cannot read the clock of {node}", lambda: self._box.run(node, CLOCK_SCRIPT))
+            await self._call(
+                f"cannot read the clock of {node}", lambda: self._containers.run(node, CLOCK_SCRIPT)
+            )
         )
 
     # -- files ----------------------------------------------------------------------------------------------------
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
         script = shlex.join(damages.argv(DATA, damage))
-        return await self._call(f"cannot damage the disk of {node}", lambda: self._box.run(node, script))
+        return await self._call(
+            f"cannot damage the disk of {node}", lambda: self._containers.run(node, script)
+        )
 
     async def wipe(self, node: str) -> None:
         await self._call(
-            f"{node} was not wiped", lambda: self._box.run(node, f"find {DATA} -mindepth 1 -delete")
+            f"{node} was not wiped", lambda: self._containers.run(node, f"find {DATA} -mindepth 1 -delete")
         )

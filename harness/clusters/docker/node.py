@@ -1,17 +1,18 @@
-"""The process of a node in its container: kept by a small shell script, which starts it again when told to.
+"""Controls a node's process inside its container, where a shell script (the *keeper*) restarts it on request.
 
-Rules of this module
-    1. The container outlives the node: killing a process takes microseconds, stopping a container a second, and with
-       it would go the network namespace and all rules in it.
-    2. The script is the node's parent, so it knows how the node ended. It never starts the node by itself. It tells the
-       end without a process of its own: signals go to whatever child it has, as long as no end is told.
-    3. Where the containers' processes are those of this machine and we are root, signals and files go straight there;
-       elsewhere by `docker exec`.
+The container outlives the process: killing a process takes microseconds, while stopping a container takes a second and
+destroys its network namespace with all rules.
 
-Theory of operation
-    In `CONTROL`, a directory of the image: `pid` of the node as the container numbers it, `exit` with its exit code
-    once it has ended, `start`, a pipe on which the script waits for a line, and `options`, if there are any: what is
-    added to the node's command line from its next start on.
+The keeper is the node's parent, so it gets the exit code. It never restarts the node by itself. It writes the exit code
+without starting a process, because signals go to any child of the keeper until that code is written.
+
+If we are root and the containers' processes are visible here, signals and files are accessed directly; otherwise
+through `docker exec`. The keeper's files are in `CONTROL`:
+
+    pid      the node's process ID in the container
+    exit     its exit code, once it has exited
+    start    a named pipe; a line on it starts the node
+    options  arguments to append to the node's command line at its next start
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ import time
 from collections.abc import Callable, Sequence
 from pathlib import Path, PurePosixPath
 
-from splitbrain.harness.clusters.docker.containers import Box
+from splitbrain.harness.clusters.docker.run_containers import RunContainers
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux import launcher, tree
 
@@ -47,7 +48,7 @@ done
 
 
 def keeper(argv: Sequence[str], *, waits: bool = False, has_launcher: bool = False) -> list[str]:
-    """The command line of the container of a node; with `waits`, the node's first start also needs `start`.
+    """Return the command line of a node's container; with `waits`, the node's first start also needs `start`.
 
     With `has_launcher`, the script uses the launcher's shell and tools, since the image may have none.
     """
@@ -61,34 +62,35 @@ def keeper(argv: Sequence[str], *, waits: bool = False, has_launcher: bool = Fal
     ]
 
 
-def kill(box: Box, node: str) -> None:
-    """SIGKILL to the node, and wait for its end."""
-    send(box, node, signal.SIGKILL)
+def kill(containers: RunContainers, node: str) -> None:
+    """Send SIGKILL to the node, and wait for its exit."""
+    send(containers, node, signal.SIGKILL)
 
     def has_ended() -> bool:
-        if ended(box, node) is not None:
+        if ended(containers, node) is not None:
             return True
-        send(box, node, signal.SIGKILL)  # the script may have been about to start it when we looked
+        send(
+            containers, node, signal.SIGKILL
+        )  # the first signal may have come just before the keeper started it
         return False
 
-    _until(has_ended, f"{node} did not end")
+    _wait_until(has_ended, f"{node} did not end")
 
 
-def send(box: Box, node: str, number: signal.Signals) -> None:
-    """A signal to the node."""
-    if box.is_here:
-        for keeper_pid in _children(box.pid(node)):
+def send(containers: RunContainers, node: str, number: signal.Signals) -> None:
+    if containers.is_here:
+        for keeper_pid in _children(containers.pid(node)):
             for pid in _children(keeper_pid):
                 tree.send(pid, number)
     else:
-        box.run(node, f"{tree.SHELL}; signal {int(number)} $(cat {CONTROL}/pid)")
+        containers.run(node, f"{tree.SHELL}; signal {int(number)} $(cat {CONTROL}/pid)")
 
 
-def stat(box: Box, node: str) -> str:
-    """`/proc/PID/stat` of the node; empty where it is gone."""
-    if not box.is_here:
-        return box.run(node, f"cat /proc/$(cat {CONTROL}/pid)/stat 2>/dev/null || true")
-    for keeper_pid in _children(box.pid(node)):
+def stat(containers: RunContainers, node: str) -> str:
+    """Return the node's `/proc/PID/stat`; "" if the process is gone."""
+    if not containers.is_here:
+        return containers.run(node, f"cat /proc/$(cat {CONTROL}/pid)/stat 2>/dev/null || true")
+    for keeper_pid in _children(containers.pid(node)):
         for pid in _children(keeper_pid):
             try:
                 return Path(f"/proc/{pid}/stat").read_text(encoding="ascii")
@@ -97,64 +99,64 @@ def stat(box: Box, node: str) -> str:
     return ""
 
 
-def ended(box: Box, node: str) -> str | None:
-    """How the node ended; None while it runs."""
-    if not box.is_running(node):
-        return f"its container, {box.how_it_ended(node)}"
-    if box.is_here:
+def ended(containers: RunContainers, node: str) -> str | None:
+    """Describe how the node exited; None while it runs."""
+    if not containers.is_running(node):
+        return f"its container, {containers.how_it_ended(node)}"
+    if containers.is_here:
         try:
-            code = (_control(box, node) / "exit").read_text(encoding="ascii").strip()
+            code = (_control(containers, node) / "exit").read_text(encoding="ascii").strip()
         except FileNotFoundError:
             return None
     else:
-        code = box.run(node, f"cat {CONTROL}/exit 2>/dev/null || true")
+        code = containers.run(node, f"cat {CONTROL}/exit 2>/dev/null || true")
     if not code:
         return None
     number = int(code) - 128
     return f"signal {signal.Signals(number).name}" if 0 < number < signal.NSIG else f"exit code {code}"
 
 
-def add_options(box: Box, node: str, options: Sequence[str]) -> None:
-    """Start the node with these as well, from its next start on."""
-    box.run(node, f"echo {shlex.join(options)} >{CONTROL}/options")
+def add_options(containers: RunContainers, node: str, options: Sequence[str]) -> None:
+    """Append these arguments to the node's command line, from its next start on."""
+    containers.run(node, f"echo {shlex.join(options)} >{CONTROL}/options")
 
 
-def start(box: Box, node: str) -> None:
-    """Start the node again, which has ended."""
-    if not box.is_here:
+def start(containers: RunContainers, node: str) -> None:
+    """Start a node that has exited, or that waits for its first start."""
+    if not containers.is_here:
         script = f"cd {CONTROL}; until [ -p start ]; do sleep 0.01; done; rm -f exit; echo >start"
-        box.run(node, f"timeout {WAIT_S:g} sh -c {shlex.quote(script)}")
+        containers.run(node, f"timeout {WAIT_S:g} sh -c {shlex.quote(script)}")
         return
-    control = _control(box, node)
+    control = _control(containers, node)
     (control / "exit").unlink(missing_ok=True)
-    _until(lambda: _told(control / "start"), f"{node} did not start")
+    _wait_until(lambda: _try_to_signal_start(control / "start"), f"{node} did not start")
 
 
-def _told(pipe: Path) -> bool:
+def _try_to_signal_start(pipe: Path) -> bool:
+    """Write a line to the keeper's pipe; return False if the keeper is not reading it yet."""
     try:
-        end = os.open(pipe, os.O_WRONLY | os.O_NONBLOCK)
+        descriptor = os.open(pipe, os.O_WRONLY | os.O_NONBLOCK)
     except OSError:  # the script is not listening yet
         return False
-    with os.fdopen(end, "wb") as file:
+    with os.fdopen(descriptor, "wb") as file:
         file.write(b"\n")
     return True
 
 
-def _control(box: Box, node: str) -> Path:
-    return Path(f"/proc/{box.pid(node)}/root{CONTROL}")
+def _control(containers: RunContainers, node: str) -> Path:
+    return Path(f"/proc/{containers.pid(node)}/root{CONTROL}")
 
 
 def _children(pid: int) -> list[int]:
-    """Empty where the process is gone."""
     try:
         return [int(child) for child in Path(f"/proc/{pid}/task/{pid}/children").read_text("ascii").split()]
     except OSError:
         return []
 
 
-def _until(condition: Callable[[], bool], otherwise: str) -> None:
+def _wait_until(condition: Callable[[], bool], error: str) -> None:
     deadline = time.monotonic() + WAIT_S
     while not condition():
         if time.monotonic() > deadline:
-            raise SetupError(otherwise)
+            raise SetupError(error)
         time.sleep(POLL_S)

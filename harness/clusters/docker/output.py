@@ -7,7 +7,6 @@ container starts. It ends when the container stops, so each start needs a new on
 from __future__ import annotations
 
 import contextlib
-import importlib
 import struct
 import threading
 import time
@@ -15,13 +14,22 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from splitbrain.harness.clusters.docker.containers import CALL_TIMEOUT_S, short
+from docker.models.containers import Container
+from docker.types import CancellableStream
+
+from splitbrain.harness.clusters.docker.engine import (
+    CALL_TIMEOUT_S,
+    ENGINE_ERRORS,
+    error_summary,
+)
 from splitbrain.harness.clusters.real.machines import Machines
 
 QUIET_S = 0.2  # without output, after which none is taken to be in transit
 DRAIN_S_MAX = 2.0
 _FRAME_HEADER = struct.Struct(">4xI")
 _LINE_BYTES_MAX = 64 << 10
+#: Of the connection, of the disk, or of a truncated frame.
+_COPY_ERRORS: tuple[type[Exception], ...] = (*ENGINE_ERRORS, struct.error)
 
 
 class Outputs:
@@ -31,7 +39,7 @@ class Outputs:
         self._machines = machines
         self._attachments: dict[str, _Attachment] = {}
 
-    def attach(self, name: str, container: Any) -> None:
+    def attach(self, name: str, container: Container) -> None:
         """Append a container's output to the log of this name, from now until it stops."""
         self.drain(name)
         self._detach(name, is_running=False)
@@ -60,7 +68,8 @@ class Outputs:
 
 
 class _Attachment:
-    def __init__(self, container: Any, log: Path) -> None:
+    def __init__(self, container: Container, log: Path) -> None:
+        assert container.client is not None, "it came from an engine"
         api = container.client.api
         log.touch()
         # The SDK's `attach` reads past its own buffer, and so loses output that arrives together with the headers.
@@ -72,7 +81,7 @@ class _Attachment:
         )
         self._response.raise_for_status()
         parts = _parts(self._response.raw, has_terminal=container.attrs["Config"].get("Tty", False))
-        self._stream = importlib.import_module("docker").types.CancellableStream(parts, self._response)
+        self._stream = CancellableStream(parts, self._response)
         self._error = ""
         self._received_s = 0.0
         self._thread = threading.Thread(target=self._copy, args=(parts, log), daemon=True)
@@ -90,8 +99,8 @@ class _Attachment:
                     file.write(part)
                     file.flush()
                     self._received_s = time.monotonic()
-        except Exception as error:  # noqa: BLE001 - of the disk or of any transport; `close` returns it
-            self._error = short(error)
+        except _COPY_ERRORS as error:  # `close` returns it
+            self._error = error_summary(error)
 
     def drain(self, started_s: float) -> None:
         """Wait for the end of the output, or for a pause in it."""
@@ -105,9 +114,8 @@ class _Attachment:
         """Stop copying; return why output was lost, or ""."""
         if not self.is_open:
             return self._error or ("the engine closed the connection" if is_running else "")
-        with contextlib.suppress(
-            Exception
-        ):  # it has just ended, or goes through ssh and ends with the client
+        # The stream may just have ended; over ssh it cannot be closed, and ends with the client.
+        with contextlib.suppress(*ENGINE_ERRORS, AttributeError):
             self._stream.close()
         self._thread.join(DRAIN_S_MAX)
         return ""

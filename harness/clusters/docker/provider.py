@@ -9,13 +9,22 @@ import sys
 import tempfile
 from collections.abc import Collection
 from pathlib import Path
-from typing import Any
+
+from docker.types import Mount
 
 from splitbrain.harness.clusters import abilities
 from splitbrain.harness.clusters.abilities import Examination
-from splitbrain.harness.clusters.docker import containers, images, promised, system_image
-from splitbrain.harness.clusters.docker.containers import Box, engine, short
+from splitbrain.harness.clusters.docker import images, limits, system_image
+from splitbrain.harness.clusters.docker.engine import (
+    ENGINE_ERRORS,
+    STEP_ERRORS,
+    Engine,
+    connect_engine,
+    error_summary,
+    sees_our_files,
+)
 from splitbrain.harness.clusters.docker.machines import DockerMachines, installations
+from splitbrain.harness.clusters.docker.run_containers import RunContainers, temporary
 from splitbrain.harness.clusters.docker.user_image import UserImage
 from splitbrain.harness.clusters.real.cluster import RealCluster
 from splitbrain.harness.clusters.real.faults import fuse_disks, shims
@@ -24,7 +33,7 @@ from splitbrain.harness.clusters.real.host import measurement_cache, scratch
 from splitbrain.harness.clusters.real.host.cgroups import limits_of
 from splitbrain.harness.clusters.real.host.docker_context import engine_address
 from splitbrain.harness.config import Config
-from splitbrain.harness.errors import ConfigError, SetupError, SplitbrainError
+from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.systems.base import Driver
 from splitbrain.harness.systems.tuning import system_of
@@ -46,20 +55,20 @@ def probe() -> Abilities:
     Raises:
         SetupError: no engine, no image, or the container did not start.
     """
-    with contextlib.closing(engine()) as client:
+    with contextlib.closing(connect_engine()) as client:
         if (why := images.problem(client)) is not None:
             raise SetupError(f"cluster 'docker': {why}; make it with: splitbrain images build")
-        box = Box(client)
+        containers = RunContainers(client)
         try:
-            return asyncio.run(_probe_container(box))
+            return asyncio.run(_probe_container(containers))
         except NetworkError as error:
             raise SetupError(f"cluster 'docker': {error}") from None
-        except SplitbrainError:
-            raise
-        except Exception as error:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
-            raise SetupError(f"cluster 'docker': a container was not started: {short(error)}") from None
+        except ENGINE_ERRORS as error:
+            raise SetupError(
+                f"cluster 'docker': a container was not started: {error_summary(error)}"
+            ) from None
         finally:
-            box.remove()
+            containers.remove()
 
 
 def cached_probe() -> Abilities:
@@ -67,20 +76,20 @@ def cached_probe() -> Abilities:
     return measurement_cache.recall(f"docker {images.node_image()} {engine_address()}", probe, Abilities)
 
 
-async def _probe_container(box: Box) -> Abilities:
+async def _probe_container(containers: RunContainers) -> Abilities:
     """Probe a new container. The engine completes its creation even after an interrupt, so that is awaited."""
-    await asyncio.to_thread(box.create, "probe", images.node_image(), ["sleep", "60"])
-    await asyncio.to_thread(box.start, "probe")
-    reach = box.reach()
+    await asyncio.to_thread(containers.create, "probe", images.node_image(), ["sleep", "60"])
+    await asyncio.to_thread(containers.start, "probe")
+    reach = containers.reach()
     try:
-        return backends.parse(await reach.run("probe", ["sh"], backends.probe_script(box.python)))
+        return backends.parse(await reach.run("probe", ["sh"], backends.probe_script(containers.python)))
     finally:
         await reach.leave_all()
 
 
 def libraries() -> tuple[str, ...]:
-    """The kinds of library that the image of a node has."""
-    with contextlib.closing(engine()) as client:
+    """Return the kinds of shim that the node image contains."""
+    with contextlib.closing(connect_engine()) as client:
         return images.shims_of(client)
 
 
@@ -88,12 +97,12 @@ def check(plan: Plan) -> None:
     """Reject a plan that cannot be performed in containers here; builds images that are missing.
 
     Raises:
-        ConfigError: a fault has no means.
+        ConfigError: a fault has no backend.
         SetupError: there is no engine, or an image cannot be built.
     """
     service, unusable = system_of(plan.config).service, {}
-    with contextlib.closing(engine()) as client:
-        promised.check(client, limits_of(plan))
+    with contextlib.closing(connect_engine()) as client:
+        limits.check(client, limits_of(plan))
         images.ensure(client, _log, balancer=plan.config.via == "lb")
         if service is not None and service.image is not None:
             images.pulled(client, service.image, _log)
@@ -105,40 +114,42 @@ def check(plan: Plan) -> None:
                 raise ConfigError(
                     f"binaries are mounted from {prefix}, which the Docker engine does not see; give --image instead"
                 )
-        place = Path(tempfile.gettempdir()).resolve()
+        temporary_directory = Path(tempfile.gettempdir()).resolve()
         if (kinds := shims.needed(plan)) and not _can_mount_scratch(client):
             raise ConfigError(
-                f"{kinds[0]} faults are controlled by files in {place}, which the Docker engine does "
+                f"{kinds[0]} faults are controlled by files in {temporary_directory}, which the Docker engine does "
                 "not see; run splitbrain on the engine's machine (in a container: with -v "
-                f"{place}:{place}), or remove these faults"
+                f"{temporary_directory}:{temporary_directory}), or remove these faults"
             )
     backend = backends.choose(cached_probe())
     unusable |= dict.fromkeys(set(shims.KINDS) - set(libraries()), NO_SHIM)
     if fuse_disks.is_used(plan):
         unusable.pop("disk", None)
     reasons = {
-        name: why for name in abilities.DOCKER if (why := unusable.get(abilities.library_of(name) or ""))
+        name: reason
+        for name in abilities.DOCKER
+        if (reason := unusable.get(abilities.library_of(name) or ""))
     }
-    others = [name for name in abilities.DOCKER if name not in reasons]
+    supported = [name for name in abilities.DOCKER if name not in reasons]
     try:
-        backends.check_faults((event.fault for event in plan.faults), plan.nodes, backend, others, reasons)
+        backends.check_faults((event.fault for event in plan.faults), plan.nodes, backend, supported, reasons)
     except FaultError as error:
         raise ConfigError(str(error)) from None
 
 
-def _can_mount(client: Any, directory: Path) -> bool:
-    """Return whether the engine sees a directory of ours. One that may be on another machine is made to try."""
+def _can_mount(client: Engine, directory: Path) -> bool:
+    """Whether the engine sees a directory of ours. For an engine that may be remote, try to mount it."""
     if engine_address().startswith("unix:"):
-        return containers.sees_our_files(client, directory)
-    mount = {"Type": "bind", "Source": str(directory), "Target": "/mnt"}
+        return sees_our_files(client, directory)
+    mount = Mount("/mnt", str(directory), type="bind")
     try:
-        with containers.temporary(client, images.node_image(), ["true"], mounts=[mount]):
+        with temporary(client, images.node_image(), ["true"], mounts=[mount]):
             return True
-    except Exception:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
+    except STEP_ERRORS:
         return False
 
 
-def _can_mount_scratch(client: Any) -> bool:
+def _can_mount_scratch(client: Engine) -> bool:
     with scratch.passing("mount") as name:
         return _can_mount(client, Path(name).resolve())
 
@@ -156,9 +167,9 @@ def abilities_for(plan: Plan) -> Collection[str]:
 def examine(config: Config) -> Examination:
     """Find out which faults work here, or raise `SetupError`."""
     del config
-    found, built = probe(), libraries()
+    network, built = probe(), libraries()
     missing = {kind: NO_SHIM for kind in shims.KINDS if kind not in built}
-    return Examination(found, *with_fuse("docker", abilities.DOCKER, missing))
+    return Examination(network, *with_fuse("docker", abilities.DOCKER, missing))
 
 
 def create(plan: Plan, system: Driver, run_dir: Path | None) -> RealCluster:

@@ -1,9 +1,8 @@
-"""The image of a node of a `System`: that of any node, and the system's programs in it.
+"""Builds the image for the nodes of a user's `System`: our node image, with the system's programs installed.
 
-Rules of this module
-    1. It is tagged by what it is made of, so that it is built once, and again when the adapter or splitbrain changes.
-    2. The user that nodes run as has a name in it: some programs want to know it.
-    3. With `--image` nothing is built, unless it lacks a Python that the nodes need; see `user_image`.
+The tag is a digest of all inputs, so the image is built again only when the adapter or splitbrain changes. The nodes'
+user gets an entry in /etc/passwd, which some programs require. With `--image` nothing is built, unless that image lacks
+a Python that the nodes need; see `user_image`.
 """
 
 from __future__ import annotations
@@ -13,9 +12,13 @@ import hashlib
 import shutil
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any
 
-from splitbrain.harness.clusters.docker import builder, containers, images
+from splitbrain.harness.clusters.docker import builder, images
+from splitbrain.harness.clusters.docker.engine import (
+    Engine,
+    output_of,
+)
+from splitbrain.harness.clusters.docker.run_containers import temporary
 from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.systems.base import Driver, Service
@@ -44,13 +47,13 @@ def installation(binaries: str | None) -> tuple[Path, ...]:
 
 
 def image_of(service: Service | None) -> str:
-    """The image of its nodes."""
+    """Return the name and tag of the image for a service's nodes."""
     if service is None or service.is_bundled:
         return images.node_image()
-    made_of = hashlib.sha256(_recipe(service).encode())
+    digest = hashlib.sha256(_recipe(service).encode())
     for program in service.programs:
-        made_of.update(program.read_bytes())
-    return f"{NAME}:{made_of.hexdigest()[: images.TAG_LENGTH]}"
+        digest.update(program.read_bytes())
+    return f"{NAME}:{digest.hexdigest()[: images.TAG_LENGTH]}"
 
 
 def _recipe(service: Service) -> str:
@@ -64,7 +67,7 @@ def _recipe(service: Service) -> str:
 
 @contextlib.contextmanager
 def _context(service: Service) -> Iterator[Path]:
-    """A directory with all that a build needs."""
+    """Yield a temporary build context."""
     with scratch.passing("image") as name:
         context = Path(name)
         (context / "Dockerfile").write_text(_recipe(service), encoding="utf-8")
@@ -73,12 +76,8 @@ def _context(service: Service) -> Iterator[Path]:
         yield context
 
 
-def ensure(client: Any, service: Service | None, say: images.Say) -> None:
-    """Build it if it is not there.
-
-    Raises:
-        SetupError: it cannot be built; with the last words of the step that failed.
-    """
+def ensure(client: Engine, service: Service | None, log: images.Log) -> None:
+    """Build the service's image if it is missing, or raise `SetupError` with the end of the failed step's output."""
     if (
         service is None
         or service.is_bundled
@@ -88,7 +87,7 @@ def ensure(client: Any, service: Service | None, say: images.Say) -> None:
         return
     try:
         with (
-            images.progress(say, f"building the image of a node of {service.name}"),
+            images.progress(log, f"building the image of a node of {service.name}"),
             _context(service) as context,
         ):
             builder.build(client, context, image_of(service), {}, {images.NAME_LABEL: NAME})
@@ -97,7 +96,7 @@ def ensure(client: Any, service: Service | None, say: images.Say) -> None:
         raise SetupError(f"cluster 'docker': no image for {service.name}: {error}; {remedy}") from None
 
 
-def with_python(client: Any, image_id: str) -> str:
+def with_python(client: Engine, image_id: str) -> str:
     """Return a copy of a Debian image with Python, which is built once; or raise `builder.BuildError`."""
     tag = f"{NAME}:python-{image_id[-images.TAG_LENGTH :]}"
     if images.problem(client, tag) is not None:
@@ -110,7 +109,7 @@ def with_python(client: Any, image_id: str) -> str:
     return tag
 
 
-def check_programs(client: Any, system: Driver, nodes: Sequence[str]) -> None:
+def check_programs(client: Engine, system: Driver, nodes: Sequence[str]) -> None:
     """Reject an adapter that installs nothing, unless the image of a node already has its programs."""
     service = system.service
     if service is None or service.is_bundled:
@@ -118,10 +117,8 @@ def check_programs(client: Any, system: Driver, nodes: Sequence[str]) -> None:
     if service.install or service.programs or service.image or service.binaries:
         return
     names = [name for name in system.commands(nodes) if "/" not in name]
-    with containers.temporary(
-        client, image_of(service), ["sh", "-c", _PRINT_MISSING, "sh", *names]
-    ) as container:
-        missing = containers.output_of(container).splitlines()
+    with temporary(client, image_of(service), ["sh", "-c", _PRINT_MISSING, "sh", *names]) as container:
+        missing = output_of(container).splitlines()
     if missing:
         raise ConfigError(
             f"the system {system.name} needs the program {missing[0]}, and its adapter names no package that "

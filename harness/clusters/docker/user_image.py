@@ -10,7 +10,6 @@ nodes cannot start without it.
 from __future__ import annotations
 
 import functools
-import importlib
 import json
 import re
 import sys
@@ -18,9 +17,20 @@ from collections.abc import Mapping, Sequence
 from pathlib import PurePosixPath
 from typing import Any
 
+from docker.models.containers import Container
+from docker.types import Mount
+
 from splitbrain.harness.clusters.docker import builder, images, system_image
-from splitbrain.harness.clusters.docker.containers import Box, archive_of, output_of, short, temporary
+from splitbrain.harness.clusters.docker.engine import (
+    STEP_ERRORS,
+    Engine,
+    archive_of,
+    error_summary,
+    id_of,
+    output_of,
+)
 from splitbrain.harness.clusters.docker.node import CONTROL, DATA, SHIM_FILES, keeper
+from splitbrain.harness.clusters.docker.run_containers import RunContainers, temporary
 from splitbrain.harness.clusters.real.host import bundle
 from splitbrain.harness.clusters.real.node import TAIL_BYTES, RealNode
 from splitbrain.harness.config.credentials.masking import read_tail
@@ -33,22 +43,22 @@ from splitbrain.nemesis.plan.faults import Custom
 
 ROOT_USERS = ("", "0", "root")
 _ABOUT_ROOT = re.compile(r"(?<!/)\broot\b|super-?user|privilege|\be?uid\b", re.IGNORECASE)
-#: What the launcher found, by image and orders.
+#: The results of the launcher's `--inspect`, by image and encoded start commands (`nemesis.linux.programs.Order`).
 _inspections: dict[tuple[str, ...], dict[str, Any]] = {}
 
 
 class UserImage:
-    """The image that a service names, which the engine has."""
+    """The user's image, inspected for its programs and users, from which the nodes' containers are created."""
 
-    def __init__(self, client: Any, service: Service, plan: Plan) -> None:
+    def __init__(self, client: Engine, service: Service, plan: Plan) -> None:
         self._client, self._service = client, service
         image = images.pulled(client, str(service.image), _warn)
-        self._id, self._config = image.id, image.attrs["Config"] or {}
+        self._id, self._config = id_of(image), image.attrs["Config"] or {}
         with temporary(client, images.node_image(), ["true"]) as ours:
             folders = (launcher.ROOT, images.ROOT / bundle.SHIMS)
             self._archives = [b"".join(ours.get_archive(str(folder))[0]) for folder in folders]
-        self._found = self._inspect(plan)
-        if self._found["lacks_python"]:
+        self._inspection = self._inspect(plan)
+        if self._inspection["lacks_python"]:
             self._add_python(plan)
         self._user = self._config.get("User") or ""
         self._may_give_up_root = self._gives_up_root = False
@@ -56,7 +66,7 @@ class UserImage:
             name = service.user.partition(":")[0]
             if not name:
                 self._may_give_up_root = True
-            elif name.isdecimal() or name in self._found["users"]:
+            elif name.isdecimal() or name in self._inspection["users"]:
                 self._user = service.user
             elif name != "root":
                 self.give_up_root(f"the image has no user {name}")
@@ -70,7 +80,7 @@ class UserImage:
         _warn(
             f"python3 was added to a copy of the image {self._service.image}. This is deprecated; install it there"
         )
-        self._found = self._inspect(plan)
+        self._inspection = self._inspect(plan)
 
     def refuses_root(self, node: RealNode) -> bool:
         """Return whether a node that is not ready has failed, and that may be because it runs as root."""
@@ -86,7 +96,7 @@ class UserImage:
             f"{reason}, so the nodes run as user {launcher.ORDINARY_ID}. This is deprecated; set the adapter's `user`"
         )
 
-    def _add_launcher(self, container: Any) -> None:
+    def _add_launcher(self, container: Container) -> None:
         container.put_archive(
             "/", archive_of(PurePosixPath(launcher.IMAGE_CONFIG), json.dumps(self._config).encode())
         )
@@ -108,58 +118,62 @@ class UserImage:
             with temporary(self._client, self._id, [*launcher.COMMAND, "--inspect", *orders]) as container:
                 self._add_launcher(container)
                 _inspections[key] = json.loads(output_of(container))
-        except Exception as error:  # noqa: BLE001 - the SDK raises its own kinds, which we may not import
+        except STEP_ERRORS as error:
             raise SetupError(
-                f"a container of the image {service.image} did not start: {short(error)}"
+                f"a container of the image {service.image} did not start: {error_summary(error)}"
             ) from None
         return _inspections[key]
 
     def check(self) -> dict[str, str]:
         """Raise `ConfigError` if a program is missing; return the kinds of shim that cannot work, with the reasons."""
-        service, found = self._service, self._found
-        if found["missing"] and not service.binaries:
+        service, inspection = self._service, self._inspection
+        if inspection["missing"] and not service.binaries:
             raise ConfigError(
-                f"the system {service.name} needs the program {found['missing'][0]}, which the image {service.image} "
-                "does not have; give another image, or fix the adapter's command lines"
+                f"the system {service.name} needs the program {inspection['missing'][0]}, which the image "
+                f"{service.image} does not have; give another image, or fix the adapter's command lines"
             )
         unusable = {
             kind: f"the LD_PRELOAD shim cannot be loaded: {why}"
-            for kind, why in found["shims"].items()
+            for kind, why in inspection["shims"].items()
             if why
         }
-        if found["bypasses_libc"]:
+        if inspection["bypasses_libc"]:
             unusable["disk"] = (
                 "the image's server bypasses libc, so it needs a FUSE disk and root on the Docker host"
             )
         return unusable
 
     def create(
-        self, box: Box, node: str, argv: Sequence[str], environment: Mapping[str, str], **options: Any
+        self,
+        containers: RunContainers,
+        node: str,
+        argv: Sequence[str],
+        environment: Mapping[str, str],
+        **options: Any,
     ) -> None:
         """Create the container of a node, which waits for `node.start`; `argv` is that of `Service.argv`."""
-        mount = importlib.import_module("docker").types.Mount
-        box.create(
+        containers.create(
             node,
             self._id,
             keeper([*launcher.COMMAND, argv[-1]], waits=True, has_launcher=True),
             environment={"LD_PRELOAD": "", **environment},  # the image's libraries are not for the launcher
             user=self._user,
-            mounts=[mount(str(path), None) for path in (DATA, CONTROL)],
+            mounts=[Mount(str(path), None) for path in (DATA, CONTROL)],
             healthcheck={"test": ["NONE"]},
             cap_add=[],
             **options,
         )
-        self._add_launcher(box.container(node))
+        self._add_launcher(containers.container(node))
 
-    def start_helper(self, box: Box, node: str, environment: Mapping[str, str]) -> None:
+    def start_helper(self, containers: RunContainers, node: str, environment: Mapping[str, str]) -> None:
         """Start the helper of a container that has just started, and hand over its volumes."""
-        target = box.container(node)
+        target = containers.container(node)
         volumes = [
             f"{mount.get('Name') or mount['Source']}:{mount['Destination']}"
             for mount in target.attrs["Mounts"]
             if mount["Destination"] in map(str, (DATA, CONTROL, SHIM_FILES))
         ]
-        box.start_helper(
+        containers.start_helper(
             node,
             images.node_image(),
             target,
@@ -167,13 +181,13 @@ class UserImage:
             volumes=volumes,
             environment=dict(environment),
         )
-        self.hand_over(box, node)
+        self.hand_over(containers, node)
 
-    def hand_over(self, box: Box, node: str) -> None:
+    def hand_over(self, containers: RunContainers, node: str) -> None:
         """Give the volumes to the user as whom the node runs."""
-        box.run(node, f"chown --reference=/proc/1 {DATA} {CONTROL}")
+        containers.run(node, f"chown --reference=/proc/1 {DATA} {CONTROL}")
         if self._gives_up_root:
-            box.run(node, f"touch {CONTROL / launcher.NOT_AS_ROOT}")
+            containers.run(node, f"touch {CONTROL / launcher.NOT_AS_ROOT}")
 
 
 @functools.lru_cache(maxsize=16)  # once for a series of runs

@@ -1,9 +1,10 @@
-"""Finds the containers of a plan that has an image or a Compose file, and rejects what cannot be simulated."""
+"""Resolves an image or a Compose file into the settings of each container, and rejects what cannot be simulated."""
 
 from __future__ import annotations
 
 import hashlib
 import os
+import signal
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
@@ -11,9 +12,9 @@ import msgspec
 
 from splitbrain.harness.clusters.compose import project
 from splitbrain.harness.clusters.container_spec import SECRETS, ContainerSpec, Mount
-from splitbrain.harness.clusters.deployment import ServiceSpec
-from splitbrain.harness.clusters.virtual.container import Blueprint
-from splitbrain.harness.clusters.virtual.images import cache
+from splitbrain.harness.clusters.deployment import HealthCheck, ServiceSpec, health_check_of_image
+from splitbrain.harness.clusters.virtual.environment import JAVA_OPTIONS
+from splitbrain.harness.clusters.virtual.images import cache, tree
 from splitbrain.harness.clusters.virtual.volumes import check_bind_mount
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.detection import is_secret
@@ -22,8 +23,64 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.base import Service
 
 DATA = Path("/data")
+DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 CONTAINERS_MAX = 254  # of one subnet
 SCRIPTS_MAX, SCRIPT_BYTES_MAX = 2000, 1 << 20
+
+
+class Blueprint:
+    """The settings of a container, with the defaults of its image. `where` names it in error messages.
+
+    Raises:
+        ConfigError: the image lacks its user, or its signal is unknown.
+    """
+
+    def __init__(
+        self, spec: ContainerSpec, image: cache.Image, where: str, check: HealthCheck | None = None
+    ) -> None:
+        self.spec, self.image = spec, image
+        config = image.config
+        self.directory = spec.directory or config.get("WorkingDir") or "/"
+        self.health_check = health_check_of_image(config, check) if spec.has_health_check else None
+        self.mounts = (
+            *(Mount("volume", "", path) for path in sorted(config.get("Volumes") or ())),
+            *spec.mounts,
+        )
+        # An entry point in the file also discards the image's command.
+        default = () if spec.entry_point is not None else config.get("Cmd") or ()
+        entry_point = spec.entry_point if spec.entry_point is not None else config.get("Entrypoint") or ()
+        self.words = (*entry_point, *(spec.command or default))
+        try:
+            account = tree.find_account(image.root, spec.user or config.get("User") or "")
+            groups = (*account.groups, *(tree.find_group(image.root, name) for name in spec.groups))
+        except LookupError as error:
+            raise ConfigError(f"{where}: the image has {error}; give another user or group") from None
+        self.account = account._replace(groups=groups)
+        self.stop_signal = _signal_named(spec.stop_signal or config.get("StopSignal") or "SIGTERM", where)
+
+    def variables(self, hostname: str) -> dict[str, str]:
+        """Return the environment of its programs."""
+        pairs = (pair.partition("=") for pair in self.image.config.get("Env") or ())
+        defaults = {"PATH": DEFAULT_PATH, "HOSTNAME": hostname, "HOME": self.account.home}
+        variables = defaults | {name: value for name, _, value in pairs} | self.spec.environment
+        return variables | {
+            "JAVA_TOOL_OPTIONS": f"{JAVA_OPTIONS} {variables.get('JAVA_TOOL_OPTIONS', '')}".strip()
+        }
+
+
+def _signal_named(name: str, where: str) -> int:
+    if name.isdecimal() and 0 < int(name) < signal.NSIG:
+        return int(name)
+    if (found := signal.Signals.__members__.get(f"SIG{name.upper().removeprefix('SIG')}")) is None:
+        raise ConfigError(
+            f"{where} has the stop signal {name}, which is not supported; give one such as SIGTERM"
+        )
+    return found
+
+
+def of_plan(config: Config, service: Service) -> dict[str, Blueprint]:
+    """Return the container of each Compose service; or with `--image`, that of every node under the name ""."""
+    return of_services(config) if config.compose_file else {"": of_image(config, service)}
 
 
 def of_image(config: Config, service: Service) -> Blueprint:

@@ -4,78 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import math
-import signal
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from splitbrain.harness.clusters.container_spec import ContainerSpec, Mount
-from splitbrain.harness.clusters.deployment import HealthCheck, health_check_of_image
+from splitbrain.harness.clusters.deployment import HEALTH_CHARS
 from splitbrain.harness.clusters.virtual import container_view
+from splitbrain.harness.clusters.virtual.blueprints import Blueprint
 from splitbrain.harness.clusters.virtual.container_view import ContainerView
-from splitbrain.harness.clusters.virtual.environment import JAVA_OPTIONS
 from splitbrain.harness.clusters.virtual.host import Host
 from splitbrain.harness.clusters.virtual.images import tree
-from splitbrain.harness.clusters.virtual.images.cache import Image
 from splitbrain.harness.config.credentials.masking import mask
-from splitbrain.harness.errors import ConfigError
 from splitbrain.nemesis.linux.programs import PREPARE_TIMEOUT_S, RETRY_PAUSE_S
 from splitbrain.nemesis.linux.tracer.control import Command, CommandKind
 from splitbrain.nemesis.sites import SiteListener
 
-DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-HEALTH_CHARS = 200
 #: A health check runs when its result is needed, but no more often than this.
 HEALTH_INTERVAL_S = 1.0
-
-
-class Blueprint:
-    """The settings of a container, with the defaults of its image. `where` names it in error messages.
-
-    Raises:
-        ConfigError: the image lacks its user, or its signal is unknown.
-    """
-
-    def __init__(
-        self, spec: ContainerSpec, image: Image, where: str, check: HealthCheck | None = None
-    ) -> None:
-        self.spec, self.image = spec, image
-        config = image.config
-        self.directory = spec.directory or config.get("WorkingDir") or "/"
-        self.health_check = health_check_of_image(config, check) if spec.has_health_check else None
-        self.mounts = (
-            *(Mount("volume", "", path) for path in sorted(config.get("Volumes") or ())),
-            *spec.mounts,
-        )
-        # An entry point in the file also discards the image's command.
-        default = () if spec.entry_point is not None else config.get("Cmd") or ()
-        entry_point = spec.entry_point if spec.entry_point is not None else config.get("Entrypoint") or ()
-        self.words = (*entry_point, *(spec.command or default))
-        try:
-            account = tree.find_account(image.root, spec.user or config.get("User") or "")
-            groups = (*account.groups, *(tree.find_group(image.root, name) for name in spec.groups))
-        except LookupError as error:
-            raise ConfigError(f"{where}: the image has {error}; give another user or group") from None
-        self.account = account._replace(groups=groups)
-        self.stop_signal = _signal_named(spec.stop_signal or config.get("StopSignal") or "SIGTERM", where)
-
-    def variables(self, hostname: str) -> dict[str, str]:
-        """Return the environment of its programs."""
-        pairs = (pair.partition("=") for pair in self.image.config.get("Env") or ())
-        defaults = {"PATH": DEFAULT_PATH, "HOSTNAME": hostname, "HOME": self.account.home}
-        variables = defaults | {name: value for name, _, value in pairs} | self.spec.environment
-        return variables | {
-            "JAVA_TOOL_OPTIONS": f"{JAVA_OPTIONS} {variables.get('JAVA_TOOL_OPTIONS', '')}".strip()
-        }
-
-
-def _signal_named(name: str, where: str) -> int:
-    if name.isdecimal() and 0 < int(name) < signal.NSIG:
-        return int(name)
-    if (found := signal.Signals.__members__.get(f"SIG{name.upper().removeprefix('SIG')}")) is None:
-        raise ConfigError(
-            f"{where} has the stop signal {name}, which is not supported; give one such as SIGTERM"
-        )
-    return found
 
 
 class Container:

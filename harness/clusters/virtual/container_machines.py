@@ -11,8 +11,8 @@ from pathlib import Path
 from splitbrain.harness.clusters.container_spec import SECRETS
 from splitbrain.harness.clusters.real.machines import empty_directory
 from splitbrain.harness.clusters.virtual import container_view, file_view
-from splitbrain.harness.clusters.virtual.blueprints import DATA
-from splitbrain.harness.clusters.virtual.container import DEFAULT_PATH, Blueprint, Container
+from splitbrain.harness.clusters.virtual.blueprints import DATA, DEFAULT_PATH, Blueprint
+from splitbrain.harness.clusters.virtual.container import Container
 from splitbrain.harness.clusters.virtual.container_view import ContainerView
 from splitbrain.harness.clusters.virtual.images import tree
 from splitbrain.harness.clusters.virtual.machines import VirtualMachines

@@ -27,16 +27,15 @@ def check(plan: Plan, system: Driver, tracer: Path) -> None:
             raise ConfigError(
                 f"{name} is set, but the programs come from an image; remove one of them", setting=name
             )
-    if config.compose_file:
-        blueprint = next(iter(blueprints.of_services(config).values()))
-    else:
-        blueprint, addresses = blueprints.of_image(config, service), dict.fromkeys(plan.nodes, "10.0.0.1")
+    blueprint = next(iter(blueprints.of_plan(config, service).values()))
+    if not config.compose_file:
+        addresses = dict.fromkeys(plan.nodes, "10.0.0.1")
         for node in plan.nodes:
             order_in(blueprint, service.argv("python3", node, addresses, blueprints.DATA, None))
     if problem := _why_no_container(tracer, blueprint.image.root):
         raise SetupError(
             f"cluster 'virtual': {problem}; an image needs Linux 5.12, overlayfs in a user namespace, and extended "
-            "attributes in $TMPDIR (see docs/virtual.md), or use --cluster docker or compose"
+            "attributes in $TMPDIR (see docs/virtual-containers.md), or use --cluster docker or compose"
         )
 
 
@@ -58,11 +57,12 @@ def create(plan: Plan, system: Driver, run_dir: Path, tracer: Path) -> VirtualCl
     """Create the cluster of one run."""
     config, service = plan.config, system.service
     assert service is not None, "the registry has checked the driver"
+    by_service = blueprints.of_plan(config, service)
     machines: ContainerMachines
     if config.compose_file:
-        found = blueprints.of_services(config)
-        machines = DeploymentMachines(plan, service, run_dir, tracer, found)
+        machines = DeploymentMachines(plan, service, run_dir, tracer, by_service)
     else:
-        found = {"": blueprints.of_image(config, service)}
-        machines = ImageMachines(plan, service, run_dir, tracer, found[""])
-    return VirtualCluster(machines, system.client_code_files(), blueprints.digests(found, Path(config.store)))
+        machines = ImageMachines(plan, service, run_dir, tracer, by_service[""])
+    return VirtualCluster(
+        machines, system.client_code_files(), blueprints.digests(by_service, Path(config.store))
+    )

@@ -14,7 +14,7 @@ from splitbrain.harness.clusters.real.host.process import describe_exit
 from splitbrain.harness.clusters.real.machines import Launch
 from splitbrain.harness.clusters.real.node import RealNode
 from splitbrain.harness.clusters.virtual import file_view
-from splitbrain.harness.clusters.virtual.container import Blueprint
+from splitbrain.harness.clusters.virtual.blueprints import Blueprint
 from splitbrain.harness.clusters.virtual.container_machines import ContainerMachines
 from splitbrain.harness.clusters.virtual.net import dns
 from splitbrain.harness.errors import SetupError

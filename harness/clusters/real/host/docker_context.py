@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import importlib
+import contextlib
 import os
 
 from splitbrain.harness.errors import SetupError
@@ -14,17 +14,18 @@ def context_name() -> str:
     """Return the name of the context that is in effect."""
     if os.environ.get("DOCKER_HOST"):
         return "default"
-    chosen = importlib.import_module("docker.context.config").get_current_context_name()
-    return os.environ.get("DOCKER_CONTEXT") or str(chosen or "default")
+    from docker.context.config import get_current_context_name  # noqa: PLC0415 - slow to load
+
+    return os.environ.get("DOCKER_CONTEXT") or get_current_context_name() or "default"
 
 
 def engine_address() -> str:
     """Return the URL of the engine. For an unknown context raise `SetupError`; the SDK would take the local engine."""
     if (name := context_name()) == "default":
         return os.environ.get("DOCKER_HOST") or DEFAULT_ENGINE
-    try:
-        return str(importlib.import_module("docker").ContextAPI.get_context(name).Host).removeprefix("http+")
-    except Exception:  # noqa: BLE001 - the SDK returns None, or raises a plain Exception for a damaged file
-        raise SetupError(
-            f"the Docker context {name!r} was not found; choose one that `docker context ls` lists"
-        ) from None
+    from docker import ContextAPI  # noqa: PLC0415 - slow to load
+
+    with contextlib.suppress(Exception):  # the SDK raises a plain Exception for a damaged file
+        if (context := ContextAPI.get_context(name)) is not None:
+            return str(context.Host).removeprefix("http+")
+    raise SetupError(f"the Docker context {name!r} was not found; choose one that `docker context ls` lists")

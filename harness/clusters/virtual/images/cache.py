@@ -21,7 +21,12 @@ from typing import Any, NamedTuple
 import msgspec
 
 from splitbrain.harness.clusters.docker import images
-from splitbrain.harness.clusters.docker.containers import engine, short
+from splitbrain.harness.clusters.docker.engine import (
+    ENGINE_ERRORS,
+    connect_engine,
+    error_summary,
+    id_of,
+)
 from splitbrain.harness.clusters.real.host.measurement_cache import cache_directory
 from splitbrain.harness.clusters.real.host.scratch import remove_tree
 from splitbrain.harness.clusters.virtual.images import archive
@@ -87,7 +92,7 @@ def _members(file: Path, _modified_ns: int) -> list[archive.Member]:
 def from_engine(name: str) -> Image:
     """Return an image of the Docker engine, which pulls it if necessary. Raises `ConfigError` or `SetupError`."""
     try:
-        client = engine()
+        client = connect_engine()
     except SetupError as error:
         raise SetupError(
             f"the image {name} must come from a Docker engine, or from an archive that --image FILE.tar names; {error}"
@@ -107,7 +112,7 @@ def from_engine(name: str) -> Image:
             try:
                 with images.progress(_log, f"unpacking {name}, once"):
                     _save(image, name, file)
-                    return _add(cache, file, archive.members_of(file)[0], image.id)
+                    return _add(cache, file, archive.members_of(file)[0], id_of(image))
             finally:
                 file.unlink(missing_ok=True)
 
@@ -116,9 +121,9 @@ def _save(image: Any, name: str, file: Path) -> None:
     with file.open("wb") as output:
         try:
             output.writelines(image.save())
-        except Exception as error:  # noqa: BLE001 - of the SDK, its HTTP library or the disk
+        except ENGINE_ERRORS as error:  # also of the disk
             raise SetupError(
-                f"image {name} cannot be copied from the Docker engine: {short(error)}"
+                f"image {name} cannot be copied from the Docker engine: {error_summary(error)}"
             ) from None
 
 

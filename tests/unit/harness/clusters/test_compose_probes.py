@@ -20,7 +20,7 @@ def cluster(monkeypatch, tmp_path):
 
     monkeypatch.setattr(compose.Machines, "__init__", lambda *_: None)
     monkeypatch.setattr(compose.Machines, "probe_link", probe)
-    for name in ("engine", "scratch", "Box"):
+    for name in ("connect_engine", "scratch", "RunContainers"):
         monkeypatch.setattr(compose, name, mock.Mock())
     made = compose.ComposeMachines(
         mock.Mock(config=mock.Mock(compose_file=None)), mock.Mock(), tmp_path, mock.Mock()

@@ -16,11 +16,15 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from docker.errors import APIError, ImageNotFound
+from docker.models.containers import Container
 
 from splitbrain.harness import config, plan
 from splitbrain.harness.clusters.compose import provider as compose
-from splitbrain.harness.clusters.docker import containers, images
+from splitbrain.harness.clusters.docker import addresses, engine, images, leftovers
 from splitbrain.harness.clusters.docker import provider as docker
+from splitbrain.harness.clusters.docker.engine import connect_engine
+from splitbrain.harness.clusters.docker.run_containers import RunContainers
 from splitbrain.harness.clusters.real.host import balancer, bundle, measurement_cache
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.systems.raft import RaftDriver
@@ -43,23 +47,15 @@ def with_image(labels):
     return types.SimpleNamespace(images=types.SimpleNamespace(get=lambda _: image))
 
 
-def test_without_the_sdk_the_remedy_is_named(monkeypatch):
-    monkeypatch.setattr(containers.importlib, "import_module", lambda name: exec("import no_such_module"))
-    with pytest.raises(SetupError, match=r"the Docker SDK is missing; pip install .*\[docker\]"):
-        containers.engine()
-
-
 def test_without_permission_the_remedy_is_named(monkeypatch):
     def refuse(**_options):
         raise OSError("('Connection aborted.', PermissionError(13, 'Permission denied'))")
 
-    monkeypatch.setattr(
-        containers.importlib, "import_module", lambda _: types.SimpleNamespace(from_env=refuse)
-    )
+    monkeypatch.setattr("docker.from_env", refuse)
     with pytest.raises(
         SetupError, match="no permission to use the Docker engine; run as root or as a member"
     ):
-        containers.engine()
+        connect_engine()
 
 
 def test_a_container_that_is_tried_is_removed_after_the_engine_has_made_it(monkeypatch):
@@ -78,8 +74,8 @@ def test_a_container_that_is_tried_is_removed_after_the_engine_has_made_it(monke
         def remove(self):
             done.append("removed")
 
-    monkeypatch.setattr(docker, "Box", Slow)
-    monkeypatch.setattr(docker, "engine", io.BytesIO)
+    monkeypatch.setattr(docker, "RunContainers", Slow)
+    monkeypatch.setattr(docker, "connect_engine", io.BytesIO)
     monkeypatch.setattr(docker.images, "problem", lambda _client: None)
     monkeypatch.setattr(docker.images, "node_image", lambda: "splitbrain-node")
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -97,7 +93,7 @@ def test_without_an_engine_the_reason_is_told(monkeypatch, tmp_path):
     pytest.importorskip("docker")
     monkeypatch.setenv("DOCKER_HOST", f"unix://{tmp_path}/none.sock")
     with pytest.raises(SetupError) as caught:
-        containers.engine()
+        connect_engine()
     said = str(caught.value)
     del caught  # it refers to the SDK's socket
     assert said == (
@@ -126,7 +122,11 @@ def test_a_node_starts_from_what_is_put_together_for_it(monkeypatch, tmp_path):
 
 
 def test_a_missing_image_is_named(monkeypatch):
-    monkeypatch.setattr(docker, "engine", lambda: types.SimpleNamespace(close=lambda: None))
+    def get(name):
+        raise ImageNotFound(name)
+
+    client = types.SimpleNamespace(close=lambda: None, images=types.SimpleNamespace(get=get))
+    monkeypatch.setattr(docker, "connect_engine", lambda: client)
     docker.probe.cache_clear()
     with pytest.raises(SetupError, match=r"no image splitbrain-node:.*make it with: splitbrain images build"):
         docker.probe()
@@ -135,7 +135,7 @@ def test_a_missing_image_is_named(monkeypatch):
 @pytest.fixture
 def able(monkeypatch):
     """Containers in which everything works, but for the libraries of the image."""
-    monkeypatch.setattr(docker, "engine", lambda: types.SimpleNamespace(close=lambda: None))
+    monkeypatch.setattr(docker, "connect_engine", lambda: types.SimpleNamespace(close=lambda: None))
     monkeypatch.setattr(docker, "probe", lambda: Abilities(dict.fromkeys(PROBES)))
     monkeypatch.setattr(docker, "libraries", lambda: ("clock",))
     built = []
@@ -199,8 +199,8 @@ def test_the_balancer_of_the_compose_file_is_the_one_of_a_run():
 
 
 def test_owners_on_other_machines_are_not_ours(monkeypatch):
-    here = containers.this_host()
-    assert here == containers.this_host()
+    here = leftovers.this_host()
+    assert here == leftovers.this_host()
     assert "pid:[" in here or not Path("/proc/self/ns/pid").is_symlink()
 
 
@@ -243,8 +243,8 @@ from_env = lambda: types.SimpleNamespace(api=api)
 def test_without_the_docker_client_commands_get_into_containers_by_the_sdk(monkeypatch, tmp_path):
     """Where splitbrain itself runs in a container, often only the engine's socket is there."""
     (tmp_path / "docker.py").write_text(FEIGNED_ENGINE)
-    monkeypatch.setattr(containers.shutil, "which", lambda *_, **__: None)
-    box = containers.Box(None)
+    monkeypatch.setattr(engine.shutil, "which", lambda *_, **__: None)
+    box = RunContainers(None)
     done = subprocess.run(
         box._command("n1", ["tc", "qdisc"]), input=b"rules", capture_output=True, check=False,
         env=os.environ | {"PYTHONPATH": str(tmp_path)},
@@ -260,45 +260,46 @@ def test_files_of_a_container_are_seen_by_the_engine_only_where_they_are_mounted
     mounts = [{"Source": mounted, "Destination": mounted}, {"Source": "/a", "Destination": "/tmp"}]
     us = types.SimpleNamespace(attrs={"Mounts": mounts})
     client = types.SimpleNamespace(containers=types.SimpleNamespace(get=lambda _: us))
-    monkeypatch.setattr(containers, "this_container", lambda _: "us" if mounted else None)
-    assert containers.sees_our_files(client, Path("/tmp")) is is_seen
+    monkeypatch.setattr(engine, "this_container", lambda _: "us" if mounted else None)
+    assert engine.sees_our_files(client, Path("/tmp")) is is_seen
 
 
 @pytest.mark.parametrize(("said", "is_left"), [("removal is already in progress", False), ("no space", True)])
 def test_what_somebody_else_is_removing_is_not_left(monkeypatch, said, is_left):
     """The watcher of a run and `doctor --heal` at the same time."""
 
-    def remove():
-        raise OSError(said)
+    def remove(_container):
+        raise APIError(said, explanation=said)
 
-    monkeypatch.setattr(containers, "engine", io.BytesIO)
-    monkeypatch.setattr(containers, "_abandoned", lambda _: [("container", "n1", remove)])
-    assert containers.sweep() == [f"could not remove container n1: {said}"] * is_left
+    monkeypatch.setattr(leftovers, "connect_engine", io.BytesIO)
+    monkeypatch.setattr(leftovers, "_abandoned", lambda _: [Container({"Id": "1", "Name": "/n1"})])
+    monkeypatch.setattr(leftovers, "remove", remove)
+    assert leftovers.sweep() == [f"could not remove container n1: {said}"] * is_left
 
 
 def test_addresses_are_dialled_only_where_the_network_of_the_run_is_seen(monkeypatch, tmp_path):
     """A rootless engine has a network of its own: the same address led to a node of another run, which was judged."""
     asked = planned("kill")
     monkeypatch.setattr(docker, "probe", lambda: Abilities(dict.fromkeys(PROBES)))
-    monkeypatch.setattr(docker, "engine", lambda: types.SimpleNamespace(close=lambda: None))
-    monkeypatch.setattr(containers.addresses, "here", lambda: "")
-    monkeypatch.setattr("splitbrain.harness.clusters.docker.machines.engine", docker.engine)
+    monkeypatch.setattr(docker, "connect_engine", lambda: types.SimpleNamespace(close=lambda: None))
+    monkeypatch.setattr(addresses, "here", lambda: "")
+    monkeypatch.setattr("splitbrain.harness.clusters.docker.machines.connect_engine", docker.connect_engine)
     cluster = docker.create(asked, RaftDriver(), tmp_path)
     with socket.create_server(("127.0.0.1", 0)) as others_node:
         cluster.machines._addresses = {"n1": "127.0.0.1"}
         monkeypatch.setattr(RaftService, "client_port", others_node.getsockname()[1])
         assert asyncio.run(cluster.machines._can_dial_directly()) is False
-        cluster.machines._box.bridge, cluster.machines._box._subnet = "lo", "10.92.0"
+        cluster.machines._containers.bridge, cluster.machines._containers._subnet = "lo", "10.92.0"
         assert asyncio.run(cluster.machines._can_dial_directly()) is True
 
 
 def test_a_subnet_that_somebody_took_at_the_same_moment_is_refused(monkeypatch):
-    box = containers.Box(None)
+    box = RunContainers(None)
     box.bridge, box._subnet = "lo", "10.92.0"
     route = "\npodman1 00005C0A 00000000 0001 0 0 0 00FFFFFF 0 0 0"
-    monkeypatch.setattr(containers.addresses, "here", lambda: route.replace("podman1", "lo"))
+    monkeypatch.setattr(addresses, "here", lambda: route.replace("podman1", "lo"))
     assert box.is_near()
-    monkeypatch.setattr(containers.addresses, "here", lambda: route)
+    monkeypatch.setattr(addresses, "here", lambda: route)
     with pytest.raises(
         SetupError, match=r"subnet 10\.92\.0\.0/24 was taken by podman1 .*start the run again"
     ):
@@ -311,7 +312,7 @@ def test_a_subnet_that_somebody_took_at_the_same_moment_is_refused(monkeypatch):
 def test_limits_that_the_engine_would_drop_are_refused(able, monkeypatch, option, ability):
     said = {"CpuCfsQuota": True, "MemoryLimit": True}
     client = types.SimpleNamespace(close=lambda: None, info=lambda: said)
-    monkeypatch.setattr(docker, "engine", lambda: client)
+    monkeypatch.setattr(docker, "connect_engine", lambda: client)
     limited = planned("kill", **{option: 64})
     docker.check(limited)
     said[ability] = False
@@ -323,15 +324,15 @@ def test_an_sdk_that_cannot_speak_to_any_engine_is_named(monkeypatch):
     def refuse(**_options):
         raise OSError("Error while fetching server API version: Not supported URL scheme http+docker")
 
-    sdk = types.SimpleNamespace(from_env=refuse, __version__="7.0.0")
-    monkeypatch.setattr(containers.importlib, "import_module", lambda _: sdk)
+    monkeypatch.setattr("docker.from_env", refuse)
+    monkeypatch.setattr("docker.__version__", "7.0.0")
     with pytest.raises(SetupError, match=r"the Docker SDK 7\.0\.0 does not work.*pip install 'docker>=7\.2'"):
-        containers.engine()
+        connect_engine()
 
 
 def test_compose_rejects_pauses_on_an_engine_without_a_freezer(able, monkeypatch):
     client = types.SimpleNamespace(close=lambda: None, info=lambda: {"CgroupDriver": "none"})
-    monkeypatch.setattr(compose, "engine", lambda: client)
+    monkeypatch.setattr(compose, "connect_engine", lambda: client)
     deployed = {"cluster": "compose", "compose_file": "compose.yaml", "hosts": ["a", "b", "c"]}
     compose.check(planned("kill", "partition", **deployed))
     with pytest.raises(ConfigError, match="cannot pause containers"):
@@ -344,10 +345,10 @@ def test_the_engine_is_that_of_the_current_context(monkeypatch, tmp_path):
         monkeypatch.delenv(name, raising=False)
     (tmp_path / "config.json").write_text('{"currentContext": "desktop"}')
     with pytest.raises(SetupError, match="the Docker context 'desktop' was not found"):
-        containers.engine()
+        connect_engine()
     pytest.importorskip("docker").ContextAPI.create_context("desktop", host=f"unix://{tmp_path}/desktop.sock")
     with pytest.raises(SetupError, match=f"no Docker engine answers at unix://{tmp_path}/desktop.sock"):
-        containers.engine()
+        connect_engine()
 
 
 def test_only_compiled_libraries_are_downloaded_for_another_python(monkeypatch, tmp_path):

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.clusters import leftovers, machine
-from splitbrain.harness.clusters.docker import containers
+from splitbrain.harness.clusters.docker import leftovers as containers
 from splitbrain.harness.clusters.docker import provider as docker
 from splitbrain.harness.clusters.local import provider as local
 from splitbrain.harness.clusters.real.host import scratch, watcher

@@ -1,0 +1,212 @@
+"""The connection to the Docker engine, and the errors of its SDK.
+
+The SDK blocks, so coroutines call it through `in_thread`. Each call ends within `CALL_TIMEOUT_S`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import http.client
+import io
+import os
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import tarfile
+import threading
+import traceback
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path, PurePosixPath
+from typing import TypeAlias, TypeVar
+
+import urllib3.exceptions
+from docker.errors import DockerException, StreamParseError
+from docker.models.containers import Container
+from docker.models.resource import Model
+
+import docker
+from splitbrain.harness.clusters.real.host.docker_context import engine_address
+from splitbrain.harness.errors import SetupError
+from splitbrain.nemesis.linux.network import NetworkError
+
+T = TypeVar("T")
+Engine: TypeAlias = docker.DockerClient
+
+CALL_TIMEOUT_S = 60
+PING_TIMEOUT_S = 10.0
+CONNECTIONS_MAX = 64  # each log that is being followed holds one
+CAUSES_MAX = 10  # how far a chain of exceptions is followed
+
+#: What a call of the SDK can raise. It passes on the errors of its transports: those of `requests` are `OSError`s, and
+#: a response that is not JSON is a `ValueError`. The SDK has loaded paramiko, for `ssh://`, if that is installed.
+ENGINE_ERRORS: tuple[type[Exception], ...] = (
+    DockerException, StreamParseError, OSError, EOFError, ValueError, http.client.HTTPException,
+    urllib3.exceptions.HTTPError, *([paramiko.SSHException] if (paramiko := sys.modules.get("paramiko")) else []),
+)  # fmt: skip
+#: The same, with the errors of our own steps around those calls.
+STEP_ERRORS: tuple[type[Exception], ...] = (
+    *ENGINE_ERRORS,
+    SetupError,
+    NetworkError,
+    subprocess.SubprocessError,
+    tarfile.TarError,
+)
+
+
+def connect_engine() -> Engine:
+    """Connect to the engine of DOCKER_HOST or of the current context; raise `SetupError` with a remedy on failure."""
+    try:
+        client = docker.from_env(timeout=CALL_TIMEOUT_S, max_pool_size=CONNECTIONS_MAX)
+    except ENGINE_ERRORS as error:
+        _close_unconnected_socket(error)
+        raise SetupError(f"cluster 'docker': {_why_unreachable(error)}") from None
+    try:
+        engine_address()  # for an unknown context, the SDK has silently taken the local engine
+    except SetupError:
+        client.close()
+        raise
+    return client
+
+
+def _why_unreachable(error: Exception) -> str:
+    reason = os_reason(error) or error_summary(error)
+    if "Permission denied" in reason:
+        return "no permission to use the Docker engine; run as root or as a member of the group docker"
+    if "URL scheme" in reason:  # before 7.1, with requests 2.32 or newer
+        return (
+            f"the Docker SDK {docker.__version__} does not work with the library requests that is installed; "
+            "pip install 'docker>=7.2'"
+        )
+    remedy = (
+        "start one, or name it in DOCKER_HOST"
+        if os.environ.get("DOCKER_HOST") or shutil.which("docker") or shutil.which("podman")
+        else "Docker is not installed: install Docker Engine, or use the simulator (--cluster sim), which needs nothing"
+    )
+    return f"no Docker engine answers at {engine_address()} ({reason}); {remedy}"
+
+
+def _close_unconnected_socket(error: Exception) -> None:
+    """Close the Unix socket that the SDK failed to connect; only the traceback still refers to it."""
+    for cause in _with_causes(error):
+        for frame, _line in traceback.walk_tb(cause.__traceback__):
+            sock = frame.f_locals.get("sock") if frame.f_code.co_name == "connect" else None
+            if isinstance(sock, socket.socket):
+                sock.close()
+
+
+def _with_causes(error: BaseException | None) -> Iterator[BaseException]:
+    for _ in range(CAUSES_MAX):
+        if error is None:
+            return
+        yield error
+        error = error.__cause__ or error.__context__
+
+
+def os_reason(error: BaseException) -> str:
+    """Return the operating system's message at the root of an exception's chain, or "".
+
+    >>> try:
+    ...     raise RuntimeError("('Aborted.', FileNotFoundError(2, ...))") from FileNotFoundError(2, "No such file")
+    ... except RuntimeError as error:
+    ...     os_reason(error)
+    'No such file'
+    """
+    reason = ""
+    for cause in _with_causes(error):
+        if isinstance(cause, OSError) and isinstance(cause.errno, int) and cause.strerror:
+            reason = cause.strerror
+    return reason
+
+
+def error_summary(error: Exception) -> str:
+    """Return the first line of an error's message, without the SDK's prefix of HTTP status and URL."""
+    text = str(getattr(error, "explanation", None) or error).strip()
+    return text.splitlines()[0][:300] if text else type(error).__name__
+
+
+async def in_thread(cluster: str, failure: str, call: Callable[[], T]) -> T:
+    """Run a step that calls the SDK; if it fails, raise a `SetupError` that begins with the text `failure`."""
+    try:
+        return await asyncio.to_thread(call)
+    except STEP_ERRORS as error:
+        raise SetupError(f"cluster {cluster!r}: {failure}: {error_summary(error)}") from None
+
+
+def responds(client: Engine) -> bool:
+    """Whether the engine responds within `PING_TIMEOUT_S`; otherwise each further call would wait for its timeout."""
+    is_alive = threading.Event()
+
+    def ping() -> None:
+        try:
+            if client.ping():
+                is_alive.set()
+        except ENGINE_ERRORS:
+            return
+
+    thread = threading.Thread(target=ping, daemon=True)
+    thread.start()
+    thread.join(PING_TIMEOUT_S)
+    return is_alive.is_set()
+
+
+def exec_in(container: str, argv: Sequence[str], user: str = "") -> list[str]:
+    """Return the command line that runs a command in a container; by default as the container's user."""
+    if shutil.which("docker") is None:
+        return [sys.executable, str(Path(__file__).with_name("inside.py")), container, user, *argv]
+    return ["docker", "exec", "-i", "-u", user, container, *argv]
+
+
+def archive_of(path: PurePosixPath, data: bytes) -> bytes:
+    """Return a tar archive of one file, to unpack at the root."""
+    packed = io.BytesIO()
+    with tarfile.open(fileobj=packed, mode="w") as tar:
+        entry = tarfile.TarInfo(str(path.relative_to("/")))
+        entry.size, entry.mode = len(data), 0o644
+        tar.addfile(entry, io.BytesIO(data))
+    return packed.getvalue()
+
+
+def output_of(container: Container) -> str:
+    """Run a container to its end and return its standard output, or raise `SetupError` if it fails."""
+    container.start()
+    if container.wait(timeout=CALL_TIMEOUT_S)["StatusCode"]:
+        raise SetupError(container.logs(tail=1).decode(errors="replace").strip())
+    return container.logs(stderr=False).decode(errors="replace")
+
+
+def run_script(
+    container: Container, script: str, user: str, environment: dict[str, str] | None = None
+) -> tuple[int, str]:
+    """Run a shell script in a running container; return its exit code and its output."""
+    code, output = container.exec_run(["sh", "-c", script], user=user, environment=environment)
+    assert isinstance(output, bytes), "it is not streamed"
+    return code or 0, output.decode(errors="replace").strip()
+
+
+def id_of(resource: Model) -> str:
+    """Return the ID of a container, network or image. The SDK declares it as optional, but the engine sets it."""
+    return str(resource.id)
+
+
+def this_container(client: Engine) -> str | None:
+    """Return the ID of the container in which this process runs, if that is one of this engine's."""
+    try:
+        mounts = Path("/proc/self/mountinfo").read_text(encoding="utf-8", errors="replace")
+        match = re.search(r"/containers/([0-9a-f]{64})/(?:hostname|resolv\.conf|hosts) /etc/", mounts)
+        return id_of(client.containers.get(match[1])) if match else None
+    except ENGINE_ERRORS:
+        return None
+
+
+def sees_our_files(client: Engine, directory: Path) -> bool:
+    """Whether a local engine finds this directory at the same path. In a container, it must be mounted from there."""
+    container = this_container(client)
+    if container is None:
+        return True
+    mounts = client.containers.get(container).attrs.get("Mounts") or ()
+    return any(
+        mount.get("Source") == mount.get("Destination") and directory.is_relative_to(str(mount.get("Source")))
+        for mount in mounts
+    )

@@ -1,0 +1,120 @@
+"""Labels containers and networks with the process that owns them, and removes those whose owner is gone.
+
+Only resources with these labels are ever removed. Those of a process on another machine are left alone, since it cannot
+be known here whether that process is alive.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Collection, Mapping, Sequence
+from pathlib import Path
+
+from docker.errors import NotFound
+from docker.models.containers import Container
+from docker.models.networks import Network
+
+from splitbrain.harness.clusters.docker.engine import (
+    ENGINE_ERRORS,
+    Engine,
+    connect_engine,
+    error_summary,
+    id_of,
+    this_container,
+)
+from splitbrain.harness.clusters.real.host.docker_context import DEFAULT_ENGINE
+from splitbrain.harness.errors import SetupError
+from splitbrain.nemesis.linux import owners
+
+OWNER_LABEL = "splitbrain.owner"  # the process, as `owners.identity` names it
+HOST_LABEL = "splitbrain.host"  # its machine
+CONTAINER_LABEL = "splitbrain.container"  # the container in which it runs, if any
+HELPER_LABEL = "splitbrain.helper"  # on a helper container: its node
+
+
+def owner_labels(client: Engine) -> dict[str, str]:
+    """Return the labels by which `sweep` finds a container or network that this process left behind."""
+    labels = {OWNER_LABEL: owners.identity(os.getpid()), HOST_LABEL: this_host()}
+    if (container := this_container(client)) is not None:
+        labels[CONTAINER_LABEL] = container
+    return labels
+
+
+def this_host() -> str:
+    """Identify this machine and PID namespace, within which an owner's process ID has a meaning."""
+    try:
+        machine = Path("/etc/machine-id").read_text(encoding="ascii").strip()
+    except OSError:
+        machine = os.uname().nodename
+    with contextlib.suppress(OSError):
+        machine += f" {Path('/proc/self/ns/pid').readlink()}"
+    return machine
+
+
+def sweep() -> list[str]:
+    """Remove the containers and networks whose owners are gone; return a message for each, and for each failure."""
+    try:
+        client = connect_engine()
+    except SetupError as error:
+        is_used = "DOCKER_HOST" in os.environ or Path(DEFAULT_ENGINE.removeprefix("unix://")).exists()
+        return [f"could not look for containers: {error}"] if is_used else []
+    messages = []
+    with contextlib.closing(client):
+        try:
+            abandoned = _abandoned(client)
+        except ENGINE_ERRORS as error:
+            return [f"could not look for containers: {error_summary(error)}"]
+        for resource in abandoned:
+            name = f"{'container' if isinstance(resource, Container) else 'network'} {resource.name}"
+            try:
+                remove(resource)
+            except ENGINE_ERRORS as error:
+                if not is_removed_elsewhere(error):
+                    messages.append(f"could not remove {name}: {error_summary(error)}")
+            else:
+                messages.append(f"removed {name}")
+    return messages
+
+
+def _abandoned(client: Engine) -> list[Container | Network]:
+    """Return the resources whose owners are gone; containers come first, because they keep a network in use."""
+    running = {id_of(container) for container in client.containers.list(ignore_removed=True)}
+    helpers, others = split_helpers(
+        client.containers.list(all=True, filters={"label": OWNER_LABEL}, ignore_removed=True)
+    )
+    networks = client.networks.list(filters={"label": OWNER_LABEL})
+    return [
+        *(container for container in (*helpers, *others) if _is_abandoned(container.labels, running)),
+        *(network for network in networks if _is_abandoned(network.attrs["Labels"], running)),
+    ]
+
+
+def _is_abandoned(labels: Mapping[str, str], running: Collection[str]) -> bool:
+    """Whether the owner is known to be gone: it ran on this machine and has ended, or its container has stopped."""
+    if labels.get(HOST_LABEL) == this_host():
+        return not owners.is_alive(labels[OWNER_LABEL])
+    container = labels.get(CONTAINER_LABEL)
+    return bool(container) and not any(other.startswith(str(container)) for other in running)
+
+
+def split_helpers(containers: Sequence[Container]) -> tuple[list[Container], list[Container]]:
+    """Return the helpers, and the others. Remove them in that order: a volume that is still shared would stay."""
+    helpers = [container for container in containers if HELPER_LABEL in container.labels]
+    return helpers, [container for container in containers if container not in helpers]
+
+
+def remove(resource: Container | Network) -> None:
+    """Remove a container with its volumes, or a network after disconnecting its owner's container."""
+    if isinstance(resource, Container):
+        resource.remove(force=True, v=True)
+        return
+    if container := resource.attrs["Labels"].get(CONTAINER_LABEL):
+        with contextlib.suppress(*ENGINE_ERRORS):  # it is gone, or was never connected
+            resource.disconnect(container, force=True)
+    resource.remove()
+
+
+def is_removed_elsewhere(error: Exception) -> bool:
+    """Whether a removal failed only because another process has done it, or is doing it."""
+    return isinstance(error, NotFound) or "already in progress" in error_summary(error)

@@ -1,0 +1,379 @@
+"""Creates, controls and removes the containers and the network of one run.
+
+Containers get `NET_ADMIN` and are never privileged. Their first process is Docker's init. Commands for a node run in
+our own image, which has the tools; a node of any other image gets a *helper* container for them, which shares its
+network namespace.
+
+All methods block on the engine; see `engine.in_thread`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import os
+import shutil
+import socket
+import sys
+import tarfile
+import time
+import uuid
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path, PurePosixPath
+from typing import Any
+
+from docker.errors import NotFound
+from docker.models.containers import Container
+from docker.models.networks import Network
+from docker.types import IPAMConfig, IPAMPool, LogConfig
+
+from splitbrain.harness.clusters.docker import addresses
+from splitbrain.harness.clusters.docker.engine import (
+    ENGINE_ERRORS,
+    Engine,
+    archive_of,
+    error_summary,
+    exec_in,
+    run_script,
+)
+from splitbrain.harness.clusters.docker.leftovers import (
+    CONTAINER_LABEL,
+    HELPER_LABEL,
+    is_removed_elsewhere,
+    owner_labels,
+    remove,
+    split_helpers,
+)
+from splitbrain.harness.clusters.real.host.cgroups import Limits
+from splitbrain.harness.errors import SetupError
+from splitbrain.nemesis.linux.shells import ShellReach
+
+RUN_LABEL = "splitbrain.run"
+RUN_VARIABLE = (
+    "SPLITBRAIN_RUN"  # in each container's environment; it identifies the container's processes in /proc
+)
+VISIBLE_TIMEOUT_S = 1.0  # for that variable to appear after a start
+HARNESS_HOST_NUMBER = 253  # the last byte of the address of the container in which the harness runs
+LOG_LIMITS = {"max-size": "64m", "max-file": "2"}
+IDLE = ("sleep", "infinity")
+UNLIMITED = Limits()
+
+
+@contextlib.contextmanager
+def temporary(client: Engine, image: str, argv: Sequence[str], **options: Any) -> Iterator[Container]:
+    """Create a container without a network, and remove it afterwards."""
+    container = client.containers.create(
+        image, entrypoint=list(argv), network_mode="none", labels=owner_labels(client), environment={"LD_PRELOAD": ""},
+        log_config=LogConfig(type="json-file"), **options,
+    )  # fmt: skip
+    try:
+        yield container
+    finally:
+        remove(container)
+
+
+class RunContainers:
+    """The containers and the network of one run.
+
+    Attributes:
+        name: the name of the run and of its network; containers are called NAME-NODE.
+        bridge: the network's device on the engine's machine.
+        shared: directories of this machine that every container sees at the same path, read-only.
+    """
+
+    def __init__(self, client: Engine) -> None:
+        self.shared: Sequence[Path] = ()
+        number = uuid.uuid4().hex[:8]
+        self.name = f"splitbrain-{number}"
+        self.bridge = f"sb-{number}"
+        self._is_here: bool | None = None if os.geteuid() == 0 and shutil.which("nsenter") else False
+        self._client = client
+        self._labels = {RUN_LABEL: self.name, **owner_labels(client)}
+        self._containers: dict[str, Container] = {}
+        self._helpers: dict[str, Container] = {}
+        self._pids: dict[str, int] = {}
+        self._is_used = False  # whether anything may have been created
+        self._subnet = ""
+        self._has_joined = False
+
+    @property
+    def is_here(self) -> bool:
+        """Whether the containers' processes are visible to us as root, so that nsenter and kill reach them.
+
+        It is determined once, from the first container. That may take a moment, until its process has called exec.
+        """
+        deadline = time.monotonic() + VISIBLE_TIMEOUT_S
+        while self._is_here is None and self._pids:
+            pid = next(iter(self._pids.values()))
+            if f"{RUN_VARIABLE}={self.name}".encode() in _environ(pid):
+                self._is_here = True
+            elif time.monotonic() > deadline:
+                self._is_here = False
+            else:
+                time.sleep(0.01)
+        return bool(self._is_here)
+
+    @property
+    def python(self) -> str:
+        """The Python for commands that run through `reach`."""
+        return sys.executable if self.uses_nsenter else "python3"
+
+    @property
+    def uses_nsenter(self) -> bool:
+        """Whether network rules are written with this machine's tools, rather than with those of the image."""
+        path = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
+        return (
+            not self._helpers
+            and self.is_here
+            and all(shutil.which(tool, path=path) for tool in ("tc", "iptables"))
+        )
+
+    @property
+    def nodes(self) -> list[str]:
+        """The names of the containers that were created, without helpers."""
+        return list(self._containers)
+
+    def make_network(self, nodes: Sequence[str]) -> dict[str, str]:
+        """Create a private network in a free subnet, and return the address of each node."""
+        self._is_used = True
+        refusal = "all overlap routes of this machine"
+        free = [*addresses.free(addresses.routes(addresses.here()))]
+        first = int(self.bridge.partition("-")[2], 16) % max(1, len(free))  # concurrent runs start elsewhere
+        for subnet in free[first:] + free[:first]:
+            pool = IPAMPool(subnet=f"{subnet}.0/24", gateway=f"{subnet}.254")
+            try:
+                self._client.networks.create(
+                    self.name,
+                    driver="bridge",
+                    options={"com.docker.network.bridge.name": self.bridge},
+                    ipam=IPAMConfig(pool_configs=[pool]),
+                    labels=self._labels,
+                )
+            except ENGINE_ERRORS as error:  # usually another network has taken the subnet
+                refusal = error_summary(error)
+                continue
+            self._subnet = subnet
+            self._join(f"{subnet}.{HARNESS_HOST_NUMBER}")
+            return {node: f"{subnet}.{number}" for number, node in enumerate(nodes, start=1)}
+        raise SetupError(
+            "cluster 'docker': none of the subnets 10.92.0.0/24 to 10.123.0.0/24 and 198.18.0.0/24 to 198.18.31.0/24 "
+            f"is free ({refusal}); remove unused networks with docker network prune"
+        )
+
+    def _join(self, address: str) -> None:
+        """If the harness runs in a container of this engine, connect it to the network, so that it reaches nodes."""
+        container = self._labels.get(CONTAINER_LABEL)
+        if container is not None:
+            with contextlib.suppress(*ENGINE_ERRORS):  # it uses the host's network, which has a route already
+                self._client.networks.get(self.name).connect(container, ipv4_address=address)
+                self._has_joined = True
+
+    def is_near(self) -> bool:
+        """Whether the containers' addresses lead to them from this machine.
+
+        They do not with a rootless engine or one in a virtual machine. The same addresses may then lead to the nodes of
+        another run.
+
+        Raises:
+            SetupError: two networks of this machine have our subnet.
+        """
+        if self._has_joined:
+            return True
+        try:
+            socket.if_nametoindex(self.bridge)
+        except OSError:
+            return False
+        devices = addresses.devices(addresses.here(), self._subnet)
+        if others := [device for device in devices if device != self.bridge]:
+            raise SetupError(
+                f"cluster 'docker': the subnet {self._subnet}.0/24 was taken by {others[0]} at the same moment; start "
+                "the run again"
+            )
+        return True
+
+    def create(
+        self,
+        node: str,
+        image: str,
+        argv: Sequence[str],
+        *,
+        address: str | None = None,
+        environment: Mapping[str, str] | None = None,
+        directories: Mapping[Path, PurePosixPath] | None = None,
+        limits: Limits = UNLIMITED,
+        **overrides: Any,
+    ) -> None:
+        """Create a container without starting it.
+
+        Args:
+            node: its name within the run.
+            image: its image.
+            argv: its command line.
+            address: its address in the run's network; without one, it has no network.
+            environment: variables in addition to the image's.
+            directories: directories of this machine to mount, each with its path in the container.
+            limits: its limits of CPU and memory.
+            overrides: further options of the SDK's `containers.create`.
+        """
+        self._is_used = True
+        options: dict[str, Any] = {"network_mode": "none"}
+        if address is not None:
+            endpoint = self._client.api.create_endpoint_config(ipv4_address=address, aliases=[node])
+            options = {"network": self.name, "networking_config": {self.name: endpoint}}
+        if limits.cpus is not None:
+            options["nano_cpus"] = round(limits.cpus * 1e9)
+        if limits.memory_mb is not None:
+            options["mem_limit"] = options["memswap_limit"] = limits.memory_mb << 20
+        binds = {str(here): {"bind": str(there), "mode": "rw"} for here, there in (directories or {}).items()}
+        binds |= {str(path): {"bind": str(path), "mode": "ro"} for path in self.shared}
+        options |= {"hostname": node, "cap_add": ["NET_ADMIN"], **overrides}
+        self._containers[node] = self._client.containers.create(
+            image, entrypoint=list(argv), name=f"{self.name}-{node}", init=True,
+            labels=self._labels, environment={**(environment or {}), RUN_VARIABLE: self.name}, volumes=binds,
+            log_config=LogConfig(type="json-file", config=LOG_LIMITS), **options,
+        )  # fmt: skip
+
+    def container(self, node: str) -> Container:
+        """Return the SDK's object for a container of this run."""
+        return self._containers[node]
+
+    def start_helper(self, node: str, image: str, target: Container, **options: Any) -> None:
+        """Start the helper of a node in the network namespace of the container `target`, after each of its starts."""
+        self._is_used = True
+        self.stop_helper(node)
+        if node not in self._helpers:
+            self._helpers[node] = self._client.containers.create(
+                image, entrypoint=list(IDLE), name=f"{self.name}-helper-{node}", cap_add=["NET_ADMIN"],
+                network_mode=f"container:{target.id}", labels={**self._labels, HELPER_LABEL: node}, **options,
+            )  # fmt: skip
+        self._helpers[node].start()
+
+    def stop_helper(self, node: str) -> None:
+        """Stop the helper of a node, which keeps the namespace of an ended container alive."""
+        if node in self._helpers:
+            self._helpers[node].stop(timeout=0)
+
+    def _tools(self, node: str) -> Container:
+        """Return the container in which commands for this node run."""
+        return self._helpers.get(node) or self._containers[node]
+
+    def start(self, node: str) -> None:
+        """Start or restart a container."""
+        container = self._containers[node]
+        container.start()
+        container.reload()
+        self._pids[node] = int(container.attrs["State"]["Pid"])
+
+    def is_running(self, node: str) -> bool:
+        """Whether the container runs, even if the node's process in it has exited."""
+        if self.is_here:
+            return Path(f"/proc/{self._pids[node]}").exists()
+        state = self._state(node)
+        return state is not None and bool(state["Running"])
+
+    def _state(self, node: str) -> dict[str, Any] | None:
+        """Return the engine's state of a container; None if it was removed externally."""
+        container = self._containers[node]
+        try:
+            container.reload()
+        except NotFound:
+            return None
+        state: dict[str, Any] = container.attrs["State"]
+        return state
+
+    def how_it_ended(self, node: str) -> str:
+        """Describe why a container is not running."""
+        state = self._state(node)
+        if state is None:
+            return "which was removed externally"
+        return f"exit code {state['ExitCode']}" + (" (out of memory)" if state.get("OOMKilled") else "")
+
+    def run(self, node: str, script: str) -> str:
+        """Run a shell script as root in a container and return its output; raise `SetupError` if it fails."""
+        code, text = run_script(self._tools(node), script, user="0")
+        if code:
+            raise SetupError(f"{script[:80]!r} in {node} failed: {text}")
+        return text
+
+    def pid(self, node: str) -> int:
+        """Return the ID of the container's first process on the engine's machine."""
+        return self._pids[node]
+
+    def put(self, node: str, path: PurePosixPath, data: bytes) -> None:
+        """Write a file into a container, running or not."""
+        self._containers[node].put_archive("/", archive_of(path, data))
+
+    def get(self, node: str, path: PurePosixPath, size_max_bytes: int = 64 << 20) -> bytes:
+        """Return a file or a directory of a container, running or not, as a tar archive."""
+        packed = bytearray()
+        for part in self._tools(node).get_archive(str(path))[0]:
+            packed += part
+            if len(packed) > size_max_bytes:
+                raise SetupError(
+                    f"{path} of {node} is larger than {size_max_bytes} bytes; copy it with docker cp"
+                )
+        return bytes(packed)
+
+    def read(self, node: str, path: str) -> bytes:
+        """Return the contents of a container's file; nothing if it has none."""
+        try:
+            archive = self.get(node, PurePosixPath(path))
+        except NotFound:
+            return b""
+        with tarfile.open(fileobj=io.BytesIO(archive)) as packed:
+            member = packed.next()
+            file = packed.extractfile(member) if member is not None and member.isfile() else None
+            return file.read() if file is not None else b""
+
+    def reach(self) -> ShellReach:
+        """Return the object that runs commands in the network namespace of a node."""
+        return ShellReach(self._command)
+
+    def _command(self, node: str, argv: Sequence[str]) -> list[str]:
+        if self.uses_nsenter:
+            return ["nsenter", f"--target={self._pids[node]}", "--net", "--", *argv]
+        return self.exec_command(node, argv)
+
+    def exec_command(self, node: str, argv: Sequence[str]) -> list[str]:
+        """Return the command line that runs a command as root in a container, or in its helper."""
+        name = str(self._helpers[node].name) if node in self._helpers else f"{self.name}-{node}"
+        return exec_in(name, argv, user="0")
+
+    def remove(self) -> None:
+        """Remove everything that has this run's label, which includes what an interrupted call created.
+
+        Raises:
+            SetupError: something is left; the message names it.
+        """
+        label = f"{RUN_LABEL}={self.name}"
+        try:
+            containers = self._client.containers.list(all=True, filters={"label": label}, ignore_removed=True)
+            with ThreadPoolExecutor(8) as threads:
+                failures = [
+                    text for group in split_helpers(containers) for text in threads.map(_try_removing, group)
+                ]
+            failures += map(_try_removing, self._client.networks.list(filters={"label": label}))
+        except ENGINE_ERRORS as error:
+            failures = [f"all that is named {self.name} ({error_summary(error)})"] if self._is_used else []
+        if left := [text for text in failures if text]:
+            raise SetupError(
+                f"cluster 'docker': the engine did not remove {', '.join(left)}; `splitbrain doctor --heal` removes it "
+                "once the engine answers"
+            )
+
+
+def _try_removing(resource: Container | Network) -> str:
+    """Return "" if the resource is gone; otherwise its name and the error."""
+    try:
+        remove(resource)
+    except ENGINE_ERRORS as error:
+        return "" if is_removed_elsewhere(error) else f"{resource.name} ({error_summary(error)})"
+    return ""
+
+
+def _environ(pid: int) -> bytes:
+    try:
+        return Path(f"/proc/{pid}/environ").read_bytes()
+    except OSError:
+        return b""
