@@ -28,7 +28,7 @@ class Dqlite(splitbrain.System):
     # The driver follows redirects to the leader, so a successful query does not identify the leader.
     async def leads(self, node: splitbrain.Node) -> bool:
         place = f"{node.address}:9001"
-        cluster = dqliteclient.ClusterClient.from_addresses([place], timeout=self.look_timeout_s)
+        cluster = dqliteclient.ClusterClient.from_addresses([place], timeout=self.status_timeout_s)
         return bool(await cluster.find_leader() == place)
 
     def connect(self, node: splitbrain.Node, timeout_s: float) -> Any:

@@ -1,7 +1,7 @@
-"""One module a command, each with `add_arguments(parser)` and `main(args) -> exit code`.
+"""The commands of the CLI. Each is a module of the same name, with `add_arguments(parser)` and `main(args)`.
 
-A command is imported when it is asked for: `splitbrain check` of a small file would otherwise spend most of its time on
-importing the simulator. The name of a command is the name of its module.
+A command is imported only when it is used: `splitbrain check` of a small file would otherwise spend most of its time on
+importing the simulator.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
     "run tests": {
         "run": "run a workload on a cluster under faults, and check the history",
         "sweep": "run many seeds in parallel; store and group the failures",
-        "nightly": ("recheck saved failures, then run new seeds within a time budget"),
+        "nightly": "recheck saved failures, then run new seeds within a time budget",
         "sim": "run an asyncio program in the deterministic simulator",
         "maelstrom": "test a node that speaks Maelstrom's protocol",
     },
@@ -45,26 +45,29 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
     "set up and measure": {
         "doctor": "show which clusters and faults this machine supports",
         "images": "build the images for --cluster docker",
-        "warmup": "report whether the faster, compiled checkers are installed",
         "hunt": "measure how quickly `sweep` finds each seeded bug",
     },
 }
-COMMANDS: Mapping[str, str] = {name: summary for group in GROUPS.values() for name, summary in group.items()}
+#: Commands that work, but that `--help` does not list. `doctor` reports what `warmup` does.
+HIDDEN: Mapping[str, str] = {"warmup": "report whether the faster, compiled checkers are installed"}
+COMMANDS: Mapping[str, str] = {
+    name: summary for group in (*GROUPS.values(), HIDDEN) for name, summary in group.items()
+}
 
-#: What to say of a run that was interrupted too early.
+#: The message for an interruption before there is a run directory.
 NOT_BEGUN = "interrupted before the run began; nothing was recorded"
 
 
 class Command(Protocol):
-    """What a module of this package offers."""
+    """The interface of a command's module."""
 
     def add_arguments(self, parser: argparse.ArgumentParser) -> None:
-        """The command's options."""
+        """Add the command's options to its parser."""
 
     def main(self, args: argparse.Namespace) -> int:
-        """Does it; returns the exit code."""
+        """Run the command, and return its exit code."""
 
 
 def load(name: str) -> Command:
-    """The command of that name, one of `COMMANDS`."""
+    """Import one of `COMMANDS`."""
     return cast("Command", importlib.import_module(f"splitbrain.harness.commands.{name}"))

@@ -1,6 +1,6 @@
-"""`splitbrain verify`: whether an adapter tells the truth about the system it is for, tried against the real one.
+"""`splitbrain verify`: start a database, and test that its adapter reports outcomes correctly.
 
-The exit code is 0 where all is well, 1 where something is wrong, and 2 where something could not be tried.
+The checks are in `adapter_checks`. The exit code is 0 if all pass, 1 if one fails, and 2 if one could not be made.
 """
 
 from __future__ import annotations
@@ -8,6 +8,7 @@ from __future__ import annotations
 import argparse
 import json
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import msgspec
@@ -21,6 +22,7 @@ from splitbrain.harness.clusters.real.host import scratch
 from splitbrain.harness.commands.adapter_checks import Finding, Verifier
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.config import flags
+from splitbrain.harness.config.cluster_kinds import CLUSTER_KINDS
 from splitbrain.harness.config.resolve import resolve
 from splitbrain.harness.config.table import DEPLOYMENT_SETTINGS, SETTINGS
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError
@@ -30,24 +32,30 @@ from splitbrain.harness.subjects.fitting import adapted
 from splitbrain.harness.systems.tuning import system_of
 
 DEFAULTS = {"cluster": "local", "nodes": 3, "faults": (), "time_limit_s": 1.0, "rate_hz": 1.0}
-_SETTINGS = ("nodes", "settle_s", *DEPLOYMENT_SETTINGS)
+_CLUSTER = replace(  # the simulator cannot run an adapter
+    SETTINGS["cluster"],
+    choices=tuple(name for name, kind in CLUSTER_KINDS.items() if not kind.is_simulated),
+    help="where the nodes run",
+)
+_SETTINGS = [
+    _CLUSTER if name == "cluster" else SETTINGS[name] for name in ("nodes", "settle_s", *DEPLOYMENT_SETTINGS)
+]
 MARKS = {"ok": "[green]ok     [/]", "wrong": "[bold red]FAILED [/]", "unknown": "[yellow]unknown[/]"}
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options."""
     add = parser.add_argument
     add(
         "system",
         metavar="FILE.py:CLASS",
         help="your adapter as FILE.py:CLASS, or a name from `splitbrain systems`",
     )
-    flags.add_flags(parser, (SETTINGS[name] for name in _SETTINGS), DEFAULTS)
+    flags.add_flags(parser, _SETTINGS, DEFAULTS)
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
 def main(args: argparse.Namespace) -> int:
-    """Start the system, try each mistake, say what was found."""
+    """Start the system, and print the result of each check as it arrives."""
     config, explicit = resolve(None, flags.options_of(args), defaults=DEFAULTS)
     config = clusters.with_nodes(config)
     system = system_of(config)
@@ -55,19 +63,19 @@ def main(args: argparse.Namespace) -> int:
         raise ConfigError(
             f"system {args.system} is built in, and has no adapter to verify; give FILE.py:CLASS"
         )
-    served = [name for name in system.contracts if name != "causal"]
-    if not served:
+    workloads = [name for name in system.contracts if name != "causal"]
+    if not workloads:
         raise ConfigError(
             f"the system {system.name} supports no workload; implement the methods that a workload needs, "
             "see docs/own-system.md"
         )
-    plan = plans.draw(adapted(msgspec.structs.replace(config, workload=served[0]), explicit))
+    plan = plans.draw(adapted(msgspec.structs.replace(config, workload=workloads[0]), explicit))
     clusters.check(plan)
     console = Console(stderr=args.json)
     findings: list[Finding] = []
     with scratch.passing("verify") as directory:
         cluster = clusters.make_cluster(plan, system, Path(directory))
-        assert isinstance(cluster, RealCluster), "others were refused"
+        assert isinstance(cluster, RealCluster), "`clusters.check` rejects an adapter in the simulator"
 
         async def verify() -> None:
             try:
@@ -75,10 +83,10 @@ def main(args: argparse.Namespace) -> int:
                 assert isinstance(cluster.access, AdapterAccess), "the system has an adapter"
                 clients = cluster.access.clients
                 async for finding in Verifier(
-                    cluster, clients, adapter, served, declared_settle_s(config, adapter) or 0.0
+                    cluster, clients, adapter, workloads, declared_settle_s(config, adapter) or 0.0
                 ).all():
                     findings.append(finding)
-                    _say(finding, console)
+                    _print_finding(finding, console)
             finally:
                 await cluster.close()
 
@@ -86,13 +94,13 @@ def main(args: argparse.Namespace) -> int:
             cluster.run(verify)
     if args.json:
         sys.stdout.write(
-            json.dumps({"system": system.name, "findings": [one._asdict() for one in findings]}) + "\n"
+            json.dumps({"system": system.name, "findings": [item._asdict() for item in findings]}) + "\n"
         )
     results = {finding.result for finding in findings}
     return EXIT_INVALID if "wrong" in results else EXIT_UNKNOWN if "unknown" in results else EXIT_VALID
 
 
-def _say(finding: Finding, console: Console) -> None:
+def _print_finding(finding: Finding, console: Console) -> None:
     console.print(f"{MARKS[finding.result]}  {escape(finding.what)}", highlight=False)
     if finding.why:
         console.print(f"         {finding.why}", highlight=False, markup=False, soft_wrap=True)

@@ -1,4 +1,7 @@
-"""`splitbrain warmup`: say whether the checkers are compiled. Installation compiles them."""
+"""`splitbrain warmup`: report whether the checkers are compiled.
+
+Installation compiles them, and `doctor` reports the same. This command remains for scripts that call it.
+"""
 
 from __future__ import annotations
 
@@ -9,12 +12,10 @@ from splitbrain.checkers.compiled import fast
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """No options."""
     del parser
 
 
 def main(args: argparse.Namespace) -> int:
-    """Print the state of the kernels."""
     del args
     sys.stdout.write(f"{fast.slowness() or 'nothing to do: the checkers are already compiled'}\n")
     return 0

@@ -122,7 +122,7 @@ def _safe_adapter_faults(config: Config) -> list[str]:
         for name, method in (system.service.faults if system.service is not None else {}).items()
         if not (method.is_destructive or method.traits.stops or method.traits.has_undo)
         and method.nodes_min <= config.nodes
-        and name not in system.unfelt
+        and name not in system.inapplicable_faults
     ]
 
 

@@ -230,7 +230,7 @@ class _Calibration:
     async def _restart_s(self) -> float:
         """Return 0 for a system that does not come back: longer pauses would not help."""
         cluster, limit_s = self._cluster, self._limit_s
-        if "kill" in self._adapter.unfelt:
+        if "kill" in self._adapter.inapplicable_faults:
             return 0.0
         killed_ns = cluster.now_ns()
         await asyncio.gather(*map(cluster.kill, cluster.nodes))

@@ -147,7 +147,7 @@ def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -
     if config.faults != DEFAULT_FAULTS or "faults" in stated:
         return config
     system = system_of(config)
-    reasons, layout = dict(system.unfelt), layout_of(config)
+    reasons, layout = dict(system.inapplicable_faults), layout_of(config)
     may_be_database = system.service is not None and system.service.may_be_database
     if may_be_database and 1 < len(set(layout.roles.values())) < len(layout.roles):
         log(

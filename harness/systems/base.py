@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, runtime_ch
 
 import msgspec
 
+from splitbrain._compat.attributes import OldAttributeNames
 from splitbrain.harness.config.seeds import HasRandom
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.systems.invariants import InvariantViolation
@@ -143,7 +144,7 @@ class HttpCodec(Protocol):
         """Decode a response. This never raises: a malformed response is an unknown outcome."""
 
 
-class Service(ABC):
+class Service(OldAttributeNames, ABC):
     """How a node of a system runs as a process of its own. The defaults are those of a system without the feature.
 
     Attributes:
@@ -161,7 +162,7 @@ class Service(ABC):
         log_patterns: regular expressions for panics and failed assertions.
         assertions_file: the output of an Antithesis SDK, if the adapter chooses it.
         clock_exit_message: what a node logs when it exits because clocks disagree.
-        ready_timeout_s, look_timeout_s: the time limits for a new cluster, and for a node to report its status.
+        ready_timeout_s, status_timeout_s: the time limits for a new cluster, and for a node to report its status.
         roles: of the nodes, in their order.
         is_application, client_roles, supervised_roles: as in `System`.
         may_be_database: the adapter has `leads` and sets none of those three. Even if its faults are scheduled as an
@@ -170,7 +171,7 @@ class Service(ABC):
         keep: the files of a node's directory that are stored with the run; None leaves the directory as it is.
         remove_if_empty: see `System.remove_if_empty`.
         is_bundled: whether the server is part of splitbrain, so that nothing else must be installed or examined.
-        calls_kernel: whether its programs make system calls without the C library.
+        bypasses_libc: whether its programs make system calls without the C library.
         programs: the files of this machine that nodes run.
         install: the shell command that installs the system into an image.
         user: the user to run as, for programs that refuse to run as root.
@@ -182,14 +183,14 @@ class Service(ABC):
     client_port: int
     status_path = digest_path = leader_path = ""
     refusal = b""
-    logs_events = tells_digests = reports_version = is_bundled = calls_kernel = False
+    logs_events = tells_digests = reports_version = is_bundled = bypasses_libc = False
     has_unique_terms = True
     may_have_shards = False
     membership: MemberService | None = None
     faults: Mapping[str, FaultMethod] = {}
     log_patterns: tuple[str, ...] = ()
     clock_exit_message = assertions_file = ""
-    ready_timeout_s, look_timeout_s = 30.0, 0.25
+    ready_timeout_s, status_timeout_s = 30.0, 0.25
     roles: tuple[str, ...] = ()
     is_application: bool | None = False
     client_roles: tuple[str, ...] = ()
@@ -310,7 +311,7 @@ class WholeProgram(Protocol):
         """The term in which this node thinks that it leads, or None."""
 
 
-class Driver(ABC):
+class Driver(OldAttributeNames, ABC):
     """A system under test: its clients, how its nodes run, and its capabilities.
 
     The defaults are those of a system without the feature. No code outside this package tests a driver's class.
@@ -326,7 +327,7 @@ class Driver(ABC):
         tunables: its options, each with the values that a search draws.
         features: the optional settings that it supports: `via` a load balancer, `with_log`, `bug`, `session_ttl_ms`.
         unsupported: the names of `nemesis.abilities` that it lacks, each with the reason.
-        unfelt: the kinds of fault that cannot affect it, each with the reason.
+        inapplicable_faults: the kinds of fault that cannot affect it, each with the reason.
         workload_defaults: options for each workload.
         node_count: the number of nodes that it must have; 0 for any.
     """
@@ -344,7 +345,7 @@ class Driver(ABC):
     unsupported: Mapping[str, str] = dict.fromkeys(
         OF_ADAPTERS, "it needs a system with an adapter; remove the fault, or give --system"
     )
-    unfelt: Mapping[str, str] = {}
+    inapplicable_faults: Mapping[str, str] = {}
     workload_defaults: Mapping[str, Mapping[str, Any]] = {}
     node_count = 0
 

@@ -163,7 +163,7 @@ class ProgramAdapter(System):
     """
 
     def __init__(self, system: System, command: Sequence[str]) -> None:
-        self.port, self.look_timeout_s = system.port, system.look_timeout_s
+        self.port, self.status_timeout_s = system.port, system.status_timeout_s
         self._command = command
         self._lock = threading.Lock()
         self._processes: set[ClientProcess] = set()
@@ -182,7 +182,7 @@ class ProgramAdapter(System):
 
     def check(self, node: Node) -> None:
         """Raise `ClientProgramError` unless the program starts and responds; the node need not be ready."""
-        self.close(self._handshake(node, self.look_timeout_s, START_TIMEOUT_S)[0])
+        self.close(self._handshake(node, self.status_timeout_s, START_TIMEOUT_S)[0])
 
     def _handshake(
         self, node: Node, timeout_s: float, wait_s: float
@@ -224,11 +224,11 @@ class ProgramAdapter(System):
     def leads(self, node: Node) -> int | bool:
         """Ask a process that is kept for this purpose."""
         if node.address not in self._monitors:
-            self._monitors[node.address] = self.connect(node, self.look_timeout_s)
+            self._monitors[node.address] = self.connect(node, self.status_timeout_s)
         process = self._monitors[node.address]
-        process.send("leads", self.look_timeout_s)
+        process.send("leads", self.status_timeout_s)
         try:
-            response = process.receive(self.look_timeout_s + GRACE_S)
+            response = process.receive(self.status_timeout_s + GRACE_S)
         except (TimeoutError, ClientProgramError):
             self.close(self._monitors.pop(node.address))
             raise

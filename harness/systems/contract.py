@@ -53,6 +53,7 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import Any, ClassVar, NamedTuple
 
+from splitbrain._compat.attributes import OldAttributeNames
 from splitbrain.harness.systems.node_commands import CommandChannel, CommandFailed
 from splitbrain.harness.systems.node_roles import roles_of
 
@@ -149,7 +150,7 @@ class Node(NamedTuple):
         return CommandChannel.current.run(self.name, list(map(str, argv)), timeout_s)
 
 
-class System:
+class System(OldAttributeNames):
     """The base class of adapters, which define how to start a database's nodes and perform client operations.
 
     A subclass needs only `port`, `start`, `connect` and the operations of a workload, such as `read`, `write`
@@ -175,7 +176,7 @@ class System:
         restart_s: the time needed to serve clients again after all nodes restart. If None, it is measured.
         ready_timeout_s: the timeout for a new cluster to have all nodes ready and a leader. Unless the adapter sets
             it, an application gets 180 s.
-        look_timeout_s: the timeout of `leads`.
+        status_timeout_s: the timeout of `leads`.
         has_unique_terms: whether a term that `leads` returns may have only one leader. Set it to False if each shard
             counts its own terms, or if a new leader may report the previous term. Unless the adapter sets it,
             several leaders before any load or fault are taken for shards.
@@ -184,8 +185,8 @@ class System:
         log_patterns: regular expressions. The run is invalid if a line of a node's output matches one.
         clock_exit_message: text that a node logs when it exits on purpose because clocks disagree. After a clock
             fault such an exit is no finding, and the node is restarted once the clocks are right.
-        unfelt: faults that cannot affect the system, as a mapping from the `--fault` name to the reason.
-        calls_kernel: whether the programs bypass the C library for clock and file access, as Go programs do. Clock
+        inapplicable_faults: faults that cannot affect the system, as a mapping from `--fault` name to reason.
+        bypasses_libc: whether the programs bypass the C library for clock and file access, as Go programs do. Clock
             faults then need ptrace and disk faults need FUSE; they are rejected where that is unavailable.
         client_command: the command line of a client in any language, which replaces `connect` and the operation
             methods, and also `leads` if that is not defined; see docs/own-client.md.
@@ -217,13 +218,13 @@ class System:
     failover_s: float | None = None
     restart_s: float | None = None
     ready_timeout_s: float = 60.0
-    look_timeout_s: float = 1.0
+    status_timeout_s: float = 1.0
     remove_if_empty: Sequence[str] = ()
     keep: Sequence[str] = ()
     log_patterns: Sequence[str] = PANICS
     clock_exit_message: str = ""
-    unfelt: Mapping[str, str] = {}
-    calls_kernel: bool = False
+    inapplicable_faults: Mapping[str, str] = {}
+    bypasses_libc: bool = False
     has_unique_terms: bool = True
     client_command: Sequence[str | Path] = ()
     client_operations: Sequence[str] = ("read", "write", "cas")
@@ -233,6 +234,11 @@ class System:
     client_roles: Sequence[str] = ()
     supervised_roles: Sequence[str] = ()
     settle_s: float | None = None
+
+    # The names that `inapplicable_faults`, `bypasses_libc` and `status_timeout_s` had up to release 0.4.0.
+    unfelt: Mapping[str, str]
+    calls_kernel: bool
+    look_timeout_s: float
 
     def __init_subclass__(cls, **keywords: Any) -> None:
         super().__init_subclass__(**keywords)

@@ -67,7 +67,7 @@ class ExternalService(Service):
         self.client_port, self.user = system.port, system.user
         self.keep, self.remove_if_empty = tuple(system.keep), tuple(system.remove_if_empty)
         self.programs = tuple(_located(Path(program), binaries) for program in system.programs if not image)
-        self.look_timeout_s = system.look_timeout_s
+        self.status_timeout_s = system.status_timeout_s
         self.tells_digests = type(system).digests is not System.digests
         self.roles = tuple(system.roles)
         settle_s: Any = system.settle_s
@@ -95,7 +95,7 @@ class ExternalService(Service):
             self.may_be_database or self.is_application is False or _sets(system, "ready_timeout_s")
         )
         self.ready_timeout_s = APPLICATION_READY_S if is_slow else system.ready_timeout_s
-        self.calls_kernel = system.calls_kernel
+        self.bypasses_libc = system.bypasses_libc
         self.has_unique_terms = system.has_unique_terms
         self.may_have_shards = not _sets(system, "has_unique_terms")
         self.reports_version = type(system).server_version is not System.server_version
@@ -154,7 +154,7 @@ class ExternalService(Service):
             files, environment = dict(system.files(node)), dict(system.environment)
             return Order(
                 node.data, commands, prepare, files, environment, system.user, list(dict.fromkeys(path)),
-                list(system.search_path), system.calls_kernel, remove_if_empty=list(system.remove_if_empty),
+                list(system.search_path), system.bypasses_libc, remove_if_empty=list(system.remove_if_empty),
             )  # fmt: skip
         except Exception as error:
             where = traceback.extract_tb(error.__traceback__)[-1]
@@ -262,7 +262,7 @@ class ExternalDriver(Driver):
             name: OPERATIONS[name] for name in OPERATIONS if serves(system, name)
         }
         self.service = ExternalService(system, place, binaries, image)
-        self.unfelt = system.unfelt
+        self.inapplicable_faults = system.inapplicable_faults
         self.workload_defaults = system.workload_defaults
         if missing(system, "register") == ["cas"]:
             self.contracts = {"register": OPERATIONS["register"], **self.contracts}

@@ -10,13 +10,13 @@ import pytest
 
 from splitbrain.harness import systems
 from splitbrain.harness.cli import parser
-from splitbrain.harness.commands import COMMANDS, GROUPS
+from splitbrain.harness.commands import COMMANDS, GROUPS, HIDDEN
 from splitbrain.nemesis.plan.kinds import KINDS
 
 
 def test_each_command_is_listed_once_in_a_group_within_80_columns(cli):
     text = cli("--help").stdout
-    assert re.findall(r"^    (\w+) ", text, re.MULTILINE) == list(COMMANDS)
+    assert re.findall(r"^    (\w+) ", text, re.MULTILINE) == [name for name in COMMANDS if name not in HIDDEN]
     assert all(f"\n{group}:\n" in text for group in GROUPS)
     assert max(map(len, text.partition("options:")[0].splitlines())) < 80
 
@@ -100,3 +100,12 @@ def test_the_shell_completes_commands_and_names(tmp_path, line, expected):
     environment = os.environ | request | {"_ARGCOMPLETE_STDOUT_FILENAME": str(answer)}
     subprocess.run([sys.executable, "-m", "splitbrain"], env=environment, check=True, timeout=60)
     assert answer.read_text().split() == [expected]
+
+
+def test_a_hidden_command_works(cli):
+    assert "warmup" not in cli("--help").stdout
+    assert cli("warmup").returncode == 0
+
+
+def test_verify_does_not_offer_the_simulator(cli):
+    assert not re.search(r"\bsim\b", cli("verify", "--help").stdout)

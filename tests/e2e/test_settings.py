@@ -25,7 +25,7 @@ import splitbrain
 
 class Db(splitbrain.System):
     port, failover_s, restart_s = 1, 6.0, 2.0
-    unfelt = {"kill": "it forgets everything"}
+    inapplicable_faults = {"kill": "it forgets everything"}
 
     def start(self, node): ...
     def read(self, db, key): ...

@@ -21,7 +21,7 @@ class Raft(splitbrain.System):
         ]
 
     def leads(self, node):
-        status = self.connect(node, self.look_timeout_s).ask("GET", "/status")
+        status = self.connect(node, self.status_timeout_s).ask("GET", "/status")
         return status["term"] if status["role"] == "leader" else False
 
     def is_refusal(self, error):

@@ -175,7 +175,7 @@ class SmallRaft(splitbrain.System):
         return response
 
     def leads(self, node):
-        with self.connect(node, self.look_timeout_s) as link:
+        with self.connect(node, self.status_timeout_s) as link:
             return self.request(link)["leads"]
 
     def read(self, link, key):

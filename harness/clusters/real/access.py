@@ -86,7 +86,7 @@ class HttpAccess(NodeAccess):
 
     async def status(self, node: str) -> Any:
         answer = await fetch(
-            self._machines.dial, node, self._service.status_path, self._service.look_timeout_s
+            self._machines.dial, node, self._service.status_path, self._service.status_timeout_s
         )
         if answer is None or answer.status != 200:
             return None

@@ -74,7 +74,7 @@ class Clients:
 
     async def look(self, node: str) -> dict[str, Any] | None:
         """Whether the node leads, as the system's own protocol says; None where it is not ready, or not in time."""
-        said = await self._once("look", node, self._service.look_timeout_s)
+        said = await self._once("look", node, self._service.status_timeout_s)
         self.errors[node] = said.get("error", "")
         return None if self.errors[node] else said
 

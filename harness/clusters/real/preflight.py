@@ -105,13 +105,13 @@ def _bypasses_libc(plan: Plan, system: Driver) -> bool:
     """Whether a program of the system makes system calls without the C library, as far as can be seen from here."""
     service, is_here = _service_of(system), plan.config.cluster_kind.programs == "machine"
     programs = system.installed_programs(plan.nodes) if is_here else service.programs
-    return service.calls_kernel or any(map(asks_kernel, programs))
+    return service.bypasses_libc or any(map(asks_kernel, programs))
 
 
 def _why_not(event: FaultEvent, plan: Plan, system: Driver, *, is_direct: bool) -> str:
     """Return why a fault cannot affect the system, or ""; `is_direct` is the result of `_bypasses_libc`."""
     asked = needs(event.fault, plan.nodes)
-    if why := system.unfelt.get(kind_of(event).partition(":")[0]):
+    if why := system.inapplicable_faults.get(kind_of(event).partition(":")[0]):
         return why
     if isinstance(event.fault, Custom | Upgrade) and (why := _why_not_own(event.fault, plan, system)):
         return why

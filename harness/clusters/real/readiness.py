@@ -57,7 +57,7 @@ class Readiness:
     async def listens(self, node: str) -> bool:
         """Return whether a node accepts connections on the client port."""
         try:
-            async with asyncio.timeout(self._service.look_timeout_s):
+            async with asyncio.timeout(self._service.status_timeout_s):
                 (await self._machines.dial(node)).drop()
         except OSError:
             return False

@@ -1,6 +1,7 @@
-"""Databases that splitbrain can test as they are: one file a system, each a `splitbrain.System`.
+"""The built-in adapters: one module for each database, with a `splitbrain.System` in it.
 
-The first class of a file is the system of the file's name; those after it are variants, as `--system etcd:StaleReads`.
+The first such class in a module is the system of the module's name. Later ones are variants, which are named as in
+`--system etcd:StaleReads`.
 """
 
 from __future__ import annotations
@@ -9,6 +10,7 @@ import importlib
 import pkgutil
 from importlib import resources
 
+from splitbrain._compat.attributes import link_names
 from splitbrain._origin import install_command
 from splitbrain.harness.config.own_code import is_place, made
 from splitbrain.harness.errors import ConfigError, SetupError, unknown_name
@@ -20,7 +22,7 @@ SHARED = frozenset(
 
 
 def names() -> list[str]:
-    """The systems that there are."""
+    """Return the names of the built-in adapters."""
     return [module.name for module in pkgutil.iter_modules(__path__) if module.name not in SHARED]
 
 
@@ -31,44 +33,45 @@ def summary(name: str) -> str:
 
 
 def system_at(name: str) -> System:
-    """The system of that name, or at that place.
+    """Create the adapter with a built-in name, or with an import spec such as FILE.py:CLASS.
 
     Raises:
         ConfigError: there is none, or it is no `splitbrain.System`.
-        SetupError: its driver is not installed.
+        SetupError: the database's client library is not installed.
     """
     module, _, variant = name.partition(":")
     if module in names():
-        return _ours(module, variant)
+        return _built_in(module, variant)
     if not is_place(name):
         raise ConfigError(
             f"{unknown_name('system', name, ['raft', *names()])}, or give your own as FILE.py:CLASS"
         )
-    found = made("--system", name, "docs/own-system.md")
-    if not isinstance(found, System):
+    adapter = made("--system", name, "docs/own-system.md")
+    if not isinstance(adapter, System):
         raise ConfigError(
-            f"--system {name}: that is a {type(found).__name__}; give a subclass of splitbrain.System, see "
+            f"--system {name}: that is a {type(adapter).__name__}; give a subclass of splitbrain.System, see "
             "docs/own-system.md"
         )
-    return found
+    link_names(type(adapter))
+    return adapter
 
 
-def _ours(module: str, variant: str) -> System:
+def _built_in(module: str, variant: str) -> System:
     try:
-        there = vars(importlib.import_module(f"{__name__}.{module}"))
+        namespace = vars(importlib.import_module(f"{__name__}.{module}"))
     except ModuleNotFoundError as error:
         raise SetupError(
             f"--system {module} needs the package {error.name}; {install_command('databases')}"
         ) from None
     classes = {
-        name: one
-        for name, one in there.items()
-        if isinstance(one, type) and issubclass(one, System) and one.__module__ == there["__name__"]
+        name: value
+        for name, value in namespace.items()
+        if isinstance(value, type) and issubclass(value, System) and value.__module__ == namespace["__name__"]
     }
     if variant and variant not in classes:
         raise ConfigError(
             f"--system {module}:{variant}: there is no such variant; known: {', '.join(classes)}"
         )
-    found = classes[variant] if variant else next(iter(classes.values()))
-    found.name = f"{module}:{variant}" if variant else module
-    return found()
+    cls = classes[variant] if variant else next(iter(classes.values()))
+    cls.name = f"{module}:{variant}" if variant else module
+    return cls()

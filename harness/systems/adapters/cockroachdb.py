@@ -23,7 +23,7 @@ class CockroachDB(Sql, System):
     """Every node accepts requests. Update checks, diagnostics and crash reports are switched off."""
 
     port = 26257
-    calls_kernel = True
+    bypasses_libc = True
     clock_exit_message = "clock synchronization error"
     environment = {  # noqa: RUF012 - a constant
         "COCKROACH_SKIP_ENABLING_DIAGNOSTIC_REPORTING": "true",
@@ -44,11 +44,11 @@ class CockroachDB(Sql, System):
             db.execute(TABLE)
 
     def leads(self, node: Node) -> bool:
-        with self.connect(node, self.look_timeout_s) as db:
+        with self.connect(node, self.status_timeout_s) as db:
             return bool(db.execute("select 1").fetchone())
 
     def server_version(self, node: Node) -> str:
-        with self.connect(node, self.look_timeout_s) as db:
+        with self.connect(node, self.status_timeout_s) as db:
             return str(db.info.parameter_status("crdb_version"))
 
     def connect(self, node: Node, timeout_s: float) -> Db:

@@ -30,7 +30,7 @@ class Consul(OverHttp, Leases, OneKey, System):
 
     port = 8500
     has_unique_terms = True
-    calls_kernel = True
+    bypasses_libc = True
     workload_defaults = {"lease": {"ttl_ms": TTL_MS_MIN}}  # noqa: RUF012 - a constant
     reads = "consistent"
 
@@ -54,13 +54,13 @@ class Consul(OverHttp, Leases, OneKey, System):
         ]
 
     def leads(self, node: Node) -> int | bool:
-        stats = Http(node.address, 8500, self.look_timeout_s).ask("GET", "/v1/agent/self")["Stats"]
+        stats = Http(node.address, 8500, self.status_timeout_s).ask("GET", "/v1/agent/self")["Stats"]
         if not stats["consul"]["leader_addr"]:
             raise Refused("it knows no leader")
         return int(stats["raft"]["term"]) if stats["raft"]["state"] == "Leader" else False
 
     def server_version(self, node: Node) -> str:
-        agent = self.connect(node, self.look_timeout_s).ask("GET", "/v1/agent/self")
+        agent = self.connect(node, self.status_timeout_s).ask("GET", "/v1/agent/self")
         return str(agent["Config"]["Version"])
 
     def find(self, consul: Http, key: str) -> tuple[Any, int]:

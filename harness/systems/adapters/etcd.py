@@ -38,7 +38,7 @@ class Etcd(Coordination, Guarded, System):
     port = 2379
     packages = ("etcd-server",)
     refusals = (NotConnected,)
-    calls_kernel = True
+    bypasses_libc = True
     has_unique_terms = False  # raftTerm is that of the last applied entry
     log_patterns = (*PANICS, r"\bC \| .*(?:corrupt|mismatch|out of range)", r'"level":"panic"')
     serializable = False
@@ -61,11 +61,11 @@ class Etcd(Coordination, Guarded, System):
         return ["sh", "-c", _JOINING, "join", *self.start(node), "--initial-cluster-state=existing"]
 
     def leads(self, node: Node) -> int | bool:
-        said = _POLLS.poll(node.address, self.look_timeout_s, lambda etcd: etcd.call("maintenance/status"))
+        said = _POLLS.poll(node.address, self.status_timeout_s, lambda etcd: etcd.call("maintenance/status"))
         return int(said["raftTerm"]) if said["leader"] == said["header"]["member_id"] else False
 
     def server_version(self, node: Node) -> str:
-        return str(Gateway(node.address, 2379, self.look_timeout_s).call("maintenance/status")["version"])
+        return str(Gateway(node.address, 2379, self.status_timeout_s).call("maintenance/status")["version"])
 
     def digests(self, node: Node) -> dict[int, Any]:
         """The keys as this member has them, now and at the last revision of which all can tell alike."""

@@ -75,7 +75,7 @@ class Galera(MariaDB):
         super().form(node)
 
     def leads(self, node: Node) -> bool:
-        with self.connect(node, self.look_timeout_s) as db:
+        with self.connect(node, self.status_timeout_s) as db:
             state = execute(db, "show status like 'wsrep_local_state_comment'").fetchone()[1]
         if state != "Synced":
             raise Refused(f"its state is {state}")

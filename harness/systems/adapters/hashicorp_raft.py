@@ -11,7 +11,7 @@ class HashiCorpRaft(Registers, System):
 
     programs = built("raftkv")
     has_unique_terms = True
-    calls_kernel = True
+    bypasses_libc = True
     reads = "log"
 
     def start(self, node: Node) -> list[str]:

@@ -86,14 +86,14 @@ class MongoDB(System):
         return self._term_of_primary(node.address, self.port)
 
     def _term_of_primary(self, address: str, port: int) -> int | bool:
-        with _direct(address, port, self.look_timeout_s) as db:
+        with _direct(address, port, self.status_timeout_s) as db:
             status = db.admin.command("replSetGetStatus")
         if status["myState"] not in (1, 2):
             raise Refused(f"it is neither primary nor secondary, but in state {status['myState']}")
         return int(status["term"]) if status["myState"] == 1 else False
 
     def server_version(self, node: Node) -> str:
-        with _direct(node.address, self.port, self.look_timeout_s) as db:
+        with _direct(node.address, self.port, self.status_timeout_s) as db:
             return str(db.server_info()["version"])
 
     def connect(self, node: Node, timeout_s: float) -> Client:
@@ -215,7 +215,7 @@ class Sharded(MongoDB):
             db.admin.command("shardCollection", "splitbrain.keys", key={"_id": "hashed"})
 
     def leads(self, node: Node) -> int | bool:
-        self.connect(node, 4 * self.look_timeout_s).close()
+        self.connect(node, 4 * self.status_timeout_s).close()
         if self.role_of(node) == "config":
             return False
         return self._term_of_primary(node.address, SHARD_PORTS["shard1"])

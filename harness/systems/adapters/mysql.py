@@ -63,11 +63,11 @@ class MySQL(Transactions, System):
             execute(db, "create table if not exists kv.kv (k varchar(100) primary key, v text) engine=InnoDB")
 
     def leads(self, node: Node) -> bool:
-        self.connect(node, self.look_timeout_s).close()
+        self.connect(node, self.status_timeout_s).close()
         return True
 
     def server_version(self, node: Node) -> str:
-        with self.connect(node, self.look_timeout_s) as db:
+        with self.connect(node, self.status_timeout_s) as db:
             return str(execute(db, "select version()").fetchone()[0])
 
     def connect(self, node: Node, timeout_s: float) -> Any:

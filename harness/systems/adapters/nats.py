@@ -43,7 +43,7 @@ class Nats(System):
     port = 4222
     packages = ("nats-server",)
     search_path = ("/usr/sbin",)
-    calls_kernel = True
+    bypasses_libc = True
     refusals = (KeyWrongLastSequenceError,)  # the key changed between the read and the update
     workload_defaults = {"log": {"txn_length": 0}}  # noqa: RUF012 - JetStream has no transactions
     direct = True
@@ -100,7 +100,7 @@ class Nats(System):
         return len(node.nodes) == 1 or any(stream["cluster"].get("leader") == node.name for stream in used)
 
     def _monitoring(self, node: Node, path: str) -> Any:
-        return Http(node.address, MONITORING_PORT, self.look_timeout_s).ask("GET", path)
+        return Http(node.address, MONITORING_PORT, self.status_timeout_s).ask("GET", path)
 
     async def connect(self, node: Node, timeout_s: float) -> Connection:
         client = await nats.connect(

@@ -38,7 +38,7 @@ class Nomad(OverHttp, OneKey, System):
 
     port = 4646
     has_unique_terms = True
-    calls_kernel = True
+    bypasses_libc = True
     environment = {"CHECKPOINT_DISABLE": "1"}  # noqa: RUF012 - a constant
 
     def files(self, _node: Node) -> dict[str, str]:
@@ -60,16 +60,16 @@ class Nomad(OverHttp, OneKey, System):
 
     def form(self, node: Node) -> None:
         """Variables can be written only after the leader has created its keyring."""
-        self.write(self.connect(node, self.look_timeout_s), "ready", 1)
+        self.write(self.connect(node, self.status_timeout_s), "ready", 1)
 
     def leads(self, node: Node) -> int | bool:
-        stats = self.connect(node, self.look_timeout_s).ask("GET", "/v1/agent/self")["stats"]
+        stats = self.connect(node, self.status_timeout_s).ask("GET", "/v1/agent/self")["stats"]
         if not stats["nomad"]["leader_addr"]:
             raise Refused("it knows no leader")
         return int(stats["raft"]["term"]) if stats["raft"]["state"] == "Leader" else False
 
     def server_version(self, node: Node) -> str:
-        agent = self.connect(node, self.look_timeout_s).ask("GET", "/v1/agent/self")
+        agent = self.connect(node, self.status_timeout_s).ask("GET", "/v1/agent/self")
         return str(agent["member"]["Tags"]["build"])
 
     def find(self, nomad: Http, key: str) -> tuple[Any, int]:

@@ -42,11 +42,11 @@ class PostgreSQL(Sql, System):
             db.execute(TABLE)
 
     def leads(self, node: Node) -> bool:
-        with opened(node.address, self.port, self.look_timeout_s) as db:
+        with opened(node.address, self.port, self.status_timeout_s) as db:
             return db.execute("select pg_is_in_recovery()").fetchone() == (False,)
 
     def server_version(self, node: Node) -> str:
-        with opened(node.address, self.port, self.look_timeout_s) as db:
+        with opened(node.address, self.port, self.status_timeout_s) as db:
             return str(db.info.parameter_status("server_version"))
 
     def connect(self, node: Node, timeout_s: float) -> Db:

@@ -25,11 +25,11 @@ class PySyncObj(System):
         return [node.python, "node.py", node.address, *others]
 
     def leads(self, node: Node) -> int | bool:
-        status = Http(node.address, 8080, self.look_timeout_s).ask("POST", "/", [])
+        status = Http(node.address, 8080, self.status_timeout_s).ask("POST", "/", [])
         return int(status["raft_term"]) if status["leader"] == status["self"] else False
 
     def server_version(self, node: Node) -> str:
-        return str(Http(node.address, self.port, self.look_timeout_s).ask("POST", "/", [])["version"])
+        return str(Http(node.address, self.port, self.status_timeout_s).ask("POST", "/", [])["version"])
 
     def connect(self, node: Node, timeout_s: float) -> Http:
         return Http(node.address, 8080, timeout_s)

@@ -48,11 +48,11 @@ class RabbitMQ(System):
         return [["epmd"], [SERVER]]
 
     def leads(self, node: Node) -> bool:
-        self.connect(node, self.look_timeout_s).connection.close()
+        self.connect(node, self.status_timeout_s).connection.close()
         return True
 
     def server_version(self, node: Node) -> str:
-        with self.connect(node, self.look_timeout_s).connection as link:
+        with self.connect(node, self.status_timeout_s).connection as link:
             return str(link._impl.server_properties["version"])  # noqa: SLF001 - pika has no public way
 
     def connect(self, node: Node, timeout_s: float) -> Any:

@@ -51,7 +51,7 @@ class Redis(System):
     def form(self, node: Node) -> None:
         """Wait until a failover is possible: each sentinel must have discovered the others and every replica."""
         for address in node.nodes.values():
-            with connection_to(address, self.look_timeout_s, SENTINEL_PORT) as sentinel:
+            with connection_to(address, self.status_timeout_s, SENTINEL_PORT) as sentinel:
                 known: Any = sentinel.sentinel_master("main")
                 replicas: Any = sentinel.sentinel_slaves("main")
             linked = sum(replica.get("master-link-status") == "ok" for replica in replicas)
@@ -59,10 +59,10 @@ class Redis(System):
                 raise Refused(f"the sentinel at {address} has not discovered all nodes yet")
 
     def leads(self, node: Node) -> bool:
-        return _POLLS.poll(node.address, self.look_timeout_s, lambda db: bool(db.role()[0] == b"master"))
+        return _POLLS.poll(node.address, self.status_timeout_s, lambda db: bool(db.role()[0] == b"master"))
 
     def server_version(self, node: Node) -> str:
-        info: Any = connection_to(node.address, self.look_timeout_s).info("server")
+        info: Any = connection_to(node.address, self.status_timeout_s).info("server")
         return str(info.get("valkey_version") or info["redis_version"])
 
     def connect(self, node: Node, timeout_s: float) -> redis.Redis:

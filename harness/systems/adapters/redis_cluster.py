@@ -104,7 +104,7 @@ class RedisCluster(Redis):
 
     def _cluster(self, address: str, *arguments: Any) -> bytes:
         db: Any
-        with connection_to(address, self.look_timeout_s) as db:
+        with connection_to(address, self.status_timeout_s) as db:
             reply: bytes = db.execute_command("CLUSTER", *arguments)
         return reply
 

@@ -45,10 +45,10 @@ class Registers:
     """What such a server is asked."""
 
     port = 8000
-    look_timeout_s = 1.0
+    status_timeout_s = 1.0
 
     def leads(self, node: Node) -> int | bool:
-        how, *term = Words(node.address, self.port, self.look_timeout_s).ask("lead")
+        how, *term = Words(node.address, self.port, self.status_timeout_s).ask("lead")
         return int(term[0]) if how == "ok" else False
 
     def connect(self, node: Node, timeout_s: float) -> Words:

@@ -56,7 +56,7 @@ class ZooKeeper(Znodes, System):
         return self._status(node, "Zookeeper version").rstrip(",")
 
     def _status(self, node: Node, field: str) -> str:
-        with socket.create_connection((node.address, 2181), self.look_timeout_s) as link:
+        with socket.create_connection((node.address, 2181), self.status_timeout_s) as link:
             link.sendall(b"srvr")
             return link.makefile().read().partition(f"{field}: ")[2].split()[0]
 

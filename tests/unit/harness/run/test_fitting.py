@@ -47,7 +47,7 @@ class Slow(Measured):
     failover_s, restart_s = 10.0, 8.0
 
 class InMemory(Slow):
-    unfelt = {{"kill": "it forgets everything"}}
+    inapplicable_faults = {{"kill": "it forgets everything"}}
     node_count = 3
     workload_defaults = {{"append": {{"model": "snapshot-isolation"}}}}
 """

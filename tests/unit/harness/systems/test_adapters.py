@@ -21,7 +21,7 @@ import splitbrain
 class Hidden(splitbrain.System):
     port = 1
     environment = {{"PATH": "{path}"}}
-    unfelt = {{"pause": "it was found"}}
+    inapplicable_faults = {{"pause": "it was found"}}
 
     def start(self, node):
         return ["hidden-server"]

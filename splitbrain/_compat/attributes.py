@@ -1,0 +1,68 @@
+"""Keeps the old names of the attributes of adapters and drivers working.
+
+A class may define an attribute under either name, as a value or as a property, in its own body or in a mixin. The
+definition that comes first in the method resolution order wins, and the other name becomes an alias of it. So a
+built-in adapter that reads the new name sees what a user's subclass has set under the old one.
+"""
+
+from __future__ import annotations
+
+import inspect
+from typing import Any
+
+#: The new name for each name of release 0.4.0.
+RENAMED = {
+    "unfelt": "inapplicable_faults",
+    "calls_kernel": "bypasses_libc",
+    "look_timeout_s": "status_timeout_s",
+}
+
+
+class OldAttributeNames:
+    """A base class whose subclasses have each attribute of `RENAMED` under both names, or under neither."""
+
+    def __init_subclass__(cls, **keywords: Any) -> None:
+        super().__init_subclass__(**keywords)
+        link_names(cls)
+
+
+def link_names(cls: type) -> None:
+    """Add the aliases to a class. Call it again if an attribute may have been assigned to the class since."""
+    for old, new in RENAMED.items():
+        definitions = (
+            (base, name)
+            for base in cls.__mro__
+            for name in (old, new)
+            if name in vars(base) and not isinstance(vars(base)[name], _Alias)
+        )
+        if (first := next(definitions, None)) is None:
+            continue
+        base, name = first
+        other = new if name == old else old
+        if isinstance(
+            inspect.getattr_static(cls, name), _Alias
+        ):  # an alias in another base hides the definition
+            setattr(cls, name, vars(base)[name])
+        alias = inspect.getattr_static(cls, other, None)
+        if not (isinstance(alias, _Alias) and issubclass(alias.cls, base)):
+            setattr(cls, other, _Alias(cls, other, name))
+
+
+class _Alias:
+    """The attribute `name` of `cls`, which reads and writes the attribute `target`."""
+
+    def __init__(self, cls: type, name: str, target: str) -> None:
+        self.cls, self._name, self._target = cls, name, target
+
+    def __get__(self, instance: object, owner: type) -> Any:
+        if inspect.getattr_static(owner, self._name) is self:
+            return getattr(owner if instance is None else instance, self._target)
+        # This is `super()` in a property that overrides the alias; the instance's own target leads back there.
+        value = inspect.getattr_static(self.cls, self._target)
+        return value.__get__(instance, owner) if hasattr(value, "__get__") else value
+
+    def __set__(self, instance: object, value: object) -> None:
+        object.__setattr__(instance, self._target, value)
+
+    def __delete__(self, instance: object) -> None:
+        object.__delattr__(instance, self._target)
