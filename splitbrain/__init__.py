@@ -7,10 +7,10 @@
 ... ]).valid
 'invalid'
 
-This module is what programs import; docs/python.md shows all of it. Beside it there are
+This module is the public API, which docs/python.md documents. These modules belong to it too:
 
-    splitbrain.faults       what can go wrong, for plans that are written in Python
-    splitbrain.generators   which operation comes next, for workloads
+    splitbrain.faults       faults, for plans that are written in Python
+    splitbrain.generators   generators of operations, for workloads
     splitbrain.adapters     mixins for the adapter of a database
     splitbrain.services     a Redis, a NATS and an HTTP service, for programs in the simulator
     splitbrain.strategies   Hypothesis strategies (needs the extra `hypothesis`)
@@ -18,9 +18,9 @@ This module is what programs import; docs/python.md shows all of it. Beside it t
 A name that a release exported in a module's `__all__`, documented or used in an example keeps working. Other names
 below `splitbrain.checkers`, `.harness`, `.nemesis` and `.raft` may change with any version.
 
-Each name is imported when it is used first, so that whoever only checks a history does not load the simulator.
+Each name is imported on first use, so that a program that only checks a history does not load the simulator.
 
-A `.pth` file may have imported this module before pytest starts, which pytest need not mind: PYTEST_DONT_REWRITE
+A `.pth` file may import this module before pytest starts; this marker keeps pytest from warning: PYTEST_DONT_REWRITE
 """
 
 from __future__ import annotations
@@ -97,11 +97,11 @@ __all__ = [
 ]
 
 if not os.path.isdir(os.path.join(__path__[0], "raft")):  # noqa: PTH112, PTH118 - pathlib takes longer than the rest
-    # A checkout on a file system without links: what these lead to stands beside this folder.
+    # In a checkout without symbolic links, the four packages are found beside this folder.
     __path__.append(os.path.dirname(__path__[0]))  # noqa: PTH120 - likewise
 
-#: Where each name is: the module, and its name there where that is another one. The imports above say the same to
-#: type checkers; a test compares them.
+#: The module of each name, followed by its name there if that differs. The imports above repeat this for type checkers;
+#: a test compares the two.
 _PLACES = {
     "AnyOf": "checkers.models.effects",
     "Budget": "checkers.linear",
@@ -143,7 +143,7 @@ _PLACES = {
     "sometimes": "harness.sim.properties",
     "write_history": "checkers.interpret.files",
 }
-#: Packages and modules of this one, as what they are.
+#: Submodules, which are also imported on first use as attributes.
 _MODULES = {
     name: f"{name}:"
     for name in (
@@ -161,11 +161,11 @@ _MODULES = {
 
 
 def __getattr__(name: str) -> Any:
-    """Import what is asked for."""
+    """Import a public name on its first use."""
     from splitbrain._lazily import found_at  # noqa: PLC0415 - nodes load this module and need nothing of it
 
-    found = globals()[name] = found_at(__name__, _PLACES | _MODULES, name)
-    return found
+    value = globals()[name] = found_at(__name__, _PLACES | _MODULES, name)
+    return value
 
 
 def __dir__() -> list[str]:

@@ -1,4 +1,4 @@
-"""Names of a package that are imported when they are used first."""
+"""Imports the names of a package on first use, for its module-level `__getattr__`."""
 
 from __future__ import annotations
 
@@ -8,20 +8,17 @@ from typing import Any
 
 
 def found_at(package: str, places: Mapping[str, str], name: str) -> Any:
-    """What a package calls by that name.
+    """Import and return one name of a package, or raise `AttributeError`.
 
     Args:
-        package: the package.
-        places: for each of its names the module below `splitbrain`; then, where it differs, ``:`` and the name there,
-            which is empty where the module itself is meant.
-        name: the name.
-
-    Raises:
-        AttributeError: the package has no such name.
+        package: the package's name, for the error message.
+        places: the source of each name, below `splitbrain`: `MODULE` if it has the same name there, `MODULE:NAME`
+            if it has another, and `MODULE:` for the module itself.
+        name: the name to import.
     """
-    place = places.get(name)
-    if place is None:
+    source = places.get(name)
+    if source is None:
         raise AttributeError(f"module {package!r} has no attribute {name!r}")
-    where, is_other, there = place.partition(":")
-    module = importlib.import_module(f"splitbrain.{where}")
-    return module if is_other and not there else getattr(module, there or name)
+    module_name, colon, attribute = source.partition(":")
+    module = importlib.import_module(f"splitbrain.{module_name}")
+    return module if colon and not attribute else getattr(module, attribute or name)

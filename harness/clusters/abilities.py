@@ -1,7 +1,8 @@
-"""What each kind of cluster can do beyond the network, and by what means; the network is a matter of the machine.
+"""The fault capabilities of each kind of cluster, each with the backend that implements it.
 
-Rules of this module
-    1. Names are those of `nemesis.abilities`. What is not here is refused before the run.
+The names are those of `nemesis.abilities`; a fault that needs one that is not listed is rejected before the run. On
+real nodes, network capabilities depend on the machine and are probed instead. The backend "library" is an `LD_PRELOAD`
+shim.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ BY_DISK_LIBRARY = ("disk", "disk-stalled", "crash-before-sync", "crash-after-syn
 BY_LIBRARY_AND_FILES = ("disk-lying-sync", "disk-lose-unsynced", "disk-torn-write")
 
 SIM: Mapping[str, str] = dict.fromkeys(abilities.ALL, "simulation")
-# The program at full depth has no way in for an operator yet.
+# Full-stack simulation has no operator interface for membership changes.
 WHOLE: Mapping[str, str] = {name: how for name, how in SIM.items() if name not in abilities.MEMBERSHIP}
 MAELSTROM = (
     "blocked", "delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt", "distribution",
@@ -38,7 +39,7 @@ _REAL: dict[str, str] = (
 DOCKER: Mapping[str, str] = _REAL | {abilities.BEFORE_SYNC: "FUSE"}
 SSH: Mapping[str, str] = _REAL
 LOCAL: Mapping[str, str] = DOCKER
-# The user's containers, left as they are.
+# The user's containers are not modified, so they have no shims.
 COMPOSE: Mapping[str, str] = dict.fromkeys((*SIGNALS, "stop"), "Docker") | {
     "custom": "requests",
     abilities.CLIENT_LINKS: "nfqueue",
@@ -61,7 +62,7 @@ VIRTUAL: Mapping[str, str] = {
 
 
 def library_of(ability: str) -> str | None:
-    """The library in front of a node's C library that does it, if one does."""
+    """Return the kind of `LD_PRELOAD` shim that implements a capability, or None."""
     if ability in BY_CLOCK_LIBRARY:
         return "clock"
     return "disk" if ability in (*BY_DISK_LIBRARY, *BY_LIBRARY_AND_FILES) else None

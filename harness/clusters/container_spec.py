@@ -16,6 +16,7 @@ from typing import Any, Literal
 import msgspec
 
 SECRETS = "/run/secrets/"
+#: The keys of a service that a virtual cluster implements.
 _APPLIED = {
     "build", "command", "configs", "container_name", "depends_on", "deploy", "entrypoint", "env_file", "environment",
     "expose", "extra_hosts", "group_add", "healthcheck", "hostname", "image", "init", "links", "networks", "ports",
@@ -51,8 +52,8 @@ class ContainerSpec(msgspec.Struct, frozen=True):
 
     Attributes:
         is_built: the file says how to build the image.
-        names: by network, the further names of the container there.
-        links: the service for each further name that only this container knows.
+        names: for each network, the container's aliases in it.
+        links: the service behind each alias that only this container can resolve.
         unsupported: the settings that only Docker can apply.
     """
 
@@ -84,7 +85,10 @@ def container_of(entry: Mapping[str, Any], document: Mapping[str, Any]) -> Conta
     ]
     networks = _as_mapping(entry.get("networks") or ["default"])
     unsupported += [
-        f"networks.{key}" for one in networks.values() for key in one or () if key.endswith("_address")
+        f"networks.{key}"
+        for network in networks.values()
+        for key in network or ()
+        if key.endswith("_address")
     ]
     own_names = tuple(filter(None, (entry.get("container_name"), entry.get("hostname"))))
     health = entry.get("healthcheck") or {}
@@ -106,7 +110,9 @@ def container_of(entry: Mapping[str, Any], document: Mapping[str, Any]) -> Conta
         user=str(entry.get("user", "")),
         groups=tuple(map(str, entry.get("group_add") or ())),
         hostname=entry.get("hostname") or "",
-        names={name: (*own_names, *((one or {}).get("aliases") or ())) for name, one in networks.items()},
+        names={
+            name: (*own_names, *((network or {}).get("aliases") or ())) for name, network in networks.items()
+        },
         links={text.rpartition(":")[2]: text.partition(":")[0] for text in entry.get("links") or ()},
         extra_hosts=_extra_hosts(entry.get("extra_hosts") or ()),
         mounts=tuple(mounts),
@@ -119,9 +125,9 @@ def container_of(entry: Mapping[str, Any], document: Mapping[str, Any]) -> Conta
 
 
 def unescaped(value: Any) -> Any:
-    """Return a part of the output of `compose config`, which writes each `$` twice."""
+    """Undo the doubling of each `$` in the output of `compose config`."""
     if isinstance(value, Mapping):
-        return {str(name): unescaped(one) for name, one in value.items()}
+        return {str(name): unescaped(item) for name, item in value.items()}
     if isinstance(value, list):
         return list(map(unescaped, value))
     return value.replace("$$", "$") if isinstance(value, str) else value
@@ -132,7 +138,7 @@ def _as_mapping(value: Any) -> dict[str, Any]:
     if isinstance(value, Mapping):
         return dict(value)
     return {
-        name: text if equals else None for name, equals, text in (one.partition("=") for one in value or ())
+        name: text if equals else None for name, equals, text in (pair.partition("=") for pair in value or ())
     }
 
 
@@ -159,19 +165,26 @@ def _volumes(
     entry: Mapping[str, Any], document: Mapping[str, Any], unsupported: list[str]
 ) -> Iterator[Mount]:
     for given in entry.get("volumes") or ():
-        one = _long_form(given) if isinstance(given, str) else given
-        kind, source, options = one.get("type", "volume"), one.get("source") or "", one.get("volume") or {}
+        volume = _long_form(given) if isinstance(given, str) else given
+        kind, source, options = (
+            volume.get("type", "volume"),
+            volume.get("source") or "",
+            volume.get("volume") or {},
+        )
         declared = (document.get("volumes") or {}).get(source) or {}
         unsupported += [
             f"{key} of the volume {source}" for key in ("external", "driver_opts") if declared.get(key)
         ]
         if kind not in ("bind", "volume", "tmpfs") or options.get("subpath"):
-            unsupported.append(f"this kind of mount at {one['target']}")
+            unsupported.append(f"this kind of mount at {volume['target']}")
         else:
-            yield Mount(kind, source, one["target"], bool(one.get("read_only")), not options.get("nocopy"))
+            yield Mount(
+                kind, source, volume["target"], bool(volume.get("read_only")), not options.get("nocopy")
+            )
 
 
 def _long_form(text: str) -> dict[str, Any]:
+    """Convert a volume from Compose's short syntax, `SOURCE:TARGET:MODES`, to its long one."""
     parts = text.split(":")
     if len(parts) == 1 or not parts[1].startswith("/"):
         parts.insert(0, "")
@@ -190,11 +203,11 @@ def _files(entry: Mapping[str, Any], document: Mapping[str, Any], unsupported: l
     """Yield the secrets and configs, which Compose mounts from files."""
     for section, folder in (("secrets", SECRETS), ("configs", "/")):
         for given in entry.get(section) or ():
-            one = {"source": given} if isinstance(given, str) else given
-            target = one.get("target") or one["source"]
-            if file := ((document.get(section) or {}).get(one["source"]) or {}).get("file"):
+            reference = {"source": given} if isinstance(given, str) else given
+            target = reference.get("target") or reference["source"]
+            if file := ((document.get(section) or {}).get(reference["source"]) or {}).get("file"):
                 yield Mount(
                     "bind", file, target if target.startswith("/") else folder + target, is_read_only=True
                 )
             else:
-                unsupported.append(f"{section}.{one['source']} without a file")
+                unsupported.append(f"{section}.{reference['source']} without a file")

@@ -39,7 +39,7 @@ def masked_afterwards(run_dir: Path) -> Iterator[None]:
 
 
 def sweep() -> list[str]:
-    """Mask the files of this user's killed runs; return sentences on what was done."""
+    """Mask the files of this user's killed runs; return a message for each run or failure."""
     lines = []
     for directory in scratch.left():
         with contextlib.suppress(OSError, ValueError):  # it has no note
@@ -50,7 +50,7 @@ def sweep() -> list[str]:
 
 
 def _mask(run_dir: Path, secrets: Collection[str]) -> list[str]:
-    """Mask each file, or else remove it; return a sentence for each that could not be masked."""
+    """Mask each file, or else remove it; return a message for each that could not be masked."""
     problems = []
     for file in sorted((run_dir / "nodes").rglob("*")):
         if file.is_symlink() or not file.is_file() or file.relative_to(run_dir).as_posix() in _OWN_FILES:

@@ -1,4 +1,4 @@
-"""What the machine is, as far as it matters to real clusters: `splitbrain doctor` tells it beside what can be done."""
+"""Describes this machine for `splitbrain doctor`: the resources and tools that real clusters depend on."""
 
 from __future__ import annotations
 
@@ -31,15 +31,15 @@ TOOLS = (
 
 
 class Fact(msgspec.Struct, frozen=True):
-    """One thing about the machine: what there is, and what helps where there is nothing."""
+    """One property of the machine, with a remedy if it is lacking."""
 
     value: str
     remedy: str = ""
 
 
 def facts() -> Mapping[str, Fact]:
-    """Everything, by name; nothing here takes longer than starting a program."""
-    found = {
+    """Return all facts by name; none takes longer to find than starting a program."""
+    general = {
         "system": Fact(f"{platform.system()} {platform.release()} {platform.machine()}"),
         "python": Fact(platform.python_version()),
         "checkers": Fact("compiled to native code")
@@ -55,7 +55,7 @@ def facts() -> Mapping[str, Fact]:
         "FUSE": _fuse(),
         "control groups": _control_groups(),
     }
-    return found | {tool: _tool(tool, purpose, package) for tool, purpose, package in TOOLS}
+    return general | {tool: _tool(tool, purpose, package) for tool, purpose, package in TOOLS}
 
 
 def _read(path: Path) -> str:
@@ -76,11 +76,13 @@ def _user_namespaces() -> Fact:
     unshare = shutil.which("unshare", path=PATH)
     if unshare is None:
         return Fact("no unshare", "apt-get install util-linux")
-    done = subprocess.run([unshare, "-Urn", "true"], capture_output=True, text=True, check=False, timeout=30)  # noqa: S603
-    if done.returncode == 0:
+    result = subprocess.run(  # noqa: S603 - our own command line
+        [unshare, "-Urn", "true"], capture_output=True, text=True, check=False, timeout=30
+    )
+    if result.returncode == 0:
         return Fact("yes")
     return Fact(
-        f"no ({done.stderr.strip()[:100]})",
+        f"no ({result.stderr.strip()[:100]})",
         "run as root, or sysctl kernel.apparmor_restrict_unprivileged_userns=0 (Ubuntu 24.04) or "
         "kernel.unprivileged_userns_clone=1 (Debian)",
     )
@@ -98,14 +100,14 @@ def _control_groups() -> Fact:
         return Fact("none", "mount them at /sys/fs/cgroup for --node-cpus and --node-memory")
     if scopes.is_needed(root):
         return Fact("version 2, by systemd")
-    place = root if version == "2" else root / "cpu"
-    if not os.access(place, os.W_OK):
+    directory = root if version == "2" else root / "cpu"
+    if not os.access(directory, os.W_OK):
         return Fact(f"version {version}, not writable", "run as root for --node-cpus and --node-memory")
     return Fact(f"version {version}")
 
 
 def _tool(name: str, purpose: str, package: str) -> Fact:
-    found = shutil.which(name, path=PATH)
-    if found is None:
+    path = shutil.which(name, path=PATH)
+    if path is None:
         return Fact(f"not found (needed for {purpose})", f"apt-get install {package} (Debian, Ubuntu)")
-    return Fact(found)
+    return Fact(path)

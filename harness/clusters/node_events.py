@@ -1,4 +1,4 @@
-"""What the nodes of a cluster tell that they do, in the words of the nemesis."""
+"""Translates the events that nodes log into the `ClusterEvent`s that trigger reactive faults."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Any
 
 from splitbrain.nemesis.target import ClusterEvent, EventKind
 
-# What a node calls it, and what the nemesis does.
+#: The kind of `ClusterEvent` for each event of a node.
 KINDS: Mapping[str, EventKind] = {
     "candidate": "candidate",
     "leader": "leader",
@@ -19,18 +19,15 @@ KINDS: Mapping[str, EventKind] = {
     "stopped": "stopped",
     "crashed": "crashed",
 }
+#: The events that show that a node no longer leads.
 DEPOSING = ("follower", "pre-candidate", "candidate", "started", "killed", "crashed")
 
 
 class NodeEvents:
-    """Translates what one node tells, in order.
+    """Translates the events of one node, in their order.
 
-    It knows whether the node leads, so as to tell that it no longer does, and whether it has started: what a node
-    restores before that is a snapshot of its own.
-
-    Args:
-        node: its name.
-        now_ns: the time of the run.
+    It tracks whether the node leads, to report when it is deposed. It also tracks whether the node has started: a
+    snapshot that is restored before that is the node's own, not one from the leader.
     """
 
     def __init__(self, node: str, now_ns: Callable[[], int]) -> None:
@@ -40,25 +37,25 @@ class NodeEvents:
         self._has_started = False
 
     def ended(self) -> None:
-        """The node's process has ended, whether or not it told so."""
+        """Note that the node's process has exited, even if it logged nothing about it."""
         self._has_started = False
 
     def translate(self, event: str, fields: Mapping[str, Any]) -> list[ClusterEvent]:
-        """What the nemesis calls it: nothing, one event, or that the node no longer leads and one event."""
+        """Return the translated event, if there is one, preceded by `deposed` if it ends the node's leadership."""
         if event == "committed":
-            return []  # the commonest, and nothing to tell
-        told = []
+            return []  # the most frequent event, and no trigger
+        translated = []
         if event in ("killed", "crashed"):
             self.ended()
         if self._leads and event in DEPOSING:
             self._leads = False
-            told.append(self._event("deposed", {}))
+            translated.append(self._event("deposed", {}))
         kind = self._kind(event, fields)
         if kind is not None:
             self._leads = self._leads or kind == "leader"
             self._has_started = self._has_started or kind == "started"
-            told.append(self._event(kind, fields))
-        return told
+            translated.append(self._event(kind, fields))
+        return translated
 
     def _kind(self, event: str, fields: Mapping[str, Any]) -> EventKind | None:
         if event == "configured":

@@ -32,11 +32,11 @@ from splitbrain.nemesis.linux.tracer.control import (
     Sockets,
 )
 
-#: Of a machine at the start of a run: programs take a monotonic time near 0 for "never".
+#: A machine's uptime at the start of a run. It is not 0, because programs take a monotonic time near 0 for "never".
 UPTIME_US = 1_000 * US_PER_S
 #: Nodes that seed their random numbers from the wall clock must not all get the same.
 WALL_OFFSET_NS_MAX = 500_000
-#: The most that timers fire late; each process draws one. Exact timers would hide races between them.
+#: How late timers may fire; each process draws one of these. Exact timers would hide races between them.
 TIMER_LATENCIES_NS = (50_000, 1_000_000, 1_000_000, 10_000_000)
 PROBE_TIMEOUT_S = 60
 CALL_LOG_VARIABLE = "SPLITBRAIN_LOG_CALLS"

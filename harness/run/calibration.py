@@ -70,7 +70,7 @@ def measure(
     """Start the plan's cluster and measure the times that its configuration lacks; `present` gets each stored run.
 
     Raises:
-        NoFailoverError: see there. The message names the stored run.
+        NoFailoverError: the system did not fail over; the message names the stored run.
         SetupError: the cluster does not start. Its logs are kept, and the message names them.
     """
     for _ in range(2):  # a cluster that does not survive the restart is replaced
@@ -101,7 +101,7 @@ class _Calibration:
 
     Attributes:
         failure: what the cluster failed to do; empty if it did everything.
-        is_frozen: that was the failover.
+        is_frozen: the failure is that it did not fail over.
     """
 
     def __init__(self, plan: Plan, components: Components, adapter: System, log: Log) -> None:

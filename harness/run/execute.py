@@ -1,4 +1,7 @@
-"""The straight line from a plan to a result: open, run, check, seal. `run` and `replay` both walk it."""
+"""Takes a plan to its stored result: run it, check the history, and write the run directory.
+
+`run` and `replay` both use it. A run directory is *sealed* once its results and its report are written.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,7 @@ LONG_HISTORY_EVENTS = 50_000  # its check is announced
 
 @dataclass(frozen=True, slots=True)
 class Execution:
-    """A run that is over and sealed."""
+    """A finished run, with its sealed directory."""
 
     run_dir: Path
     results: Results
@@ -60,10 +63,10 @@ class Execution:
 
 
 def execute(plan: Plan, run_dir: Path, progress: Progress, *, live: object = None) -> Execution:
-    """Run the plan in that directory, check the history, store everything.
+    """Run the plan, check the history, and store everything in the run directory.
 
-    A generator `live` decides what is done in the place of the plan's operations; what it asked for is stored as the
-    plan, so that the run can be replayed and made smaller.
+    `live` is a generator or a `by_test.Conductor` that chooses the operations during the run. Those are then stored as the
+    plan, so that the run can be replayed and shrunk.
 
     Raises:
         SplitbrainError: the plan names something unknown, or the environment fails; what was recorded is kept.
@@ -166,10 +169,10 @@ def seal(
 
 
 def checked(config: Config) -> Config:
-    """The same configuration, if everything that it names is there.
+    """Validate a configuration, and return it with the names of its nodes if its cluster chooses them.
 
     Raises:
-        ConfigError: an unknown workload, option, cluster, system or bug, or what does not go together.
+        ConfigError: a workload, option, cluster, system or bug is unknown, or settings contradict each other.
     """
     components = resolve(config)
     if config.with_log and components.model is None:
@@ -183,16 +186,16 @@ def checked(config: Config) -> Config:
 
 
 def _refuse_idle_faults(components: Components) -> None:
-    """A fault that nothing in the run can set off would be a quiet run."""
+    """Reject a reactive fault whose trigger is a fault that the run lacks: it would never be injected."""
     try:
         catalogue = plans.catalogue_of(components.config)
         named = kinds_in(parse(text, catalogue) for text in components.config.faults)
         kinds = (*named, *components.workload.faults)
-        wanted = {name: kind(name, catalogue).only_with for name in kinds}
+        triggers = {name: kind(name, catalogue).only_with for name in kinds}
     except FaultError as error:
         raise ConfigError(str(error)) from None
-    for name, other in wanted.items():
-        if other is not None and not any(one.startswith(other) for one in kinds):
+    for name, other in triggers.items():
+        if other is not None and not any(present.startswith(other) for present in kinds):
             raise ConfigError(
                 f"fault {name!r} is triggered by the fault {other!r}, which the run lacks; add --fault {other}"
             )
@@ -202,7 +205,7 @@ def online_check(plan: Plan) -> Online | None:
     """Return the checker that runs while the history is recorded; None without the setting `online`.
 
     Raises:
-        ConfigError: it is no history of a register that is only read and written.
+        ConfigError: the workload is not a register with only reads and writes.
     """
     if not plan.config.online:
         return None

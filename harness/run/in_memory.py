@@ -30,7 +30,6 @@ class MemoryRun:
     record: RunRecord
 
     def checks(self) -> tuple[Check, ...]:
-        """Run all checks."""
         return check_run(self.recorder.ops, self.components, self.recorder, self.record)
 
 

@@ -1,15 +1,14 @@
-"""The faults of a run: planned ones at their times, reactive ones when the cluster sets them off; each with its proof.
+"""Injects and heals the faults of a run, and collects evidence that each took effect.
 
-Rules of this module
-    1. What is asked of the nemesis is recorded in the history before and after (as the operations of clients are),
-       and what became of it in a `FaultRecord`.
-    2. Proof takes no time of the plan: probes run beside it.
-    3. What went wrong is a sentence in `problems`; a fault that a probe found not to be in force is one.
-    4. In the simulator faults come at the very times of the plan. Real clusters take a while to be asked: there
-       `harness.run.pace` sees to it that all come, and that the system has time to recover. A fault whose time was over
-       before its turn came is left out: none may come after the end of the load.
-    5. A replay on real nodes injects all faults in their recorded order, at the nodes with the recorded roles. One that
-       it has to leave out is a problem.
+A *planned* fault is injected at its time. A *reactive* fault is only armed then, and is injected whenever the cluster
+triggers it. Each injection and heal is recorded in the history, like a client's operation, and in a `FaultRecord`.
+The probes that confirm a fault run concurrently, so they do not delay the plan.
+
+In the simulator, faults come exactly at their planned times. On real nodes an injection takes a while, so `pace` shifts
+them; a fault that could only come after the end of the load is skipped. A replay on real nodes injects all faults in
+their recorded order, at the nodes that have the recorded roles (`roles`).
+
+Errors of the nemesis, faults that a probe refutes, and faults that a replay has to skip end up in `Injector.problems`.
 """
 
 from __future__ import annotations
@@ -39,8 +38,8 @@ from splitbrain.nemesis.sites import SiteTarget
 from splitbrain.nemesis.target import ClusterEvent, EventTarget, Target
 
 EVENTS_MAX = 20_000
-LATE_MS_MAX = 250  # behind its time by this much a fault is still injected, even if it is healed at once
-LOOK_S_MAX, LOOK_POLL_S = 3.0, 0.01
+LATE_MS_MAX = 250  # a fault that is at most this late is still injected, even if it must be healed at once
+PROOF_WAIT_S_MAX, PROOF_POLL_S = 3.0, 0.01  # how long a heal may wait for the fault's probe
 AFTERMATH_MS = 1_000.0  # what the cluster does so soon after a heal is counted as caused by the fault
 NS_PER_MS = 1_000_000
 
@@ -71,23 +70,23 @@ class FaultProver(Protocol):
         """Start to observe a fault that was just injected."""
 
     async def before_heal(self, begun: Begun) -> None:
-        """Look at what the heal will remove."""
+        """Collect the evidence that the heal would destroy."""
 
     async def after_heal(self, begun: Begun) -> Evidence:
-        """Return all that was found."""
+        """Return all the evidence."""
 
 
 class Injector:
-    """Everything that the nemesis does in one run of a cluster or a scenario.
+    """Drives the nemesis through one run of a cluster or a scenario.
 
     `is_paced` is for real time, in which an injection takes a while. By default, faults are proved by probes.
     `roles` are those of an application's nodes.
 
     Attributes:
-        nemesis: what does it.
-        faults: one record for each planned fault, then one for each that was set off.
-        problems: sentences.
-        events: what the cluster did, the first `EVENTS_MAX`.
+        nemesis: applies the faults to the cluster.
+        faults: one record for each planned fault, then one for each time that a reactive fault was triggered.
+        problems: error messages, which keep the run from being valid.
+        events: the first `EVENTS_MAX` events of the cluster.
         steps_in_flight: how many planned faults are being injected or healed right now.
         kills: an event for each node that a fault killed.
         leader_changes: how often another node became the leader; None while no leader was seen.
@@ -120,10 +119,10 @@ class Injector:
         self._roles = Roles(cluster.nodes)
         self._begun: dict[str, Begun] = {}
         self._prover = prover or Prover(cluster, self.nemesis, self._now_ms, needs_traffic=is_paced)
-        self._reactor = Reactor(self._set_off, self._heal_set_off, cluster.leader, self._now_ms)
+        self._reactor = Reactor(self._inject_triggered, self._heal_triggered, cluster.leader, self._now_ms)
 
     def listen(self) -> None:
-        """From now on hear what the cluster does; before its nodes are started."""
+        """Subscribe to the cluster's events; call it before the nodes start."""
         if isinstance(self._cluster, EventTarget):
             self._cluster.subscribe(self._on_event)
         if isinstance(self._cluster, SiteTarget) and any(record.event.is_at_site for record in self.faults):
@@ -146,11 +145,13 @@ class Injector:
         return {site: hits[site] for site in self._reactor.census.sites()}
 
     async def perform(self, sleep_until: SleepUntil, until_ms: float = 0.0) -> None:
-        """Inject and heal as planned; on real nodes, what is behind its time may come until then."""
+        """Inject and heal as planned. On real nodes, delayed faults may run until `until_ms`."""
         if self._is_paced:
             # A plan that was written by hand has no restart time, and may need its faults to come during an outage.
             kind = ApplicationPace if self._node_roles and self._timing and self._timing.restart_ms else Pace
-            pace = kind(self.start, self.stop, self._now_ms, self._silent_ms, self._look, self._timing)
+            pace = kind(
+                self.start, self.stop, self._now_ms, self._silent_ms, self._wait_for_proof, self._timing
+            )
             await pace.perform(tuple(self.faults), until_ms)
             return
         for at_ms, starts, record in self._steps():
@@ -178,7 +179,7 @@ class Injector:
                 record.event = self._roles.aim(record.event, self._leader)
                 await self.start(record)
             else:
-                await self._look(record)
+                await self._wait_for_proof(record)
                 await self.stop(record)
         if late := sum(record.is_late for record in self.faults):
             self.problems.append(
@@ -222,12 +223,12 @@ class Injector:
             self.steps_in_flight -= 1
 
     async def heal_all(self) -> None:
-        """Heal everything, whatever is in force."""
+        """Disarm all reactive faults, and heal all active ones."""
         await self._reactor.disarm_all()
         begun, self._begun = self._begun, {}
-        for one in begun.values():
-            await self._prover.before_heal(one)
-        self._note(await self.nemesis.heal_all())
+        for observation in begun.values():
+            await self._prover.before_heal(observation)
+        self._note_errors(await self.nemesis.heal_all())
         for record in self.faults:
             if record.started_ns is not None and record.stopped_ns is None:
                 record.stopped_ns = self._cluster.now_ns()
@@ -242,16 +243,16 @@ class Injector:
                 await self._conclude(record, begun)
 
     def close(self) -> None:
-        """Nothing happens any more: count what each fault caused."""
+        """After the run, count the events during each fault, and report the faults that a probe refuted."""
         for record in self.faults:
             if record.started_ns is not None:
                 stop_ns = record.stopped_ns if record.stopped_ns is not None else self._cluster.now_ns()
-                record.caused = self._between(record.started_ns, stop_ns)
+                record.caused = self._count_events(record.started_ns, stop_ns)
             if record.evidence.verdict == "refuted":
                 self.problems.append(f"fault {record.event.id} was not active: {record.evidence.lines[0]}")
 
     def in_force(self) -> list[str]:
-        """Descriptions of what is in force."""
+        """Return the descriptions of the active faults."""
         return [r.text for r in self.faults if r.started_ns is not None and r.stopped_ns is None]
 
     # -- one fault --------------------------------------------------------------------------------------------
@@ -265,7 +266,7 @@ class Injector:
             record.pinned = msgspec.structs.replace(hit.pinned, leader=self._leader)
             injected = msgspec.structs.replace(injected, details={**injected.details, **_details_of(hit)})
         record.description = injected.description
-        self._note(injected.errors)
+        self._note_errors(injected.errors)
         if not injected.errors:
             record.started_ns = self._cluster.now_ns()
             record.text = self._with_roles(describe(event.fault, injected.details).injection)
@@ -277,7 +278,7 @@ class Injector:
                 record.hit_leader = hit is None and _is_cut_off(
                     self._leader, injected.impact, self._cluster.nodes
                 )
-            record.evidence = _told(
+            record.evidence = _evidence_in(
                 injected.details, is_transfer=bool(injected.impact and injected.impact.transfer_to)
             )
         value = {"event": event.id, "description": injected.description, **injected.details}
@@ -288,7 +289,7 @@ class Injector:
         if begun is not None:
             await self._prover.before_heal(begun)
         healed = await self.nemesis.heal(record.event)
-        self._note(healed.errors)
+        self._note_errors(healed.errors)
         if record.started_ns is not None:
             record.stopped_ns = self._cluster.now_ns()
         if begun is not None:
@@ -307,12 +308,12 @@ class Injector:
             r"\bn\d+\b", lambda node: f"{node[0]} ({roles[node[0]]})" if node[0] in roles else node[0], text
         )
 
-    async def _set_off(self, event: FaultEvent, node: str) -> None:
+    async def _inject_triggered(self, event: FaultEvent, node: str) -> None:
         record = FaultRecord(event)
         self.faults.append(record)
         await self._inject(record, node)
 
-    async def _heal_set_off(self, event: FaultEvent) -> None:
+    async def _heal_triggered(self, event: FaultEvent) -> None:
         record = next((record for record in self.faults if record.event.id == event.id), None)
         if record is not None:
             await self._heal(record)
@@ -320,38 +321,39 @@ class Injector:
     def _note_kills(self, nodes: Sequence[str]) -> None:
         self.kills += [NodeEvent(self._cluster.now_ns() / 1e9, node, "killed") for node in nodes]
 
-    def _note(self, errors: Sequence[NemesisError]) -> None:
+    def _note_errors(self, errors: Sequence[NemesisError]) -> None:
         for error in errors:
             where = f" on {error.node}" if error.node else ""
             self.problems.append(f"fault {error.event}: {error.verb}{where} failed: {error.message}")
 
-    # -- what the cluster does --------------------------------------------------------------------------------
+    # -- events and probes ------------------------------------------------------------------------------------
 
-    def _on_event(self, happened: ClusterEvent) -> None:
+    def _on_event(self, event: ClusterEvent) -> None:
         if len(self.events) < EVENTS_MAX:
-            self.events.append(happened)
-        if happened.kind == "leader":
-            is_change = self._leader not in (None, happened.node)
+            self.events.append(event)
+        if event.kind == "leader":
+            is_change = self._leader not in (None, event.node)
             self.leader_changes = (self.leader_changes or 0) + is_change
-            self._leader = happened.node
-        self._reactor.on_event(happened)
+            self._leader = event.node
+        self._reactor.on_event(event)
 
-    def _between(self, start_ns: int, stop_ns: int) -> dict[str, int]:
+    def _count_events(self, start_ns: int, stop_ns: int) -> dict[str, int]:
+        """Count the cluster's events by kind, during a fault and its aftermath."""
         start_ms, stop_ms = start_ns / NS_PER_MS, stop_ns / NS_PER_MS + AFTERMATH_MS
         return dict(sorted(Counter(e.kind for e in self.events if start_ms <= e.at_ms <= stop_ms).items()))
 
-    async def _look(self, record: FaultRecord) -> None:
-        """Wait for what proves the fault, however long that takes there, where nothing has proved one of the kind."""
+    async def _wait_for_proof(self, record: FaultRecord) -> None:
+        """Wait for the fault's probe to confirm it, unless a fault of this kind was confirmed already."""
         begun = self._begun.get(record.event.id)
-        proved = {one.kind for one in self.faults if one.evidence.verdict == "proved"}
+        proved = {other.kind for other in self.faults if other.evidence.verdict == "proved"}
         if begun is None or begun.probing is None or record.kind in proved:
             return
-        until_ms = self._now_ms() + LOOK_S_MAX * 1000
+        until_ms = self._now_ms() + PROOF_WAIT_S_MAX * 1000
         while not (begun.probing.done() or begun.is_proved or self._now_ms() > until_ms):
-            await asyncio.wait([begun.probing], timeout=LOOK_POLL_S)
+            await asyncio.wait([begun.probing], timeout=PROOF_POLL_S)
 
     def _silent_ms(self) -> float:
-        """How long clients have been waiting without any answer."""
+        """Return how long clients have been waiting without any response."""
         since_ns = self._recorder.unanswered_ns
         return 0.0 if since_ns is None else self._now_ms() - since_ns / NS_PER_MS
 
@@ -361,9 +363,8 @@ class Injector:
 
 def _is_cut_off(node: str | None, impact: Impact, nodes: Sequence[str]) -> bool:
     """Whether a fault leaves a majority of the nodes running, but unable to hear from this one."""
-    down = {*impact.killed, *impact.paused}.difference(
-        impact.versions
-    )  # an upgrade is too short for a failover
+    # An upgraded node is down too briefly for a failover.
+    down = {*impact.killed, *impact.paused}.difference(impact.versions)
     blocked = {dst for (src, dst), rule in impact.rules.links.items() if src == node and rule.blocked}
     others = [other for other in nodes if other != node and other not in down]
     unreached = others if node in down else [other for other in others if other in blocked]
@@ -384,8 +385,8 @@ def _details_of(hit: SiteHit) -> dict[str, Any]:
     return {"site": site, **(proof if isinstance(hit.pinned.fault, Hold) else {})}
 
 
-def _told(details: object, *, is_transfer: bool) -> Evidence:
-    """What the injection itself said of what it did once."""
+def _evidence_in(details: object, *, is_transfer: bool) -> Evidence:
+    """Convert the outcome of a one-time action, such as disk damage or a leadership transfer, into evidence."""
     assert isinstance(details, dict), "details are JSON"
     verdicts: dict[str, Verdict] = {
         "damaged": "proved",

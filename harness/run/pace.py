@@ -1,19 +1,18 @@
-"""The pace of faults on real nodes, where each takes a while to be there, and the system a while to recover.
+"""Times the faults on real nodes, where an injection takes a while and the system needs time to recover.
 
-Rules of this module
-    1. Each kind of fault goes its own way through its events: a kill that takes long holds up nothing else.
-    2. What is behind its time makes faults and pauses shorter, so that all that were planned come, within the time that
-       there is for them. Only what would come after that is left out.
-    3. While the system answers nobody no further fault is injected, nor for a while after. What is in force heals as
-       planned. That lasts `PATIENCE_MS` at most: a system that never recovers is to be found, not spared.
-    4. A fault lasts as long as it took to inject, at least, and until `look` has seen it.
+Faults are due on the *plan clock*. It follows the run's clock, but stops during an *outage*, when no client gets a
+response, and afterwards runs faster until it has caught up. So the faults keep their spacing: if all that had waited
+came at once, they would cause the next outage.
+
+Rules
+    1. Each kind of fault has its own *lane*, a task that performs its events in order. A slow kill delays only kills.
+    2. Behind schedule, faults and the pauses between them get shorter, so that all fit into the remaining time. Only a
+       fault that would come after the end is skipped.
+    3. During an outage and shortly after it, no fault is injected; active faults heal as planned. The clock stops for
+       at most `PATIENCE_MS`, so that a system that never recovers is still tested.
+    4. A fault lasts at least as long as it took to inject, and until its probe has seen it.
     5. A plan that was drawn for the system's `Timing` already leaves time for each recovery. Only a longer outage stops
        its clock, and its faults are never shortened: they would end before the failover.
-
-Theory of operation
-    Events come at times of the plan. Its clock is that of the run, but stands still while the system is given time, and
-    then goes faster until it is on time again. So kinds keep their distance from each other:
-    if all that had waited came at once, it would be the next outage.
 """
 
 from __future__ import annotations
@@ -26,19 +25,19 @@ from splitbrain.nemesis.plan.faults import Stop
 from splitbrain.nemesis.plan.targeting import OUTAGES
 from splitbrain.nemesis.plan.timing import Timing
 
-OUTAGE_MS = 1_500.0  # without an answer for so long, the system is given time
-OUTAGE_SHARE = 0.1  # of the time of all faults: in a short run it is given time sooner
-REST_MS = 1_000.0  # after the first answer
-PATIENCE_MS = 15_000.0
-PATIENCE = 4.0  # in recovery times, if that is longer
+OUTAGE_MS = 1_500.0  # so long without a response is an outage
+OUTAGE_SHARE = 0.1  # in a short run, this share of its length is enough
+REST_MS = 1_000.0  # the clock stays stopped for so long after an outage
+PATIENCE_MS = 15_000.0  # the longest stop for one outage
+PATIENCE = 4.0  # or so many recovery times, if that is longer
 APPLICATION_PATIENCE_MS = 60_000.0
-OUT_SHARE_MAX = 0.65  # well below the share at which a run has tested too little
-HELD_MS_MIN = 50.0
-PAUSE_MS_MIN = 100.0  # between two of a kind, where the plan has one
+OUT_SHARE_MAX = 0.65  # of the run, in outages; well below the share at which a run has tested too little
+HELD_MS_MIN = 50.0  # the shortest fault
+PAUSE_MS_MIN = 100.0  # between two faults of a lane, if the plan has a pause there
 POLL_S = 0.02
-CLOSE_MS = 0.01  # to a time is there
-CATCH_UP = 1.5  # times as fast goes what is behind: there may be more outages to come
-BEHIND_MS = 100.0
+CLOSE_MS = 0.01  # a time that is this close counts as reached
+CATCH_UP = 1.5  # the speed of a plan clock that is behind; it hurries, because more outages may follow
+BEHIND_MS = 100.0  # from this lag on
 
 Step = Callable[[FaultRecord], Awaitable[None]]
 
@@ -50,8 +49,8 @@ class Pace:
         start: injects a fault.
         stop: heals it.
         now_ms: the time of the run.
-        silent_ms: how long clients have been waiting without any answer.
-        look: returns once enough was seen of a fault in force.
+        silent_ms: how long clients have been waiting without any response.
+        look: returns once an active fault has been probed.
         timing: the recovery times for which the plan was drawn.
     """
 
@@ -68,23 +67,23 @@ class Pace:
         self._start, self._stop, self._look = start, stop, look
         self._now_ms = now_ms
         self._silent_ms = silent_ms
-        self._planned_ms = self._end_ms = 0.0  # when the last fault was to heal, and when it has to
-        self._clock = self._seen_ms = 0.0  # the time of the plan, and of the run when it was that
-        self._stands = False
+        self._planned_ms = self._end_ms = 0.0  # when the last fault is planned to heal, and when it must
+        self._plan_clock_ms = self._ticked_ms = 0.0  # the plan clock, and the run's time at its last update
+        self._is_stopped = False  # whether the plan clock is stopped
 
     async def perform(self, records: Sequence[FaultRecord], until_ms: float = 0.0) -> None:
-        """All of them; cancelled, it leaves nothing behind that would still inject.
+        """Inject and heal the faults. If this is cancelled, no task is left that could still inject one.
 
         Args:
             records: the planned faults.
-            until_ms: what is behind its time may come up to then, though the plan ends earlier.
+            until_ms: delayed faults may run until then, even if the plan ends earlier.
         """
         self._planned_ms = max((record.event.stop_ms for record in records), default=0)
         self._end_ms = max(self._planned_ms, until_ms)
-        self._clock = self._seen_ms = self._now_ms()
-        tasks = [asyncio.create_task(self._go(lane)) for lane in lanes(records, self._lane_name)]
+        self._plan_clock_ms = self._ticked_ms = self._now_ms()
+        tasks = [asyncio.create_task(self._perform_lane(lane)) for lane in lanes(records, self._lane_name)]
         outage_ms = max(min(OUTAGE_MS, OUTAGE_SHARE * self._end_ms), self._recovery_ms)
-        watch = asyncio.create_task(self._watch(outage_ms))
+        watch = asyncio.create_task(self._watch_outages(outage_ms))
         try:
             await asyncio.gather(*tasks)
         finally:
@@ -92,8 +91,8 @@ class Pace:
                 task.cancel()
             await asyncio.gather(watch, *tasks, return_exceptions=True)
 
-    async def _go(self, lane: Sequence[FaultRecord]) -> None:
-        planned_ms = healed_ms = 0.0  # when the one before was to heal, and did
+    async def _perform_lane(self, lane: Sequence[FaultRecord]) -> None:
+        planned_ms = healed_ms = 0.0  # when the previous fault was planned to heal, and when it did
         for record in lane:
             event = record.event
             await self._wait_for(record, healed_ms, event.start_ms - planned_ms)
@@ -105,10 +104,9 @@ class Pace:
             if self._recovery_ms:
                 held_ms = min(event.stop_ms - event.start_ms, self._end_ms - began_ms)
             await self._start(record)
-            took_ms = (
-                0.0 if isinstance(event.fault, Stop) else self._now_ms() - began_ms
-            )  # not its grace period
-            await self._until(
+            # A graceful stop waits for its grace period, which does not count as time to inject.
+            took_ms = 0.0 if isinstance(event.fault, Stop) else self._now_ms() - began_ms
+            await self._sleep_until(
                 max(began_ms + held_ms, self._now_ms() + max(took_ms, min(held_ms, HELD_MS_MIN)))
             )
             await self._look(record)
@@ -120,50 +118,50 @@ class Pace:
 
     async def _wait_for(self, record: FaultRecord, healed_ms: float, gap_ms: float) -> None:
         """Wait until a fault is due, given the last heal in its lane and the planned gap after that."""
-        await self._until(healed_ms + min(PAUSE_MS_MIN, gap_ms))
-        await self._turn(record.event.start_ms)
+        await self._sleep_until(healed_ms + min(PAUSE_MS_MIN, gap_ms))
+        await self._wait_for_plan_time(record.event.start_ms)
 
     def _speed(self, from_ms: float, now_ms: float) -> float:
-        """How much faster than planned the plan goes from a time of it on: to be on time again, and over in time."""
+        """Return the speed that the plan clock needs at its time `from_ms`, to catch up and to finish in time."""
         catching_up = CATCH_UP if now_ms - from_ms > BEHIND_MS else 1.0
         return max(catching_up, (self._planned_ms - from_ms) / max(1.0, self._end_ms - now_ms))
 
     def _tick(self) -> None:
-        """Bring the clock of the plan up to now."""
+        """Advance the plan clock to the present."""
         now_ms = self._now_ms()
-        if not self._stands:
-            gone_ms = (now_ms - self._seen_ms) * self._speed(self._clock, self._seen_ms)
-            self._clock = min(now_ms, self._clock + gone_ms)
-        self._seen_ms = now_ms
+        if not self._is_stopped:
+            elapsed_ms = (now_ms - self._ticked_ms) * self._speed(self._plan_clock_ms, self._ticked_ms)
+            self._plan_clock_ms = min(now_ms, self._plan_clock_ms + elapsed_ms)
+        self._ticked_ms = now_ms
 
-    async def _turn(self, at_ms: float) -> None:
-        """Wait for a time of the plan while its clock goes, or for the end of the time that there is."""
+    async def _wait_for_plan_time(self, at_ms: float) -> None:
+        """Wait until the plan clock is running and has reached this time, or until the time for faults is over."""
         while True:
             self._tick()
-            wait_ms = at_ms - self._clock
-            if (wait_ms < CLOSE_MS and not self._stands) or self._now_ms() >= self._end_ms:
+            wait_ms = at_ms - self._plan_clock_ms
+            if (wait_ms < CLOSE_MS and not self._is_stopped) or self._now_ms() >= self._end_ms:
                 return
-            speed = self._speed(self._clock, self._seen_ms)
-            await asyncio.sleep(POLL_S if self._stands else max(wait_ms / speed, CLOSE_MS) / 1000)
+            speed = self._speed(self._plan_clock_ms, self._ticked_ms)
+            await asyncio.sleep(POLL_S if self._is_stopped else max(wait_ms / speed, CLOSE_MS) / 1000)
 
-    async def _watch(self, outage_ms: float) -> None:
-        """Sees outages, and stops the clock for them."""
-        whole_from_ms = stood_ms = 0.0  # when the system may be disturbed again; how long that was waited for
+    async def _watch_outages(self, outage_ms: float) -> None:
+        """Detect outages, and stop the plan clock during them."""
+        resume_ms = stopped_ms = 0.0  # when faults may resume; how long the clock has been stopped
         while True:
             self._tick()
             now_ms, is_out = self._now_ms(), self._silent_ms() > outage_ms
             if is_out:
-                whole_from_ms = now_ms + min(REST_MS, outage_ms)
-            self._stands = now_ms < whole_from_ms and stood_ms < max(
+                resume_ms = now_ms + min(REST_MS, outage_ms)
+            self._is_stopped = now_ms < resume_ms and stopped_ms < max(
                 PATIENCE_MS, PATIENCE * self._recovery_ms
             )
-            if self._stands:
-                stood_ms += POLL_S * 1000
+            if self._is_stopped:
+                stopped_ms += POLL_S * 1000
             elif not is_out:
-                stood_ms = 0.0
+                stopped_ms = 0.0
             await asyncio.sleep(POLL_S)
 
-    async def _until(self, at_ms: float) -> None:
+    async def _sleep_until(self, at_ms: float) -> None:
         if (wait_ms := at_ms - self._now_ms()) > 0:
             await asyncio.sleep(wait_ms / 1000)
 
@@ -175,14 +173,14 @@ class ApplicationPace(Pace):
     the application is silent, or has been for most of the run. What no longer fits into the run is left out.
     """
 
-    _out_ms = 0.0  # the time without answers so far
-    _begun: frozenset[str] = frozenset()
+    _out_ms = 0.0  # the total time in outages so far
+    _begun: frozenset[str] = frozenset()  # the kinds of fault that were injected at least once
 
     def _lane_name(self, record: FaultRecord) -> str:
         return "" if record.kind.partition(":")[0] in OUTAGES else record.kind
 
     async def _wait_for(self, record: FaultRecord, healed_ms: float, gap_ms: float) -> None:
-        await self._until(min(self._end_ms, max(record.event.start_ms, healed_ms + gap_ms / 2)))
+        await self._sleep_until(min(self._end_ms, max(record.event.start_ms, healed_ms + gap_ms / 2)))
         until_ms = min(
             self._end_ms, self._now_ms() + max(APPLICATION_PATIENCE_MS, PATIENCE * self._recovery_ms)
         )
@@ -193,7 +191,7 @@ class ApplicationPace(Pace):
     def _needs_rest(self) -> bool:
         return self._silent_ms() > OUTAGE_MS or self._out_ms > OUT_SHARE_MAX * self._now_ms()
 
-    async def _watch(self, outage_ms: float) -> None:
+    async def _watch_outages(self, outage_ms: float) -> None:
         del outage_ms
         counted_ms = 0.0
         while True:
@@ -206,16 +204,16 @@ class ApplicationPace(Pace):
 def lanes(
     records: Sequence[FaultRecord], name_of: Callable[[FaultRecord], str] = lambda record: record.kind
 ) -> list[list[FaultRecord]]:
-    """The events of each kind in their order; those of a plan by hand that overlap go side by side."""
-    found: list[list[FaultRecord]] = []
-    for record in sorted(records, key=lambda one: one.event.start_ms):
+    """Group the faults into lanes by `name_of`, in order of time. Faults that overlap get separate lanes."""
+    result: list[list[FaultRecord]] = []
+    for record in sorted(records, key=lambda item: item.event.start_ms):
         free = (
             lane
-            for lane in found
+            for lane in result
             if name_of(lane[-1]) == name_of(record) and lane[-1].event.stop_ms <= record.event.start_ms
         )
         if (lane := next(free, None)) is not None:
             lane.append(record)
         else:
-            found.append([record])
-    return found
+            result.append([record])
+    return result

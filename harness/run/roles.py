@@ -1,4 +1,4 @@
-"""Faults of a replay hit the nodes that have the same roles as in the recorded run.
+"""Maps the targets of a replay's faults to the nodes that have the same roles as in the recorded run.
 
 recorded:  n2 led;  kill n2,  partition n2 n3 | n1
 replayed:  n1 leads; kill n1,  partition n1 n3 | n2
@@ -24,7 +24,7 @@ class Roles:
         self._victims: dict[str, str] = {}  # their damage lasts, so they do not follow the leader
 
     def aim(self, event: FaultEvent, leader: str | None) -> FaultEvent:
-        """Return the event for the cluster that this node leads now."""
+        """Return the event with its targets mapped, given the current leader."""
         current = self._current
         if event.leader in current and leader in current:
             counterpart = next(recorded for recorded, node in current.items() if node == leader)

@@ -22,9 +22,11 @@ from splitbrain.harness.systems.contract import IS_SETTLED, System, has_operatio
 
 SETTLE_S = 30.0  # outlasts common retry intervals
 PROGRESS_FACTOR = 3  # the state may keep changing for so many settle times, or for as long as the load lasted
-STUCK_FACTOR = 3  # one that reports pending work is judged after so many without any change
+STUCK_FACTOR = (
+    3  # a system that still reports pending work counts as settled after so many without any change
+)
 POLL_S = 0.5
-TRIALS = 10  # in one settle time
+TRIALS = 10  # of the final reads, in one settle time
 ANSWERS_IN_A_ROW = 2  # work that moves between two places may be missed by one count
 
 
@@ -103,7 +105,9 @@ class Settling:
             began_s = now_s()
             results = await _results(final, connect)
             seen = {
-                index: _unordered(one) for index, one in enumerate(results) if not isinstance(one, _Failure)
+                index: _unordered(result)
+                for index, result in enumerate(results)
+                if not isinstance(result, _Failure)
             }
             if known | seen != known:
                 known, changed_s = known | seen, now_s()
@@ -137,4 +141,4 @@ async def _results(ops: Sequence[PlannedOp], connect: Callable[[], Client]) -> l
 
 def _unordered(result: Any) -> object:
     """Ignore the order of a list, which many queries leave open."""
-    return sorted(json.dumps(one, sort_keys=True) for one in result) if isinstance(result, list) else result
+    return sorted(json.dumps(item, sort_keys=True) for item in result) if isinstance(result, list) else result

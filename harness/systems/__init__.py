@@ -16,7 +16,7 @@ RAFT = "raft"
 @cache
 def by_name(name: str) -> Driver:
     """Return the driver for a known name, for FILE.py:CLASS or for maelstrom:COMMAND, or raise `ConfigError`."""
-    # Each is imported when it is asked for: the process of the clients needs none of the reference system.
+    # Drivers are imported on demand: the clients' process does not need the reference system.
     if name == RAFT:
         from splitbrain.harness.systems.raft import RaftDriver  # noqa: PLC0415
 

@@ -1,14 +1,14 @@
-"""What a system under test must offer: a way to run a node, and a client that tells the truth about outcomes.
+"""The interfaces of a system under test: a `Driver`, its `Service` or `SimDriver` for nodes, and its `Client`.
 
-The outcome rule (rule 1 of the design), in one place
-    ``ok``    the system answered that it was done
-    ``fail``  it certainly never happened and never will: the system refused it before doing anything, or it told
-              us that the condition was not met
-    ``info``  everything else: timeouts, broken connections, "leader changed", any error we do not know
+The outcome rule, on which every verdict depends
+    ``ok``    the system confirmed the operation
+    ``fail``  it certainly did not happen and never will: the system rejected it before doing anything, or reported
+              that its condition did not hold
+    ``info``  everything else: timeouts, broken connections, "leader changed", any unknown error
 
-    A client may retry inside one operation only what is safe to retry: a definite refusal always; an unknown
-    outcome only where the system makes retries idempotent (client sessions). When time runs out after any attempt
-    whose outcome is unknown, the operation is ``info``; when every attempt was refused, it is ``fail``.
+    Within one operation, a client may always retry after a definite rejection. After an unknown outcome it may retry
+    only if the system makes retries idempotent (client sessions). When time runs out, the operation is ``info`` if any
+    attempt had an unknown outcome, and ``fail`` if every attempt was rejected.
 """
 
 from __future__ import annotations
@@ -36,15 +36,15 @@ if TYPE_CHECKING:  # a run on real nodes does not load the simulator
 
 
 class Outcome(msgspec.Struct, frozen=True):
-    """How an operation ended; see the module.
+    """How an operation ended, by the outcome rule.
 
     Attributes:
         type: ok, fail or info.
-        value: what was read or done, where the answer tells more than the question; of an ``info``, what was tried
-            (the element that a lost dequeue may have taken). None where the question says it all.
+        value: the value to record if it differs from the invocation's, such as the result of a read. For an ``info``,
+            what was attempted, such as the element that an indeterminate dequeue may have taken.
         error: why it is not ok, as a short token.
-        node: the node that answered last, where one did.
-        revision: which change of the key it made or saw, where the system numbers them.
+        node: the node that responded last, if any did.
+        revision: the revision that it wrote or read, if the system has revisions.
     """
 
     type: Literal["ok", "fail", "info"]
@@ -55,26 +55,27 @@ class Outcome(msgspec.Struct, frozen=True):
 
 
 class Client(Protocol):
-    """One process' connection to the system; used for one operation at a time."""
+    """The connection of one client process to the system; used for one operation at a time."""
 
     async def invoke(self, f: str, key: Any, value: Any) -> Outcome:
-        """Perform an operation and say how it ended; never raises for what the system did."""
+        """Perform an operation and return its outcome. A failure of the system is an outcome, never an exception."""
 
     async def close(self) -> None:
-        """Give up; late answers are discarded."""
+        """Close the connection; late responses are discarded."""
 
 
 class ClientOptions(msgspec.Struct, frozen=True):
-    """Time-outs of a client, in milliseconds.
+    """The timeouts, routing and workload of a client.
 
     Attributes:
-        op_timeout_ms: after this an operation is over.
-        attempt_timeout_ms: after this an attempt is given up and, where that is safe, made again elsewhere.
-        backoff_ms: pause before asking again when no leader is known.
-        session_ttl_ms: open a session that ends after so long without a write, if the system has such; 0 for none.
-        follows_leader: ask first whoever answered last, not always the node that the client is bound to.
-        keeps_home: ask the node that the client is bound to and no other, whatever it says.
-        workload: which of the system's contracts the client keeps to.
+        op_timeout_ms: the timeout of a whole operation.
+        attempt_timeout_ms: the timeout of one attempt, after which it is retried on another node if that is safe.
+        backoff_ms: the pause before a retry while no leader is known.
+        session_ttl_ms: open a client session, if the system has them, that expires after so long without a write;
+            0 for none.
+        follows_leader: try the node that responded last first, rather than the client's home node.
+        keeps_home: use only the home node, even if it redirects.
+        workload: the name of the contract that translates operations into requests.
         settings: the workload's options.
     """
 
@@ -90,16 +91,16 @@ class ClientOptions(msgspec.Struct, frozen=True):
 
 @runtime_checkable
 class LoggedClient(Protocol):
-    """A client that knows which of its requests need an entry of the system's log.
+    """A client that knows which of its requests need an entry in the system's log.
 
     Attributes:
-        logged: of the operation that was invoked last: name of the client, and number of the request.
+        logged: those of its last operation, each as the client's name and the request's number.
     """
 
     logged: list[tuple[str, int]]
 
 
-#: By name of a client and number of its request: index of its first entry, and when in ns of the run it was committed.
+#: For each (client name, request number): the index of its first log entry, and its commit time in ns of the run.
 CommittedRequests = Mapping[tuple[str, int], tuple[int, int]]
 
 
@@ -112,21 +113,21 @@ class LoggedEntry(NamedTuple):
 
 
 class LogPart(NamedTuple):
-    """Committed entries in order, the first one after that index; and up to where the node knows it to be committed."""
+    """Consecutive committed entries that follow the index `after`, and the commit index of the node that sent them."""
 
     after: int
     commit_index: int
     entries: Sequence[LoggedEntry]
 
 
-#: What a node holds: a digest, or digests by the names of its parts, such as keys.
+#: A digest of a node's data, or one for each of its parts, such as keys.
 Digest = str | Mapping[str, str]
-#: By the position in the history of the system at which a node held it, as in "entry 7"; that of now comes first.
+#: A node's digest at each position of the system's history, such as "entry 7"; the current position comes first.
 Digests = Mapping[str, Digest]
 
 
 class Call(NamedTuple):
-    """A request as it goes over HTTP."""
+    """An HTTP request."""
 
     method: str
     path: str
@@ -244,24 +245,24 @@ class MemberService(Protocol):
     """A system whose membership can be changed over HTTP."""
 
     def members(self, status: Any) -> Members:
-        """Who belongs to the cluster, as the node with this status sees it."""
+        """Return the members according to this status of a node."""
 
     def change_members(self, voters: Sequence[str], learners: Sequence[str]) -> Call:
-        """Asks a leader to begin a change; 2xx where it does."""
+        """Return the request that makes a leader begin a membership change; it responds with 2xx if it does."""
 
     def transfer(self, node: str) -> Call:
-        """Asks a leader to hand over to this node; 2xx where it begins to."""
+        """Return the request that makes a leader hand over to this node; it responds with 2xx if it begins to."""
 
 
 class Watch(Protocol):
-    """Sees what no client sees: whether the nodes keep the system's own invariants.
+    """The invariant monitor of a simulated cluster, which checks the internal state of the nodes.
 
     Attributes:
-        violations: the first one, if there was any.
-        violated_us: when the first of them was seen, on the clock of the simulation.
-        on_violated: is called at that moment.
-        opened_us: when the run began, on that clock; sentences tell times from there on. 0 until then.
-        is_idle: it looks at nothing, which makes a run faster; to be set before the nodes start.
+        violations: the first violation, if there was one.
+        violated_us: when it was detected, on the simulator's clock.
+        on_violated: called at that moment.
+        opened_us: when the run began on that clock, or 0 before that; times in messages count from there.
+        is_idle: if set before the nodes start, nothing is checked, which makes the run faster.
     """
 
     violations: list[InvariantViolation]
@@ -271,17 +272,17 @@ class Watch(Protocol):
     is_idle: bool
 
     def finish(self) -> None:
-        """The run is over, and the programs do nothing any more: look at what they hold."""
+        """Check the final state of the nodes, after the run."""
 
     def committed(self, leader: Any) -> CommittedRequests | str:
-        """What is in the committed log, if this program leads; times in microseconds. Or why that is not known."""
+        """Return the committed log of this leader's program, with times in microseconds; or why it is unknown."""
 
 
 class Machine(Protocol):
-    """A machine of a simulated world, as far as a program must be told of it.
+    """A host of a full-stack simulation, as a node's program sees it.
 
     Attributes:
-        name: of the node.
+        name: the node's name.
         files: its disk.
         joins: it starts with an empty disk, as a new member.
     """
@@ -295,20 +296,20 @@ class Machine(Protocol):
         """Whether a fault may have changed or removed data that was synced."""
 
     def observe(self, event: str, **fields: Any) -> None:
-        """Is told what the program does."""
+        """Receive an event of the program."""
 
     def reached(self, point: CrashPoint) -> None:
-        """The program is at this point, which may be its last (`harness.sim.kernel.failures.Crashed`)."""
+        """Report a crash point; if it is armed, this raises `harness.sim.kernel.failures.Crashed`."""
 
 
 class WholeProgram(Protocol):
-    """One life of a node's real program."""
+    """One incarnation of a node's real program, in a full-stack simulation."""
 
     async def run(self) -> None:
-        """Serve until killed; a `DiskError` is the disk's fault, everything else is its own."""
+        """Serve until killed. A `DiskError` is blamed on the disk, and any other exception on the program."""
 
     def leader_term(self) -> int | None:
-        """The term in which this node thinks that it leads, or None."""
+        """Return the term in which this node claims to lead, or None."""
 
 
 class Driver(OldAttributeNames, ABC):
@@ -390,7 +391,7 @@ class Driver(OldAttributeNames, ABC):
         return [*self.installed_programs(nodes), *self.client_code_files()]
 
     def client_code_files(self) -> list[Path]:
-        """Return those of them that the clients run."""
+        """Return the files of this machine that the clients are known to run."""
         return []
 
 

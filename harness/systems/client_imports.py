@@ -101,11 +101,13 @@ def _with_dependencies(names: Iterable[str]) -> list[str]:
     pending = list(names)
     while pending:
         with contextlib.suppress(importlib.metadata.PackageNotFoundError):  # it is for another platform
-            found = importlib.metadata.distribution(pending.pop())
-            if found.name not in versions and found.name not in ("splitbrain", "msgspec"):
-                versions[found.name] = found.version
+            distribution = importlib.metadata.distribution(pending.pop())
+            if distribution.name not in versions and distribution.name not in ("splitbrain", "msgspec"):
+                versions[distribution.name] = distribution.version
                 pending += [
-                    re.split(r"[^\w.-]", line)[0] for line in found.requires or () if "extra ==" not in line
+                    re.split(r"[^\w.-]", line)[0]
+                    for line in distribution.requires or ()
+                    if "extra ==" not in line
                 ]
     return sorted(f"{name}=={version}" for name, version in versions.items())
 

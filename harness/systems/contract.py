@@ -1,4 +1,4 @@
-"""A database under test: one class, which says how its nodes are started and what its clients ask.
+"""The adapter API: one subclass of `System` defines how a database's nodes start and how its clients work.
 
     import etcd_driver, splitbrain
 
@@ -14,34 +14,34 @@
         def connect(self, node, timeout_s):         # a client, with any library
             return etcd_driver.connect(node.address, timeout=timeout_s)
 
-        def read(self, db, key): ...                # what it asks; `db` is what `connect` returned
+        def read(self, db, key): ...                # the operations; `db` is what `connect` returned
         def write(self, db, key, value): ...
         def cas(self, db, key, old, new): ...
 
     splitbrain run --system FILE.py:Etcd --cluster local
 
-What an operation does is its outcome. This table is the only one:
+The way in which an operation's method ends determines the outcome in the history:
 
-    it returns                                     ok      it was done; a read returns what it read
-    it returns False, and is no read               fail    its condition did not hold: certainly nothing was done
-    it raises `Refused`, or one of `refusals`      fail    refused before anything was done; the next node is asked
+    it returns                                     ok      it took effect; a read returns the value
+    it returns False, and is not a read            fail    its condition did not hold, so it had no effect
+    it raises `Refused`, or one of `refusals`      fail    rejected without any effect; the next node is tried
     it raises `Aborted`, or one of `aborts`        fail    rolled back; the client stays on its connection
-    `connect` raises                               fail    nothing was sent; the next node is asked
-    it raises anything else, or is late            info    nobody knows; of an operation that only reads, fail
+    `connect` raises                               fail    nothing was sent; the next node is tried
+    it raises anything else, or times out          info    indeterminate; for an operation that only reads, fail
 
-Rules
-    1. A time-out is never a refusal, nor is a connection that broke: the operation may have happened, or may still.
-    2. The driver must not try again by itself: the second attempt may find what the first one did. Turn that off.
+Rules for an adapter
+    1. A timeout or a broken connection is never a refusal: the operation may have happened, or may still happen.
+    2. Turn off the driver's own retries: a second attempt may see the effect of the first.
     3. `connect` returns a new connection each time. After an unknown outcome it is closed and another one is made.
     4. A cas from None succeeds where the key is absent, and only there. A read of an absent key returns None.
-    5. A read that may answer from a node that lags is stale by design: ask for a linearizable one.
-    `splitbrain verify FILE.py:CLASS` tries each of them against the real system.
+    5. Request linearizable reads: a read that a lagging node may serve is stale by design.
 
-Theory of operation
-    `files`, `prepare` and `start` are asked in the process of splitbrain; they only say what a node needs. All others
-    run in a second process, in the network of the nodes (`harness.systems.serving`), each client in a thread of its own
-    or, if its operations are coroutines, in one event loop. It has one instance of the class for the whole run: what
-    `form` keeps on `self`, clients find there.
+`splitbrain verify FILE.py:CLASS` tests each rule against the real system.
+
+`files`, `prepare` and `start` are called in splitbrain's own process, and only describe a node. All other methods run
+in a second process in the nodes' network (`harness.systems.serving`). There each client has its own thread, or, if the
+operations are coroutines, all share one event loop. That process has one instance of the class for the whole run, so
+clients see what `form` stores on `self`.
 """
 
 from __future__ import annotations
@@ -321,14 +321,14 @@ class System(OldAttributeNames):
 
 
 class Operation(NamedTuple):
-    """How an operation of a workload is asked of a `System`.
+    """How an operation of a workload maps to a method of a `System`.
 
     Attributes:
-        method: of the user's class; it is called with the connection, the key, and more arguments.
-        arguments: these, made of the operation's value and the settings of the workload.
-        told: what is recorded as the value, made of what was returned and the operation's value; None for nothing.
-        reads: it changes nothing, so that an unknown outcome is none.
-        holds: after it has succeeded the connection holds something (True), or no longer does (False).
+        method: the method's name; it is called with the connection, the key, and further arguments.
+        arguments: computes those arguments from the operation's value and the workload's options.
+        told: computes the value to record from the method's result and the operation's value; None keeps the latter.
+        reads: it changes nothing, so an indeterminate outcome counts as a failure.
+        holds: on success, the connection holds a lock or a lease (True), or has released it (False).
         is_optional: an option of the workload leaves it out, so a system can serve the workload without it.
     """
 
@@ -367,7 +367,7 @@ TRANSACTIONS = {"txn": Operation("txn", told=_as_returned)}
 QUEUE = {"enqueue": Operation("enqueue"), "dequeue": Operation("dequeue", _no_arguments, _as_returned)}
 MEMBERS = {"write": Operation("put_member"), "read": _read("members", _elements)}
 
-#: What each workload asks, by the name of its operation. A system serves a workload if it has all of its methods.
+#: The operations of each workload, by their name in the history. A system serves a workload if it has all its methods.
 OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
     "register": REGISTER,
     "causal": REGISTER,
@@ -377,11 +377,12 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
     "wr": TRANSACTIONS,
     "bank": {
         "transfer": Operation(
-            "transfer", lambda value, had: (value["from"], value["to"], value["amount"], had["balance"])
+            "transfer",
+            lambda value, options: (value["from"], value["to"], value["amount"], options["balance"]),
         ),
         "read": Operation(
             "balances",
-            lambda _value, had: (had["accounts"], had["balance"]),
+            lambda _value, options: (options["accounts"], options["balance"]),
             lambda returned, _value: {str(number): balance for number, balance in enumerate(returned)},
             reads=True,
         ),
@@ -399,11 +400,11 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
         "release": Operation("release", _no_arguments, holds=False),
     },
     "lock-set": {
-        "add": Operation("add_locked", lambda value, had: (value, had["ttl_ms"], had["fencing"])),
+        "add": Operation("add_locked", lambda value, options: (value, options["ttl_ms"], options["fencing"])),
         "read": _read("elements", _elements),
     },
     "lease": {
-        "hold": Operation("hold", lambda _value, had: (had["ttl_ms"],), _as_returned, holds=True),
+        "hold": Operation("hold", lambda _value, options: (options["ttl_ms"],), _as_returned, holds=True),
         "renew": Operation("renew", _no_arguments, _as_returned),
         "drop": Operation("drop", _no_arguments, _as_returned, holds=False),
         "look": _read("holder"),
@@ -412,7 +413,7 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
         "write": Operation("write_watched", told=lambda revision, value: [value, revision]),
         "watch": Operation(
             "changes",
-            lambda value, had: (value == 0, had["wait_ms"]),
+            lambda value, options: (value == 0, options["wait_ms"]),
             _as_returned,
             reads=True,
         ),
@@ -431,7 +432,7 @@ OPERATIONS: Mapping[str, Mapping[str, Operation]] = {
 
 
 def operation_of(workload: str, f: str) -> Operation:
-    """How that operation is asked; one of a workload of the user's own by the method of its name, key and value."""
+    """Return how to call an operation. One of a user-defined workload calls the method of the same name."""
     if f == IS_SETTLED:
         return _read(IS_SETTLED, lambda returned, _value: bool(returned))
     known = OPERATIONS.get(workload, {}).get(f)
@@ -440,12 +441,12 @@ def operation_of(workload: str, f: str) -> Operation:
 
 
 def serves(system: type[System] | System, workload: str) -> bool:
-    """Whether the system has all that the workload asks for."""
+    """Whether the system has all methods of a built-in workload."""
     return workload in OPERATIONS and not missing(system, workload)
 
 
 def missing(system: type[System] | System, workload: str) -> list[str]:
-    """The methods that a workload of splitbrain asks for and the system does not have."""
+    """Return the methods that a built-in workload requires and the system lacks."""
     wanted = dict.fromkeys(
         operation.method for operation in OPERATIONS[workload].values() if not operation.is_optional
     )

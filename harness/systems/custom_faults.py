@@ -68,9 +68,12 @@ class FaultMethod:
     def bound(self, system: object, step: CustomStep) -> Callable[..., Any]:
         """Return the method for a step. A subclass overrides an undo or a probe by its name."""
         method = self.steps[step]
-        found = getattr(system, method.__name__, None) if step != "inject" else None
-        is_override = inspect.ismethod(found) and method.__name__ not in ("_", self.steps["inject"].__name__)
-        return cast("Callable[..., Any]", found if is_override else method.__get__(system))
+        attribute = getattr(system, method.__name__, None) if step != "inject" else None
+        is_override = inspect.ismethod(attribute) and method.__name__ not in (
+            "_",
+            self.steps["inject"].__name__,
+        )
+        return cast("Callable[..., Any]", attribute if is_override else method.__get__(system))
 
     def kind(self, name: str) -> FaultKind:
         """Return the kind of fault that `--fault NAME` schedules."""
@@ -132,14 +135,14 @@ def fault(
 
 def faults_of(system: object) -> dict[str, FaultMethod]:
     """Return the faults that a system defines, by name; raise `ConfigError` for one that cannot be used."""
-    found = {}
+    faults = {}
     for attribute in dir(type(system)):
         if isinstance(method := getattr(type(system), attribute, None), FaultMethod):
             name = attribute.replace("_", "-")
             if why := _problem(name, method):
                 raise ConfigError(f"the fault {type(system).__name__}.{attribute} {why}")
-            found[name] = method
-    return found
+            faults[name] = method
+    return faults
 
 
 def _problem(name: str, method: FaultMethod) -> str:

@@ -1,10 +1,10 @@
-"""The driver for a `System` subclass, which describes a database that runs on real clusters.
+"""The driver for an adapter: a user's or a built-in subclass of `System`, whose database runs on real clusters.
 
-Rules of this module
-    1. Its nodes are spoken to by the process of its clients (`harness.systems.serving`), for which each cluster has a
-       place in their network (`harness.clusters.real.clients`).
-    2. Unsupported features are rejected before anything starts: the simulator, a load balancer, membership changes,
-       an export of the log, seeded bugs.
+The harness never talks to its nodes itself. `ExternalClient` forwards each operation to the clients' process
+(`harness.systems.serving`), which runs the adapter in the nodes' network.
+
+Features that only the reference system has are rejected before a run: the simulator, a load balancer, membership
+changes, an export of the log, and seeded bugs.
 """
 
 from __future__ import annotations
@@ -43,9 +43,11 @@ from splitbrain.harness.systems.transport import Transport
 from splitbrain.nemesis.abilities import MEMBERSHIP
 from splitbrain.nemesis.linux.programs import ENTRY_POINT, Order
 
-PROGRAMS = "programs"  # beside the directory of a node on another machine
+PROGRAMS = (
+    "programs"  # on another machine, the directory beside a node's own to which the programs are copied
+)
 SCRIPT_SUFFIXES = (".py", ".sh", ".js", ".rb", ".jar")
-GRACE_S = 0.05  # so that it is rather the driver that says that its time is up
+GRACE_S = 0.05  # beyond an operation's timeout, so that the driver's own error usually arrives first
 #: The parts of an application start, and notice a change, one after another. Docker checks their health every 30 s.
 APPLICATION_READY_S = 180.0
 
@@ -304,12 +306,12 @@ class ExternalDriver(Driver):
 
     def which(self, command: str, nodes: Sequence[str]) -> Path | None:
         """Return the file that a node on this machine runs for a command; None if there is none."""
-        found = shutil.which(command, path=self._orders(nodes)[0].search_path())
-        return None if found is None else Path(found)
+        path = shutil.which(command, path=self._orders(nodes)[0].search_path())
+        return None if path is None else Path(path)
 
     def installed_programs(self, nodes: Sequence[str]) -> list[Path]:
         """Return the files that the nodes run on this machine, or raise `SetupError` if one is missing."""
-        found = []
+        programs = []
         for name in self.commands(nodes):
             path = self.which(name, nodes)
             if path is None:
@@ -319,8 +321,8 @@ class ExternalDriver(Driver):
                     f"the system {self.name} needs the program {name}, which is not installed; {install}, or "
                     "give its directory with --binaries"
                 )
-            found.append(path)
-        return found
+            programs.append(path)
+        return programs
 
     def code_files(self, nodes: Sequence[str]) -> list[Path]:
         """Return the programs, the scripts and archives that their command lines name, and the adapter's file."""
@@ -366,12 +368,12 @@ class ExternalClient:
             await self._transport.request(self._nodes[0], opened, timeout_s)
         try:
             async with asyncio.timeout(timeout_s + GRACE_S):
-                said = await self._transport.request(
+                response = await self._transport.request(
                     self._nodes[0], ("do", self._id, f, key, value), timeout_s
                 )
         except TimeoutError:
             return Outcome("info", error="timeout")
-        return Outcome(**said)
+        return Outcome(**response)
 
     async def close(self) -> None:
         """Close the client, once its pending operation has ended."""

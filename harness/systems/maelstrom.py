@@ -98,4 +98,4 @@ class MaelstromClient:
         return Outcome("ok", result, node=self.node)
 
     async def close(self) -> None:
-        """Late answers are dropped by their numbers."""
+        """Do nothing: the transport drops late responses by their message IDs."""

@@ -1,36 +1,38 @@
-"""The process in which the clients of a `System` run: `python -m splitbrain.harness.systems.serving SYSTEM [KEYS]`.
+"""The process in which an adapter's clients run: `python -m splitbrain.harness.systems.serving SYSTEM [KEYS]`.
 
-SYSTEM is the name of the system, or a JSON list of that name and its options.
+It runs in the nodes' network, so that any driver reaches them, and holds the only instance of the user's `System`.
+SYSTEM is the system's name, or a JSON list of that name and its options. KEYS is a prefix for every key, which hides
+what earlier runs have left in the database. `harness.clusters.real.clients` is the other side.
 
-It runs in the network of the nodes, so that any driver reaches them, and has the one instance of the user's class.
+Protocol: one line of JSON for each request on standard input, `[number, kind, ...]`, and one for each response on
+standard output, `[number, response]`, in any order.
 
-Protocol: a line of JSON for each request on standard input, `[number, what, ...]`, and one for each answer on standard
-output, `[number, answer]`, in any order.
-
-    look NODE                        {"term": 3} or {"term": null}, or {"error": sentence} while it is not ready
-    digests NODE                     {"digests": {position: digest or {name: digest}}}, or {"error": sentence}
-    version NODE                     {"version": text}, or {"error": sentence}
-    fault NAME STEP NODE ARGUMENTS   {"result": true or false}, or {"error": sentence}; see `custom_faults`
+    look NODE                        {"term": 3} or {"term": null}, or {"error": message} while it is not ready
+    digests NODE                     {"digests": {position: digest or {name: digest}}}, or {"error": message}
+    version NODE                     {"version": text}, or {"error": message}
+    fault NAME STEP NODE ARGUMENTS   {"result": true or false}, or {"error": message}; see `custom_faults`
     open CLIENT NODES SECONDS WORKLOAD SETTINGS [RETURNS]
-                                     no answer; NODES in the order in which they are asked. Unless RETURNS is false,
+                                     no response; NODES in the order in which they are tried. Unless RETURNS is false,
                                      the client goes back to the first one after it was rejected there
     do CLIENT OPERATION KEY VALUE    {"type": ok, fail or info, "value": ..., "error": ..., "node": ...}
-    close CLIENT                     no answer
-    ran NUMBER OUTPUT FAILURE        no answer; the result of a `Node.run`, which this process has requested with the
+    close CLIENT                     no response
+    ran NUMBER OUTPUT FAILURE        no response; the result of a `Node.run`, which this process has requested with the
                                      line `[null, [NUMBER, NODE, ARGV, SECONDS]]`
-    tap ADDRESS PORT                 where a proxy to that node listens (`wiretap`), for `splitbrain verify`
-    arm                              it swallows the next answer
-    stall                            likewise, but it leaves the connection open
-    untap                            it is gone
-    seen                             what was seen of the drivers, see `Server.seen`
 
-Rules of this module
-    1. A client does one thing at a time, in its own thread where its operations are plain functions. It is closed there
-       too, after what it was doing: no driver is asked to bear more.
-    2. What user code prints goes to the log, never between the answers.
-    3. Where KEYS are given, that stands before each key: what an earlier run has left in a database is not seen then.
-    4. The end of standard input is the end of this process, whatever hangs in it. So is too many hanging threads: a
-       driver without a time-out is told, and not waited for.
+For `splitbrain verify`:
+
+    tap ADDRESS PORT                 open a proxy to that node (`wiretap`), and return the proxy's address
+    arm                              make the proxy drop the next response and cut its connection
+    stall                            the same, but leave the connection open
+    untap                            close the proxy
+    seen                             statistics of the proxy and of the clients; see `Server._seen`
+
+Invariants
+    1. A client does one thing at a time, in its own thread if its operations are plain functions. It is closed on that
+       thread too, after its last operation, so drivers need not be thread-safe.
+    2. The output of user code goes to the log, never into the responses.
+    3. The process exits when standard input closes, even if operations are blocked. It also exits with an error if too
+       many are blocked, which means that the driver has no timeout.
 """
 
 from __future__ import annotations
@@ -79,27 +81,27 @@ if TYPE_CHECKING:
     from splitbrain.harness.systems.base import Digest
     from splitbrain.nemesis.target import CustomStep
 
-RETURN_S = 1.0
+RETURN_S = 1.0  # a client that was rejected by its own node returns there after this time
 READ_BYTES = 65_536
-HANGING_MAX = 300
+HANGING_MAX = 300  # closed clients whose last operation is still blocked
 ERROR_CHARS = 120
-TOLD_MAX = 200  # different errors that are logged with their trace
-ADDRESSED = re.compile(r" at 0x[0-9a-f]+")  # how Python shows an object that does not say how
+LOGGED_MAX = 200  # distinct errors that are logged with their traceback
+MEMORY_ADDRESS = re.compile(r" at 0x[0-9a-f]+")  # in the default `repr` of an object
 
 
 class Errors:
-    """What was raised, in words; the first of each kind goes to the log with its trace."""
+    """Summarizes exceptions for the history, and logs the traceback of the first of each kind."""
 
     def __init__(self) -> None:
-        self._told: set[str] = set()
+        self._logged: set[str] = set()
 
     def short(self, error: BaseException) -> str:
-        """Its type, and the first line of what it says."""
-        said = " ".join(mask(str(error)).split())
-        text = f"{type(error).__name__}: {said}" if said else type(error).__name__
+        """Return the exception's type and the start of its message, with secrets masked."""
+        message = " ".join(mask(str(error)).split())
+        text = f"{type(error).__name__}: {message}" if message else type(error).__name__
         kind = re.sub(r"\d+", "#", text)
-        if kind not in self._told and len(self._told) < TOLD_MAX:
-            self._told.add(kind)
+        if kind not in self._logged and len(self._logged) < LOGGED_MAX:
+            self._logged.add(kind)
             sys.stderr.write(mask("".join(traceback.format_exception(error, limit=-6))))
             sys.stderr.flush()
         return text[:ERROR_CHARS]
@@ -148,8 +150,8 @@ def run_blocking(work: Coroutine[Any, Any, None], loop: asyncio.AbstractEventLoo
 class Client:
     """Performs operations on its own node; see the table in `contract`.
 
-    When that node rejects an operation the client moves to the next one, and returns after `RETURN_S`: a node that was
-    down must be asked again. It stays while its connection holds a lock or a lease.
+    When that node rejects an operation the client moves to the next one, and returns after `RETURN_S`, so that a node
+    that was down is tested again. It stays while its connection holds a lock or a lease.
     """
 
     def __init__(
@@ -163,7 +165,7 @@ class Client:
         *,
         returns: bool = True,
     ) -> None:
-        self._keys = keys
+        self._key_prefix = keys
         self._home_first = list(nodes)
         self._context = ClientContext()
         self._returns = returns
@@ -172,7 +174,7 @@ class Client:
         self.threads = ThreadPoolExecutor(1)
         self.is_async = inspect.iscoroutinefunction(system.connect)
         self.turn = asyncio.Lock()  # orders the work of an async client, as the thread does for any other
-        self.is_left = False  # nobody waits for what it does
+        self.is_closed = False  # the harness has closed it, and no longer waits for its operation
         self._system = system
         self._nodes = list(nodes)
         self._timeout_s = timeout_s
@@ -182,7 +184,7 @@ class Client:
         self._is_open = False
 
     async def do(self, f: str, key: Any, value: Any, errors: Errors) -> dict[str, Any]:
-        """One operation."""
+        """Perform an operation, trying the nodes in turn while they reject it; return the response for the harness."""
         operation = operation_of(self._workload, f)
         deadline = self._context.deadline_s = time.monotonic() + self._timeout_s
         current_client.set(self._context)
@@ -197,11 +199,9 @@ class Client:
             except Exception as refusal:  # noqa: BLE001 - nothing was sent
                 error = errors.short(refusal)
             else:
-                if (
-                    time.monotonic() >= deadline
-                ):  # nobody waits any more, and what is done now would only confuse
+                if time.monotonic() >= deadline:  # the harness has timed out; do not start the operation now
                     break
-                outcome = await self._ask(operation, key, value, errors)
+                outcome = await self._attempt(operation, key, value, errors)
                 if outcome["type"] != "refused":
                     return outcome | {"node": node.name}
                 error = outcome["error"]
@@ -222,11 +222,12 @@ class Client:
             self._connection = await call(self.threads, self._system.connect, node, self._timeout_s)
             self._is_open = True
 
-    async def _ask(self, operation: Operation, key: Any, value: Any, errors: Errors) -> dict[str, Any]:
+    async def _attempt(self, operation: Operation, key: Any, value: Any, errors: Errors) -> dict[str, Any]:
+        """Call the adapter's method once, and classify the result as ok, fail, info or refused."""
         method = getattr(self._system, operation.method)
         try:
-            arguments = operation.arguments(self._with_own_keys(key, value), self._settings)
-            own_key = f"{self._keys}{'' if key is None else key}" if self._keys else key
+            arguments = operation.arguments(self._with_prefixed_keys(key, value), self._settings)
+            own_key = f"{self._key_prefix}{'' if key is None else key}" if self._key_prefix else key
             if not _takes(method, self._connection, own_key, *arguments):
                 arguments = ()
             keys = (
@@ -237,7 +238,7 @@ class Client:
             returned = await call(self.threads, method, self._connection, *keys, *arguments)
         except Mismatch:
             return {"type": "fail", "error": "mismatch"}
-        except Exception as error:  # noqa: BLE001 - the table
+        except Exception as error:  # noqa: BLE001 - classified by the table in `contract`
             short = errors.short(error)
             if isinstance(error, (Aborted, *self._system.aborts)):
                 return {"type": "fail", "error": short}
@@ -249,24 +250,24 @@ class Client:
             return {"type": "fail", "error": "mismatch"}
         if operation.holds is not None:
             (self._held.add if operation.holds else self._held.discard)(str(key))
-        told = operation.told(returned, value)
-        if self._keys and key is None and _is_txn(told):
-            told = [[f, asked[1], had] for asked, (f, _, had) in zip(value, told, strict=True)]
-        return {"type": "ok", "value": told}
+        recorded = operation.told(returned, value)
+        if self._key_prefix and key is None and _is_txn(recorded):  # restore the keys without their prefix
+            recorded = [[f, step[1], result] for step, (f, _, result) in zip(value, recorded, strict=True)]
+        return {"type": "ok", "value": recorded}
 
-    def _with_own_keys(self, key: Any, value: Any) -> Any:
-        """Of a transaction, which names its keys itself."""
-        if self._keys and key is None and _is_txn(value):
-            return [[f, f"{self._keys}{name}", argument] for f, name, argument in value]
+    def _with_prefixed_keys(self, key: Any, value: Any) -> Any:
+        """Add the key prefix to the steps of a transaction, which has its keys in its value."""
+        if self._key_prefix and key is None and _is_txn(value):
+            return [[f, f"{self._key_prefix}{name}", argument] for f, name, argument in value]
         return value
 
     @property
     def identity(self) -> int | None:
-        """Of the connection's object; None where there is none."""
+        """The `id` of the connection object; None without a connection."""
         return id(self._connection) if self._is_open else None
 
     async def close(self) -> None:
-        """End the connection, if there is one; what goes wrong there is of no account."""
+        """Close the connection, if there is one, and ignore any error."""
         if self._is_open:
             self._is_open = False
             self._held.clear()
@@ -278,31 +279,31 @@ class Client:
 
 
 def _takes(method: Callable[..., Any], connection: Any, key: Any, *arguments: Any) -> bool:
-    """Whether to call it so. An operation of a user's own may have no value, and its method then need not take one."""
+    """Whether to pass the arguments. A user-defined operation without a value need not have a parameter for it."""
     if arguments != (None,):
         return True
     try:
         inspect.signature(method).bind(connection, key, None)
     except TypeError:
         return False
-    except ValueError:  # some that are written in C do not tell
+    except ValueError:  # some functions that are written in C have no signature
         return True
     return True
 
 
 def _is_txn(value: Any) -> bool:
     return isinstance(value, list | tuple) and all(
-        isinstance(one, list | tuple) and len(one) == 3 for one in value
+        isinstance(step, list | tuple) and len(step) == 3 for step in value
     )
 
 
 class Server:
-    """Answers the requests; see the module."""
+    """Dispatches the requests of the protocol to the adapter and its clients, and writes the responses."""
 
     def __init__(
         self, system: System, answers: TextIO, keys: str = "", program: ProgramAdapter | None = None
     ) -> None:
-        self._keys = keys
+        self._key_prefix = keys
         self._program = self._unchecked_program = program
         self._leads = program.leads if program and type(system).leads is System.leads else system.leads
         self._system = system
@@ -313,7 +314,7 @@ class Server:
         )
         self._errors = Errors()
         self._clients: dict[str, Client] = {}
-        self._looks = ThreadPoolExecutor(32)
+        self._poll_threads = ThreadPoolExecutor(32)
         self._fault_threads = ThreadPoolExecutor(32)
         self._faulting: set[tuple[str, str]] = set()  # the faults and nodes with a call in flight
         self._forming = asyncio.Lock()
@@ -321,7 +322,7 @@ class Server:
         self._tasks: set[asyncio.Task[None]] = set()
         self._closing = 0
         self._wiretap = Wiretap()
-        self._looked: dict[str, dict[str, Any]] = {}  # what each node said last
+        self._statuses: dict[str, dict[str, Any]] = {}  # the last status of each node
 
     def receive(self, *lines: str | bytes) -> None:
         """Start to handle requests that were read together. Any one thread may call it."""
@@ -333,34 +334,34 @@ class Server:
                     sys.stderr.write(mask(traceback.format_exc()))
 
     def _dispatch(self, line: str | bytes) -> None:
-        number, what, *rest = json.loads(line)
-        if what == "open":
+        number, kind, *rest = json.loads(line)
+        if kind == "open":
             name, nodes, timeout_s, workload, settings, *returns = rest
-            places = [Node(*node) for node in nodes]
+            client_nodes = [Node(*node) for node in nodes]
             self._clients[name] = Client(
                 self._program or self._system,
-                places,
+                client_nodes,
                 timeout_s,
                 workload,
                 settings,
-                self._keys,
+                self._key_prefix,
                 returns=all(returns),
             )
             return
-        if what == "ran":
+        if kind == "ran":
             self._commands.complete(*rest)
-        elif what == "close":
+        elif kind == "close":
             client = self._clients.pop(rest[0])
-            client.is_left = True
+            client.is_closed = True
             self._begin(self._close(client))
-        elif what in ("tap", "arm", "stall", "untap", "seen", "fault"):
-            self._begin(self._answer(number, getattr(self, f"_{what}")(*rest)))
-        elif what in ("look", "digests", "version"):
-            self._begin(self._answer(number, getattr(self, f"_{what}")(Node(*rest[0]))))
+        elif kind in ("tap", "arm", "stall", "untap", "seen", "fault"):
+            self._begin(self._answer(number, getattr(self, f"_{kind}")(*rest)))
+        elif kind in ("look", "digests", "version"):
+            self._begin(self._answer(number, getattr(self, f"_{kind}")(Node(*rest[0]))))
         else:
-            name, *asked = rest
+            name, *operation = rest
             client = self._clients[name]
-            work = self._answer(number, self._do(client, *asked))
+            work = self._answer(number, self._do(client, *operation))
             if client.is_async:
                 self._begin(work)
             else:
@@ -376,9 +377,9 @@ class Server:
 
     async def _answer(self, number: int, work: Any) -> None:
         try:
-            said = await work
-            line = json.dumps([number, said])
-        except Exception as error:  # noqa: BLE001 - what an operation returned is no JSON, or worse
+            response = await work
+            line = json.dumps([number, response])
+        except Exception as error:  # noqa: BLE001 - for example, a result that cannot be encoded as JSON
             line = json.dumps([number, {"type": "info", "error": self._errors.short(error)}])
         self._write(line)
 
@@ -389,8 +390,10 @@ class Server:
 
     async def _do(self, client: Client, f: str, key: Any, value: Any) -> Any:
         async with client.turn:
-            with self._receiving:  # on a busy machine, a request and its end are read together
-                if client.is_left:
+            with (
+                self._receiving
+            ):  # on a busy machine, an operation and the client's `close` are read together
+                if client.is_closed:
                     return {"type": "info", "error": "not begun in time"}
             return await client.do(f, key, value, self._errors)
 
@@ -410,18 +413,18 @@ class Server:
         self._closing -= 1
 
     async def _look(self, node: Node) -> dict[str, Any]:
-        if not self._wiretap.is_open:  # else the answer to a look would be taken for that to a client
-            self._looked[node.name] = await self._look_now(node)
-        return self._looked.get(node.name, {"error": "not asked yet"})
+        if not self._wiretap.is_open:  # the proxy would take a poll's response for a client's
+            self._statuses[node.name] = await self._poll_status(node)
+        return self._statuses.get(node.name, {"error": "not asked yet"})
 
-    async def _look_now(self, node: Node) -> dict[str, Any]:
+    async def _poll_status(self, node: Node) -> dict[str, Any]:
         try:
             async with self._forming:
                 await self._check_program(node)
                 if not self._is_formed:
-                    await call(self._looks, self._system.form, first_of(node))
+                    await call(self._poll_threads, self._system.form, first_of(node))
                     self._is_formed = True
-            leads = await call(self._looks, self._leads, node)
+            leads = await call(self._poll_threads, self._leads, node)
         except Exception as error:  # noqa: BLE001 - it is not ready
             return {"error": self._errors.short(error)}
         if leads is False or leads is None:
@@ -433,21 +436,21 @@ class Server:
         program, self._unchecked_program = self._unchecked_program, None
         if program is not None:
             try:
-                await call(self._looks, program.check, node)
+                await call(self._poll_threads, program.check, node)
             except ClientProgramError as error:
                 _exit_with(f"the client program failed: {error}; see docs/own-client.md")
 
     async def _digests(self, node: Node) -> dict[str, Any]:
-        if self._wiretap.is_open:  # as for a look
+        if self._wiretap.is_open:  # see `_look`
             return {}
         try:
-            return {"digests": _by_position(await call(self._looks, self._system.digests, node))}
+            return {"digests": _by_position(await call(self._poll_threads, self._system.digests, node))}
         except (Exception, SystemExit) as error:  # noqa: BLE001 - it is not ready, or moved on meanwhile
             return {"error": self._errors.short(error)}
 
     async def _version(self, node: Node) -> dict[str, Any]:
         try:
-            return {"version": mask(str(await call(self._looks, self._system.server_version, node)))}
+            return {"version": mask(str(await call(self._poll_threads, self._system.server_version, node)))}
         except (Exception, SystemExit) as error:  # noqa: BLE001 - a run needs no version
             return {"error": self._errors.short(error)}
 
@@ -484,7 +487,7 @@ class Server:
         self._wiretap.close()
 
     async def _seen(self) -> dict[str, Any]:
-        """What went through the proxy, how many operations hang, and which connections the clients have."""
+        """Return the proxy's counts, the number of blocked operations, and the clients' connections."""
         return {
             "passed": self._wiretap.passed,
             "cut": self._wiretap.cut,
@@ -501,17 +504,17 @@ def _exit_with(message: str) -> NoReturn:
     os._exit(1)
 
 
-def _by_position(held: Any) -> dict[str, Digest]:
-    """What a node holds, by position."""
-    if not isinstance(held, Mapping):
+def _by_position(states: Any) -> dict[str, Digest]:
+    """Convert the result of `System.digests` to a digest for each position."""
+    if not isinstance(states, Mapping):
         raise TypeError(
-            f"digests returned {held!r:.40}, not a mapping from log position to state, such as {{7: state}}"
+            f"digests returned {states!r:.40}, not a mapping from log position to state, such as {{7: state}}"
         )
-    return {_position(at): digest_of(what) for at, what in held.items()}
+    return {_position(at): digest_of(state) for at, state in states.items()}
 
 
 def _position(at: Any) -> str:
-    """In words.
+    """Return the name of a position for reports.
 
     >>> _position(7), _position("entry 7")
     ('position 7', 'entry 7')
@@ -520,7 +523,7 @@ def _position(at: Any) -> str:
 
 
 def digest_of(held: Any) -> Digest:
-    """A mapping by its names, with a short digest of each value; all else as one.
+    """Return a short digest of a state; for a mapping, one digest for each key.
 
     >>> digest_of({"x": [1, 2]}) == digest_of({"x": (1, 2)}) != digest_of({"x": [2, 1]})
     True
@@ -528,35 +531,35 @@ def digest_of(held: Any) -> Digest:
     False
     """
     if isinstance(held, Mapping):
-        return {str(name): _short(value) for name, value in held.items()}
-    return _short(held)
+        return {str(name): _short_digest(value) for name, value in held.items()}
+    return _short_digest(held)
 
 
-def _short(value: Any) -> str:
-    return hashlib.blake2b(json.dumps(_plain(value)).encode(), digest_size=8).hexdigest()
+def _short_digest(value: Any) -> str:
+    return hashlib.blake2b(json.dumps(_canonical(value)).encode(), digest_size=8).hexdigest()
 
 
-def _plain(value: Any) -> Any:
-    """Equal values told alike, whatever the order of a set or a mapping.
+def _canonical(value: Any) -> Any:
+    """Return a canonical JSON form of a value, which does not depend on the order of a set or a mapping.
 
     >>> _plain({2: {"b", "a"}, "x": (1, b"y")}) == _plain({"x": [1, b"y"], 2: {"a", "b"}})
     True
 
     Raises:
-        TypeError: its `repr` is that of any object, and has an address in memory.
+        TypeError: the value has the default `repr`, which contains its memory address.
     """
     if value is None or isinstance(value, (str, int, float)):
         return value
     if isinstance(value, Mapping):
-        return {"mapping": _ordered([_plain(name), _plain(one)] for name, one in value.items())}
+        return {"mapping": _ordered([_canonical(name), _canonical(item)] for name, item in value.items())}
     if isinstance(value, AbstractSet):
-        return {"set": _ordered(map(_plain, value))}
+        return {"set": _ordered(map(_canonical, value))}
     if isinstance(value, (list, tuple)):
-        return [_plain(one) for one in value]
+        return [_canonical(item) for item in value]
     if isinstance(value, (bytes, bytearray)):
         return {"bytes": value.hex()}
     text = repr(value)
-    if ADDRESSED.search(text):
+    if MEMORY_ADDRESS.search(text):
         raise TypeError(
             f"digests returned a {type(value).__name__} without a __repr__, so equal ones look different; "
             "return numbers, strings, lists and mappings"
@@ -569,7 +572,7 @@ def _ordered(plain: Iterable[Any]) -> list[Any]:
 
 
 def sockets_to(port: int) -> int:
-    """How many connections this process has to that port of anybody."""
+    """Return the number of this process's established TCP connections to that port on any host."""
     ours = set()
     for name in Path("/proc/self/fd").iterdir():
         with contextlib.suppress(OSError):
@@ -590,7 +593,7 @@ def _lines_of(table: Path) -> list[str]:
 
 
 def first_of(node: Node) -> Node:
-    """The first node of the cluster."""
+    """Return the first node of this node's cluster."""
     name, address = next(iter(node.nodes.items()))
     return node._replace(name=name, address=address)
 
@@ -598,7 +601,7 @@ def first_of(node: Node) -> Node:
 async def serve(
     system: System, answers: TextIO, keys: str = "", program: ProgramAdapter | None = None
 ) -> None:
-    """Answer until standard input ends."""
+    """Handle requests until standard input is closed."""
     server, loop = Server(system, answers, keys, program), asyncio.get_running_loop()
     ended = asyncio.Event()
 
@@ -616,7 +619,7 @@ async def serve(
 
 
 def main() -> None:
-    """Serve; the answers keep the real standard output, and everybody else gets standard error."""
+    """Serve on a copy of standard output, and redirect all other output to standard error."""
     answers = os.fdopen(os.dup(1), "w", encoding="utf-8")
     os.dup2(2, 1)
     asyncio.run(_main(sys.argv[1], answers, *sys.argv[2:3]))
@@ -639,7 +642,7 @@ async def _main(place: str, answers: TextIO, keys: str = "") -> None:
         _exit_with(str(error))
     finally:
         sys.stderr.flush()
-        os._exit(0)  # whatever still hangs
+        os._exit(0)  # do not wait for blocked threads
 
 
 if __name__ == "__main__":

@@ -1,8 +1,7 @@
-"""How clients reach nodes.
+"""The interface through which clients send requests to nodes.
 
-`Transport.request` either returns the node's answer, or raises `NotSent` when the request certainly never reached
-the process, or `Lost` when nobody can know. It has no retry of its own: the client decides, because
-the outcome rule depends on it (`harness.systems.base`).
+A transport never retries. It reports whether a failed request may have arrived, and the client decides what to do,
+by the outcome rule (`harness.systems.base`).
 """
 
 from __future__ import annotations
@@ -23,13 +22,13 @@ class Transport(Protocol):
     """A way to send requests to nodes, of any kind of cluster."""
 
     def request(self, node: str, request: Any, timeout_s: float) -> Awaitable[Any]:
-        """Send the request to the node and wait for its answer.
+        """Send the request to the node, and wait for its response.
 
         Raises:
             NotSent: it never reached the process.
-            Lost: nobody knows.
-            TimeoutError: no answer within `timeout_s`; nobody knows either.
+            Lost: the connection broke, and the outcome is unknown.
+            TimeoutError: there was no response within `timeout_s`; the outcome is unknown too.
         """
 
     async def close(self) -> None:
-        """End what connections there are; late answers are discarded."""
+        """Close all connections; late responses are discarded."""

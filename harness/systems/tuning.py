@@ -1,9 +1,8 @@
-"""Options of a system under test: what a run may set of it, and from which values a search draws.
+"""Applies the options of a system under test (`--system-option`) to its driver.
 
-Theory of operation
-    A system that has options says so by `tunables`: for each name the values that a search tries, the one that matters
-    least first. `tuned` gives the same system with options set; plans hold them as `system_options`, so that a run
-    repeats itself whatever the defaults are by then.
+A driver declares its options in `tunables`: for each name, the values that a randomized search draws from, starting
+with the most neutral one. Plans store the chosen values as `system_options`, so a replay does not depend on later
+defaults.
 """
 
 from __future__ import annotations

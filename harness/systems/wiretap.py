@@ -1,11 +1,11 @@
-"""A proxy between a driver and a node, which can keep an answer back: so it shows what a driver does by itself.
+"""A TCP proxy between a database driver and a node, which drops a response to reveal whether the driver retries.
 
-It listens on loopback, in the process of the clients, and passes bytes on. When it is `armed`, the answer to the
-next request is swallowed and its connection cut, once: the node has done what it was asked, and the driver cannot know.
-It can also leave that connection open and silent, which is how a delayed answer looks until the driver times out.
+`splitbrain verify` runs it on loopback in the clients' process. When it is *armed*, it drops the response to the next
+request, once, and cuts that connection: the node has performed the request, and the driver cannot know. It can also
+leave the connection open and silent, which looks like a delayed response until the driver times out.
 
-Drivers of Python are led to it wherever they learned the address of the node, as from a sentinel or from another node:
-while it is open, `socket.connect` goes to the proxy instead. Drivers that are libraries of C must be given `ADDRESS`.
+While the proxy is open, it patches `socket.connect`, so a Python driver reaches the proxy however it learned the node's
+address, for example from a sentinel. A driver that is a C library must be given `ADDRESS`.
 """
 
 from __future__ import annotations
@@ -21,25 +21,27 @@ Ends = tuple[asyncio.StreamWriter, asyncio.StreamWriter]  # of the driver and of
 
 
 class _Direct(socket.socket):
-    """Goes where it is told; what `Wiretap` puts in front of `socket.socket` is not asked."""
+    """A socket that bypasses the patched `socket.connect`."""
 
     def connect(self, address: Any) -> None:
         super(socket.socket, self).connect(address)
 
 
 class Wiretap:
-    """See the module.
+    """The proxy to one node.
 
     Attributes:
-        passed: bytes that drivers have sent through it.
-        cut: answers that were swallowed.
+        passed: the number of bytes that drivers have sent through it.
+        cut: the number of responses that it has dropped.
     """
 
     def __init__(self) -> None:
         self.passed = 0
         self.cut = 0
         self._armed = self._stalls = False
-        self._asked: set[Ends] = set()  # connections with a request since then
+        self._requested: set[Ends] = (
+            set()
+        )  # the connections that have had a request since the proxy was armed
         self._server: asyncio.Server | None = None
 
     async def open(self, address: str, port: int) -> None:
@@ -49,31 +51,31 @@ class Wiretap:
             await self._connect(reader, writer, address, port)
 
         self._server = await asyncio.start_server(serve, ADDRESS, port)
-        self._lead_here(address, port)
+        self._redirect_connections(address, port)
 
-    def _lead_here(self, address: str, port: int) -> None:
-        def place(asked: Any) -> Any:
-            is_node = isinstance(asked, tuple) and asked[:2] == (address, port)
-            return (ADDRESS, port) if is_node else asked
+    def _redirect_connections(self, address: str, port: int) -> None:
+        def redirected(target: Any) -> Any:
+            is_node = isinstance(target, tuple) and target[:2] == (address, port)
+            return (ADDRESS, port) if is_node else target
 
-        def connect(self: socket.socket, asked: Any) -> None:
-            super(socket.socket, self).connect(place(asked))
+        def connect(self: socket.socket, target: Any) -> None:
+            super(socket.socket, self).connect(redirected(target))
 
-        def connect_ex(self: socket.socket, asked: Any) -> int:
-            return super(socket.socket, self).connect_ex(place(asked))
+        def connect_ex(self: socket.socket, target: Any) -> int:
+            return super(socket.socket, self).connect_ex(redirected(target))
 
         setattr(socket.socket, "connect", connect)  # noqa: B010 - mypy takes methods for constant
         setattr(socket.socket, "connect_ex", connect_ex)  # noqa: B010
 
     @property
     def is_open(self) -> bool:
-        """Whether drivers are led to it."""
+        """Whether connections to the node are redirected to the proxy."""
         return self._server is not None
 
     def arm(self, *, stalls: bool = False) -> None:
-        """Swallow the answer to the next request, and cut its connection unless the proxy `stalls`."""
+        """Drop the response to the next request, and cut its connection unless the proxy `stalls`."""
         self._armed, self._stalls = True, stalls
-        self._asked.clear()
+        self._requested.clear()
 
     async def _connect(
         self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, address: str, port: int
@@ -88,41 +90,41 @@ class Wiretap:
             return
         ends = (writer, node_writer)
         await asyncio.gather(
-            self._pass(reader, node_writer, ends, is_answer=False),
-            self._pass(node_reader, writer, ends, is_answer=True),
+            self._forward(reader, node_writer, ends, is_response=False),
+            self._forward(node_reader, writer, ends, is_response=True),
         )
 
-    async def _pass(
+    async def _forward(
         self,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
         ends: Ends,
         *,
-        is_answer: bool,
+        is_response: bool,
     ) -> None:
         is_stalled = False
         with contextlib.suppress(OSError):
             while part := await reader.read(PART_BYTES):
-                if is_answer and self._armed and ends in self._asked:
+                if is_response and self._armed and ends in self._requested:
                     self._armed = False
                     self.cut += 1
                     if self._stalls:
-                        self._asked.discard(ends)
+                        self._requested.discard(ends)
                         is_stalled = True
                         continue
                     break
-                if is_stalled and ends not in self._asked:  # the rest of that answer
+                if is_stalled and ends not in self._requested:  # the rest of that answer
                     continue
-                if not is_answer:
+                if not is_response:
                     self.passed += len(part)
-                    self._asked.add(ends)
+                    self._requested.add(ends)
                 writer.write(part)
                 await writer.drain()
         for end in ends:
             end.transport.abort()
 
     def close(self) -> None:
-        """Listen no more."""
+        """Stop listening, and restore `socket.connect`."""
         if self._server is not None:
             del socket.socket.connect, socket.socket.connect_ex
             self._server.close()

@@ -1,18 +1,17 @@
-"""The names that the packages had before they were below `splitbrain`: `import checkers` goes on working.
+"""Keeps old module names importable: `import checkers`, from before the packages moved below `splitbrain`, and `MOVED`.
 
-Rules of this module
-    1. The old names stay: they have no end date.
+Rules
+    1. The old names have no end date.
     2. Another `raft`, `harness`, `checkers` or `nemesis` always wins, wherever Python finds it. A folder without any
        Python module, such as a server's data, remains the namespace package that Python makes of it; only the names
        that it lacks lead to ours.
-    3. An old name leads to the very module of the new name, never to a second copy of it: classes are the same.
-    4. One DeprecationWarning per process, at the line of the import.
+    3. An old name leads to the same module object as the new name, never to a second copy, so classes are identical.
+    4. There is one DeprecationWarning per process, at the line of the import.
     5. A module that moved keeps its old name below `splitbrain` too.
 
-Theory of operation
-    `_startup/splitbrain-startup.py` loads this module with the first of the four packages. Its finder comes before all
-    others, since a checkout of this project has folders of the old names, in which Python would find each module a
-    second time. For an old name it asks the other finders, and yields if they find something that is not ours.
+`_startup/splitbrain-startup.py` loads this module at the first import from one of the four packages. Its finder comes
+before all others, because a checkout of this project has folders with the old names, in which Python would find each
+module a second time. For an old name it consults the other finders, and yields if they find a package that is not ours.
 """
 
 from __future__ import annotations
@@ -30,7 +29,7 @@ from typing import Any
 
 FOLDERS_MAX = 1000  # searched for a module; a larger tree counts as the user's package
 
-#: Modules that have another place in their package than they had.
+#: The new name of each module that has moved, without `splitbrain.` in front.
 MOVED: dict[str, str] = {
     "checkers.ahead": "checkers.linear.lookahead",
     "checkers.amounts": "checkers.history.amounts",
@@ -291,16 +290,16 @@ MOVED: dict[str, str] = {
 
 
 class OldNames:
-    """A finder of modules, and the loader of what it finds."""
+    """The import finder and loader for old names."""
 
     def __init__(self) -> None:
         self._warned = False
-        self._asking = False
+        self._is_delegating = False
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
         """Return the spec for an old name, or None if the name is not ours."""
         package, _, rest = name.partition(".")
-        if self._asking:
+        if self._is_delegating:
             return None
         if package == "splitbrain":
             return None if new_name(name) == name else self._spec(name)
@@ -315,7 +314,7 @@ class OldNames:
         return other
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
-        """The module of the new name."""
+        """Return the module of the new name."""
         module = self.load(spec.name)
         spec.loader_state = module.__spec__
         return module
@@ -330,7 +329,7 @@ class OldNames:
         return module
 
     def exec_module(self, module: ModuleType) -> None:
-        """It ran under its own name. The import system has just written the old name into it: take that back."""
+        """Restore the module's own spec, which the import system has just replaced. The module has already run."""
         spec = module.__spec__
         assert spec is not None, "the import system has set it"
         module.__spec__ = spec.loader_state
@@ -345,25 +344,25 @@ class OldNames:
 
     def _spec(self, name: str) -> ModuleSpec | None:
         try:
-            found = util.find_spec(new_name(name))
+            spec = util.find_spec(new_name(name))
         except ModuleNotFoundError:  # of its parent, which is a folder of data
             return None
-        if found is None or name.endswith(".__main__"):  # `python -m` runs the file itself
-            return found and util.spec_from_file_location(name, found.origin)
-        return util.spec_from_loader(name, self, is_package=found.submodule_search_locations is not None)  # type: ignore[arg-type]
+        if spec is None or name.endswith(".__main__"):  # `python -m` runs the file itself
+            return spec and util.spec_from_file_location(name, spec.origin)
+        return util.spec_from_loader(name, self, is_package=spec.submodule_search_locations is not None)  # type: ignore[arg-type]
 
     def _spec_of_others(self, name: str, path: Any, target: Any) -> ModuleSpec | None:
         """Return what Python would find without us."""
-        self._asking = True
+        self._is_delegating = True
         try:
             finders = (finder for finder in sys.meta_path if hasattr(finder, "find_spec"))
             return next(filter(None, (finder.find_spec(name, path, target) for finder in finders)), None)
         finally:
-            self._asking = False
+            self._is_delegating = False
 
 
 def new_name(name: str) -> str:
-    """The module that an old name leads to.
+    """Return the name of the module that an old name leads to.
 
     >>> new_name("checkers.history"), new_name("raft")
     ('splitbrain.checkers.history', 'splitbrain.raft')

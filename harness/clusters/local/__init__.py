@@ -1,15 +1,12 @@
 """`--cluster local`: nodes are processes of this machine, each in a network namespace of its own.
 
-Rules of this module
-    1. What the machine can do is tried before the run (`probe`), in a network made for that; a fault that it
-       cannot do is refused (`check`) before anything of the run exists.
-    2. Nodes hear nothing of the terminal (a session of their own), and end with this process however it ends
-       (the kernel kills them: PR_SET_PDEATHSIG).
-    3. The libraries that shift clocks and break disks are put in front of a node only where the plan has such a
-       fault.
+`nemesis.linux.netns` creates the network, and `nemesis.linux.network` injects its faults with tc or a packet queue.
+Kills and pauses are signals. The `LD_PRELOAD` shims for clocks and disks are loaded only if the plan has such a fault.
+Clients connect from the bridge, outside the links between nodes, so they reach a node that is cut off from its peers.
+The nodes' data directories are in the run directory.
 
-Theory of operation
-    `nemesis.linux.netns` makes the network, `nemesis.linux.network` breaks it by tc or by a queue of packets, signals
-    do the rest. Clients talk to nodes from the bridge's side: no rule ever names it, so they reach a node that is cut
-    off from its peers. The data directories of nodes stay in the run's directory.
+Before a run, `provider.probe` tests what the machine supports, and `provider.check` rejects any other fault.
+
+Each node has a session of its own, so signals from the terminal do not reach it. The kernel kills it when this process
+exits, in any way (PR_SET_PDEATHSIG).
 """

@@ -133,16 +133,16 @@ class LocalMachines(Machines):
 
     async def dial(self, node: str) -> Connection:
         assert self._net is not None, "the cluster is open"
-        end = self._net.socket()
+        sock = self._net.socket()
         try:
-            end.setblocking(False)
+            sock.setblocking(False)
             address = (self._net.client_address, balancer.PORT)
             if node != LOAD_BALANCER:
                 address = (self._net.addresses[node], self.service.client_port)
-            await asyncio.get_running_loop().sock_connect(end, address)
-            return Connection(*await asyncio.open_connection(sock=end))
+            await asyncio.get_running_loop().sock_connect(sock, address)
+            return Connection(*await asyncio.open_connection(sock=sock))
         except BaseException:
-            end.close()
+            sock.close()
             raise
 
     # -- processes ----------------------------------------------------------------------------------------------
@@ -204,10 +204,9 @@ class LocalMachines(Machines):
     async def send_signal(self, node: str, number: signal.Signals) -> None:
         tree.send(self._processes[node].pid, number)
 
-    # -- the nemesis' side --------------------------------------------------------------------------------------
+    # -- probes and files ---------------------------------------------------------------------------------------
 
     async def state(self, node: str) -> ProcessState:
-        """The letter in `/proc/PID/stat`."""
         try:
             stat = Path(f"/proc/{self._processes[node].pid}/stat").read_text(encoding="ascii")  # noqa: ASYNC240 - no disk
         except OSError:
@@ -215,17 +214,17 @@ class LocalMachines(Machines):
         return state_of(stat)
 
     async def wall_ahead_ms(self, node: str) -> float:
-        """From a process that is started as the node's is; the monotonic clock, which nobody shifts, is the measure."""
+        """Read the clock with a process that has the node's environment; the monotonic clock is the reference."""
         script = "import time; print(time.time() - time.monotonic())"
         process = await start(
             sys.executable, "-c", script, stdout=subprocess.PIPE,
             env=self._environment(node, self._data_of(node)),
         )  # fmt: skip
         try:
-            said, _ = await asyncio.wait_for(process.communicate(), CLOCK_TIMEOUT_S)
+            output, _ = await asyncio.wait_for(process.communicate(), CLOCK_TIMEOUT_S)
         finally:
             await finish(process)
-        return (float(said) - (time.time() - time.monotonic())) * 1000
+        return (float(output) - (time.time() - time.monotonic())) * 1000
 
     async def damage_disk(self, node: str, damage: Damage) -> str:
         return await asyncio.to_thread(inflict, self._data_of(node), damage)

@@ -51,7 +51,7 @@ def check(plan: Plan) -> None:
     """Reject a plan that this machine cannot perform.
 
     Raises:
-        ConfigError: a fault has no means here.
+        ConfigError: a fault has no backend on this machine.
         SetupError: a tool is missing.
     """
     if shutil.which("setpriv") is None:

@@ -60,15 +60,17 @@ class ServerAssertions:
                 f"only the first {ASSERTION_BYTES_MAX >> 20} MiB of the assertions of {node} were read"
             )
         for line in io.BytesIO(output):
-            with contextlib.suppress(
-                ValueError, msgspec.ValidationError
-            ):  # another kind of event, or cut by a kill
+            # The line may be another kind of event, or may have been truncated by a kill.
+            with contextlib.suppress(ValueError, msgspec.ValidationError):
                 self._add(node, msgspec.convert(json.loads(line), _Line).antithesis_assert)
 
     def _add(self, node: str, assertion: _Assertion) -> None:
-        name, is_place = mask(assertion.message)[:TEXT_CHARS_MAX], assertion.assert_type == "reachability"
-        if assertion.assert_type == "sometimes" or (is_place and assertion.must_hit):
-            self.outcomes.sometimes(assertion.hit and (is_place or bool(assertion.condition)), name)
-        elif assertion.hit and (is_place or not assertion.condition):
+        name, is_reachability = (
+            mask(assertion.message)[:TEXT_CHARS_MAX],
+            assertion.assert_type == "reachability",
+        )
+        if assertion.assert_type == "sometimes" or (is_reachability and assertion.must_hit):
+            self.outcomes.sometimes(assertion.hit and (is_reachability or bool(assertion.condition)), name)
+        elif assertion.hit and (is_reachability or not assertion.condition):
             details = mask(json.dumps(assertion.details))[:TEXT_CHARS_MAX] if assertion.details else ""
             self.outcomes.add_failure(node, name, details)

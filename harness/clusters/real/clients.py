@@ -1,12 +1,11 @@
-"""The process in which the clients of a system of a user's own run, as the harness sees it.
+"""The harness's side of the clients' process, in which a user's adapter runs.
 
-Rules of this module
-    1. It is started in the network of the nodes with the first that is asked of it, and ends with its standard input.
-    2. Its end before that ends the run: nothing that clients say can be trusted any more. The log has its last words.
-    3. A node is asked once at a time whether it leads, and what it holds: one that is silent collects no questions.
+`harness.systems.serving` is the other side, and defines the protocol: one JSON line for each request and response.
 
-Theory of operation
-    `harness.systems.serving` is the other side, and has the protocol.
+The process is started in the nodes' network at the first request, and exits when its standard input closes. If it exits
+earlier, the run ends with the last line of its log, because no outcome could be trusted any more.
+
+Polls of one kind for one node are coalesced, so that they do not pile up on a node that does not respond.
 """
 
 from __future__ import annotations
@@ -25,7 +24,7 @@ from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems.base import Digests
 from splitbrain.harness.systems.node_commands import CommandResult
 
-UNANSWERED = ("open", "close", "ran")
+UNANSWERED = ("open", "close", "ran")  # the requests that get no response
 VERSION_CHARS = 200
 TAIL_BYTES = 4096
 DIGESTS_TIMEOUT_S = 5.0
@@ -42,16 +41,12 @@ class Clients:
         self._starting = asyncio.Lock()
         self._numbers = itertools.count()
         self._waiting: dict[int, asyncio.Future[Any]] = {}
-        self._looking: dict[tuple[str, str], asyncio.Task[Any]] = {}
+        self._polls: dict[tuple[str, str], asyncio.Task[Any]] = {}
         self._commands: set[asyncio.Task[None]] = set()
-        self.errors: dict[str, str] = {}  # why a node is not ready, as its system says
+        self.errors: dict[str, str] = {}  # for each node, the adapter's error in the last status poll
 
-    async def ask(self, *what: Any) -> Any:
-        """One request, and its answer if it has one.
-
-        Raises:
-            SetupError: the process has ended.
-        """
+    async def ask(self, *request_fields: Any) -> Any:
+        """Send a request and return its response, if it has one; raise `SetupError` if the process has exited."""
         async with self._starting:
             if self._process is None:
                 await self._start()
@@ -59,10 +54,10 @@ class Clients:
         assert process is not None, "it was started"
         assert process.stdin is not None, "a pipe was asked for"
         if process.returncode is not None or process.stdin.is_closing():
-            raise self._ended()
+            raise self._exit_error()
         number = next(self._numbers)
-        line = json.dumps([number, *what]).encode() + b"\n"
-        if what[0] in UNANSWERED:
+        line = json.dumps([number, *request_fields]).encode() + b"\n"
+        if request_fields[0] in UNANSWERED:
             process.stdin.write(line)
             return None
         answer = self._waiting[number] = asyncio.get_running_loop().create_future()
@@ -73,30 +68,30 @@ class Clients:
             self._waiting.pop(number, None)
 
     async def look(self, node: str) -> dict[str, Any] | None:
-        """Whether the node leads, as the system's own protocol says; None where it is not ready, or not in time."""
-        said = await self._once("look", node, self._service.status_timeout_s)
-        self.errors[node] = said.get("error", "")
-        return None if self.errors[node] else said
+        """Poll a node with the adapter's `leads`; return None if it is not ready or does not respond in time."""
+        response = await self._poll("look", node, self._service.status_timeout_s)
+        self.errors[node] = response.get("error", "")
+        return None if self.errors[node] else response
 
     async def digests(self, node: str) -> Digests | str:
-        """What the node holds, as the system says; a sentence where it does not tell."""
-        said = await self._once("digests", node, DIGESTS_TIMEOUT_S)
-        digests: Digests = said.get("digests", {})
-        return said.get("error") or digests
+        """Return the digests of a node's data, or the adapter's error message."""
+        response = await self._poll("digests", node, DIGESTS_TIMEOUT_S)
+        digests: Digests = response.get("digests", {})
+        return response.get("error") or digests
 
     async def server_version(self) -> str:
         """Return the versions that the nodes report, each once; "" if the system has none."""
         if not self._service.reports_version:
             return self._service.program_digests()[:VERSION_CHARS]
         answers = await asyncio.gather(
-            *(self._once("version", node, DIGESTS_TIMEOUT_S) for node in self._addresses())
+            *(self._poll("version", node, DIGESTS_TIMEOUT_S) for node in self._addresses())
         )
         versions = dict.fromkeys(answer["version"] for answer in answers if "version" in answer)
         return (", ".join(versions) if versions else f"unknown ({answers[0].get('error')})")[:VERSION_CHARS]
 
     async def version(self, node: str) -> str | None:
         """Return the version that a node reports; None if it does not answer."""
-        version: str | None = (await self._once("version", node, DIGESTS_TIMEOUT_S)).get("version")
+        version: str | None = (await self._poll("version", node, DIGESTS_TIMEOUT_S)).get("version")
         return version and version[:VERSION_CHARS]
 
     async def fault(self, name: str, step: str, node: str, arguments: Mapping[str, Any]) -> bool:
@@ -111,21 +106,21 @@ class Clients:
             raise RefusedError(answer["error"])
         return bool(answer["result"])
 
-    async def _once(self, what: str, node: str, timeout_s: float) -> dict[str, Any]:
-        """Ask that of a node, or wait for who has asked already."""
-        asked = (what, node)
-        task = self._looking.get(asked)
+    async def _poll(self, kind: str, node: str, timeout_s: float) -> dict[str, Any]:
+        """Send a poll for a node, or wait for the same poll if it is still in flight."""
+        key = (kind, node)
+        task = self._polls.get(key)
         if task is None:
-            task = self._looking[asked] = asyncio.create_task(self.ask(what, self.node(node)))
-            task.add_done_callback(lambda _: self._looking.pop(asked, None))
+            task = self._polls[key] = asyncio.create_task(self.ask(kind, self.node(node)))
+            task.add_done_callback(lambda _: self._polls.pop(key, None))
         done, _ = await asyncio.wait([task], timeout=timeout_s)
         if not done:
             return {"error": f"no answer within {timeout_s:g} s"}
-        said: dict[str, Any] = task.result()
-        return said
+        response: dict[str, Any] = task.result()
+        return response
 
     def node(self, name: str) -> list[Any]:
-        """A `Node` on the wire; clients see no directories."""
+        """Return the fields of a `Node` for a request, without a data directory."""
         addresses = self._addresses()
         return [name, addresses[name], "", addresses]
 
@@ -136,17 +131,17 @@ class Clients:
     async def _read(self, process: PipedProcess) -> None:
         assert process.stdout is not None, "a pipe was asked for"
         async for line in process.stdout:
-            number, said = json.loads(line)
+            number, payload = json.loads(line)
             if number is None:
-                self._commands.add(command := asyncio.create_task(self._run_command(*said)))
+                self._commands.add(command := asyncio.create_task(self._run_command(*payload)))
                 command.add_done_callback(self._commands.discard)
             future = self._waiting.get(number)
             if future is not None and not future.done():
-                future.set_result(said)
+                future.set_result(payload)
         await process.wait()
         for future in list(self._waiting.values()):
             if not future.done():
-                future.set_exception(self._ended())
+                future.set_exception(self._exit_error())
 
     async def _run_command(self, number: int, node: str, argv: list[str], timeout_s: float) -> None:
         result = CommandResult(failure="the node is down or paused")
@@ -161,15 +156,15 @@ class Clients:
         with contextlib.suppress(SetupError):  # the next request reports the end of the process
             await self.ask("ran", number, *result)
 
-    def _ended(self) -> SetupError:
+    def _exit_error(self) -> SetupError:
         words = list(filter(str.strip, read_tail(self._log, TAIL_BYTES)))[-1:]
         return SetupError(
             f"the client process exited, last output: {words[0] if words else 'nothing'}; see {self._log}"
         )
 
     async def close(self) -> None:
-        """End it."""
-        for task in [*self._commands, *self._looking.values(), *([self._reader] if self._reader else [])]:
+        """Cancel all requests, kill the process, and wait for its exit."""
+        for task in [*self._commands, *self._polls.values(), *([self._reader] if self._reader else [])]:
             task.cancel()
             await asyncio.gather(task, return_exceptions=True)
         self.kill()
@@ -177,27 +172,27 @@ class Clients:
             await self._process.wait()
 
     def kill(self) -> None:
-        """End it at once; also where there is no event loop any more."""
+        """Kill the process; this needs no event loop."""
         if self._process is not None and self._process.returncode is None:
             self._machines.kill_clients(self._process)
 
 
 class ClientsTransport:
-    """How the clients of a run get there; see `harness.systems.transport`."""
+    """Passes the requests of one client to the clients' process; see `harness.systems.transport`."""
 
     def __init__(self, clients: Clients) -> None:
         self._clients = clients
 
     async def request(self, node: str, request: Any, timeout_s: float | None = None) -> Any:
-        """What was answered; who asks watches over the time."""
+        """Return the response. The caller enforces the timeout."""
         del node, timeout_s
-        what, *rest = request
-        if what == "open":
+        kind, *rest = request
+        if kind == "open":
             rest[1] = [self._clients.node(name) for name in rest[1]]
-        return await self._clients.ask(what, *rest)
+        return await self._clients.ask(kind, *rest)
 
     async def close(self) -> None:
-        """Nothing is its own."""
+        """Do nothing: the process is shared by all clients."""
 
     def drop(self) -> None:
-        """Likewise."""
+        """Do nothing, like `close`."""

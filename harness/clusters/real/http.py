@@ -1,13 +1,14 @@
-"""Requests to nodes over real sockets: a small HTTP/1.1 client, one connection a node for each client process.
+"""A small HTTP/1.1 client for requests to nodes, which knows whether a failed request may have been sent.
 
-Rules of this module
-    1. `NotSent` means that not one byte of the request was handed to the kernel: the connection was refused, or was
-       not there in time. Whatever goes wrong from the first byte on is `Lost`.
-    2. Nothing is sent twice. A kept connection that the node has closed in the meantime is noticed before
-       anything is written, and replaced by a new one; if it breaks later, the request is `Lost`.
-    3. Who stops waiting (a timeout cancels `request`) loses the connection as well: the late answer to one
-       request must never be taken for that to the next.
-    4. How a request reads on the wire is the system's business (`harness.systems.base.Service`).
+Each client process keeps one connection to each node. The system's `HttpCodec` encodes and decodes the requests.
+
+Invariants
+    1. `NotSent` means that no byte of the request was passed to the kernel: the connection was refused or timed out.
+       Any failure from the first byte on is `Lost`.
+    2. Nothing is sent twice. An idle connection that the node has closed is replaced before anything is written; if
+       it breaks later, the request is `Lost`.
+    3. A request that is cancelled or times out loses its connection, so that a late response is never taken for that
+       of the next request.
 """
 
 from __future__ import annotations
@@ -20,8 +21,8 @@ from typing import Any, NamedTuple
 from splitbrain.harness.systems.base import Call, HttpCodec, Service
 from splitbrain.harness.systems.transport import Lost, NotSent
 
-# Long against a connection on one machine, short against the client's time for an attempt, so that it is the
-# transport that gives up: it knows that nothing was sent.
+# Shorter than the client's timeout for an attempt, so that the transport gives up first: only it knows that nothing was
+# sent. Still long for a connection within one machine.
 CONNECT_TIMEOUT_S = 0.2
 BODY_BYTES_MAX = 16 << 20
 
@@ -34,17 +35,17 @@ class Connection(NamedTuple):
 
     @property
     def is_stale(self) -> bool:
-        """Whether the other side has closed it, or has said something that nobody asked for."""
+        """Whether the peer has closed the connection, or has sent unrequested data."""
         # There is no public way to ask whether bytes wait to be read.
         return self.reader.at_eof() or self.writer.is_closing() or bool(self.reader._buffer)  # type: ignore[attr-defined]  # noqa: SLF001
 
     def drop(self) -> None:
-        """End it at once."""
+        """Abort the connection."""
         self.writer.transport.abort()
 
 
 class Answer(NamedTuple):
-    """What came back."""
+    """An HTTP response; `keeps` is whether the connection stays open."""
 
     status: int
     body: bytes
@@ -52,7 +53,7 @@ class Answer(NamedTuple):
 
 
 class BadAnswer(Exception):
-    """What came back is not HTTP as it should be."""
+    """The response is not valid HTTP."""
 
 
 Dial = Callable[[str], Awaitable[Connection]]
@@ -73,10 +74,10 @@ class HttpTransport:
         assert isinstance(service, HttpCodec), "other systems have clients of their own"
         self._service = service
         self._on_close = on_close
-        self._kept: dict[str, Connection] = {}
+        self._idle: dict[str, Connection] = {}
 
     async def request(self, node: str, request: Any, timeout_s: float | None = None) -> Any:
-        """Send once and wait for the answer."""
+        """Send the request once, and return the decoded response."""
         async with asyncio.timeout(timeout_s):
             return await self._request(node, request)
 
@@ -92,29 +93,28 @@ class HttpTransport:
         except BaseException:
             connection.drop()
             raise
-        if answer.keeps and node not in self._kept:
-            self._kept[node] = connection
+        if answer.keeps and node not in self._idle:
+            self._idle[node] = connection
         else:
             connection.drop()
         return response
 
     async def close(self) -> None:
-        """End all connections."""
         self.drop()
         self._on_close(self)
 
     def drop(self) -> None:
-        """End all connections at once."""
-        for connection in self._kept.values():
+        """Abort all idle connections."""
+        for connection in self._idle.values():
             connection.drop()
-        self._kept.clear()
+        self._idle.clear()
 
     async def _connection(self, node: str) -> Connection:
-        kept = self._kept.pop(node, None)
-        if kept is not None:
-            if not kept.is_stale:
-                return kept
-            kept.drop()
+        idle = self._idle.pop(node, None)
+        if idle is not None:
+            if not idle.is_stale:
+                return idle
+            idle.drop()
         try:
             async with asyncio.timeout(self._connect_timeout_s):
                 return await self._dial(node)
@@ -123,12 +123,12 @@ class HttpTransport:
 
 
 async def exchange(connection: Connection, call: Call, host: str) -> Answer:
-    """One call and its answer.
+    """Send a request and read its response.
 
     Raises:
         OSError: the connection broke.
-        EOFError: it ended before the answer did.
-        BadAnswer: the answer is not what it should be.
+        EOFError: it was closed before the response was complete.
+        BadAnswer: the response is malformed.
     """
     head = (
         f"{call.method} {call.path} HTTP/1.1\r\nHost: {host}\r\n"
@@ -142,7 +142,7 @@ async def exchange(connection: Connection, call: Call, host: str) -> Answer:
 
 @functools.lru_cache(maxsize=256)  # most heads differ in the length alone
 def _head(head: bytes) -> tuple[int, int, bool]:
-    """The status, the length of the body, and whether the connection is kept."""
+    """Parse a response's head into its status, the length of its body, and whether the connection stays open."""
     first, *lines = head.decode("latin-1").split("\r\n")
     version, _, rest = first.partition(" ")
     if not version.startswith("HTTP/1.") or not rest[:3].isdigit():
@@ -164,7 +164,7 @@ def _length(headers: Mapping[str, str]) -> int:
 
 
 async def fetch(dial: Dial, node: str, path: str, timeout_s: float) -> Answer | None:
-    """GET on a connection of its own; None where no answer came in time."""
+    """GET a path on a new connection; return None on any failure or timeout."""
     connection: Connection | None = None
     try:
         async with asyncio.timeout(timeout_s):

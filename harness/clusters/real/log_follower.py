@@ -1,11 +1,13 @@
-"""The committed log of real nodes, read from them while they run: they forget what their snapshots cover.
+"""Copies the committed log from real nodes during a run, before they compact it into snapshots.
 
-Rules of this module
-    1. Every node is asked in turn for what it knows to be committed beyond what is known here; an entry is known from
-       the first node that told it, and committed at the latest when that answer came.
-    2. The log is believed only where it is whole and one: no entry was forgotten before it was asked for, a leader has
-       committed an entry of its own term at the end (so it has all that ever were), and what it still has of the log is
-       what was told before. Otherwise a sentence says why not.
+The nodes are polled in turn for committed entries beyond those that are known. An entry's time is that of the first
+response that contained it, which is an upper bound on when it was committed.
+
+The copy is trusted only if it is complete and consistent:
+
+    1. No entry was compacted before it was read.
+    2. The final leader has committed an entry of its own term, so it has every entry that was ever committed.
+    3. The entries that this leader still has equal those that were read earlier.
 """
 
 from __future__ import annotations
@@ -19,31 +21,24 @@ from typing import Protocol
 from splitbrain.harness.systems.base import Call, CommittedRequests, LoggedEntry, LogPart
 
 POLL_S = 0.1
-PARTS_MAX = 100_000
+PARTS_MAX = 100_000  # requests in one poll of a node
 
 
 class LoggedService(Protocol):
-    """A system whose nodes tell what they have committed."""
+    """A system whose nodes export their committed log."""
 
     def log_call(self, after: int) -> Call:
-        """Asks for entries after that index."""
+        """Return the request for the entries after that index."""
 
     def log_part(self, body: bytes) -> LogPart:
-        """What was answered."""
+        """Parse the response to that request."""
 
 
 Ask = Callable[[str, Call], Awaitable[bytes | None]]
 
 
 class LogFollower:
-    """See the module.
-
-    Args:
-        service: of the system.
-        nodes: to be asked.
-        ask: makes a call to a node; None where it does not answer.
-        now_ns: the time of the run.
-    """
+    """The copy of the log for one run. `ask` sends a request to a node, and returns None without a response."""
 
     def __init__(
         self, service: LoggedService, nodes: Sequence[str], ask: Ask, now_ns: Callable[[], int]
@@ -57,13 +52,13 @@ class LogFollower:
         self._problem = ""
 
     async def follow(self) -> None:
-        """Until cancelled."""
+        """Poll the nodes in turn, until cancelled."""
         for node in itertools.cycle(self._nodes):
             await self._read(node)
             await asyncio.sleep(POLL_S)
 
     async def committed(self, leader: str | None, term: int | None) -> CommittedRequests | str:
-        """All of it, at the end of the run, where that node leads in that term."""
+        """Return the committed requests, given the final leader and its term; or why the copy cannot be trusted."""
         if leader is None or term is None:
             return "there was no leader at the end of the run"
         commit_index = await self._read(leader)
@@ -75,14 +70,14 @@ class LogFollower:
             return self._problem
         if not commit_index or self._entries[commit_index - 1].term != term:
             return "the leader had committed nothing of its own term at the end of the run"
-        found: dict[tuple[str, int], tuple[int, int]] = {}
+        requests: dict[tuple[str, int], tuple[int, int]] = {}
         for entry, at_ns in zip(self._entries, self._at_ns, strict=True):
             if entry.request is not None:
-                found.setdefault(entry.request, (entry.place, at_ns))
-        return found
+                requests.setdefault(entry.request, (entry.place, at_ns))
+        return requests
 
     async def _read(self, node: str) -> int | None:
-        """All that a node knows beyond what is known; its commit index."""
+        """Append a node's new entries, and return its commit index; None on a failure."""
         for _ in range(PARTS_MAX):
             part = await self._part(node, len(self._entries))
             if part is None or self._problem:
@@ -97,7 +92,7 @@ class LogFollower:
         return None
 
     async def _compare(self, node: str) -> None:
-        """What the node still has of the log must be what was told before."""
+        """Record a problem if an entry that the node still has differs from the copy."""
         after = 0
         while after < len(self._entries):
             part = await self._part(node, after)

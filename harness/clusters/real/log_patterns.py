@@ -23,7 +23,7 @@ LINE_BYTES_MAX = 64 << 10  # a longer line is searched in pieces
 POLL_BYTES_MAX = 128 << 10  # of each log, so that a poll does not hold up the load
 SHOWN_CHARS = 300
 LINES_AFTER = 8
-MATCHES_MAX = 10  # for each node; as many that are excused
+MATCHES_MAX = 10  # for each node, of unexcused matches and of excused ones
 
 
 class LogPatterns:
@@ -35,8 +35,8 @@ class LogPatterns:
         self._searched = dict.fromkeys(nodes, 0)  # bytes
 
     def search_new(self) -> list[LogMatch]:
-        """Return the matches in the lines that were completed since the last call, from which their numbers count."""
-        found: list[LogMatch] = []
+        """Return the matches in the lines that were completed since the last call; line numbers count from there."""
+        matches: list[LogMatch] = []
         for name, node in self._nodes.items() if self._patterns else ():
             with contextlib.suppress(OSError), node.log.open("rb") as file:  # `search` reports the error
                 base = file.seek(self._searched[name])
@@ -44,14 +44,14 @@ class LogPatterns:
                 if b"\n" in data or len(data) < POLL_BYTES_MAX:
                     data = data[: data.rfind(b"\n") + 1]
                 self._searched[name] += len(data)
-                found += self._matches(name, io.BytesIO(data), base)
-        return found
+                matches += self._matches(name, io.BytesIO(data), base)
+        return matches
 
     def search(self) -> list[LogMatch] | str | None:
         """Return the first matches of each node; None without patterns; or the reason why a panic may be missing."""
         if not self._patterns:
             return None
-        found: list[LogMatch] = []
+        matches: list[LogMatch] = []
         gaps = [
             f"the log of {name} is incomplete: {node.log_error}"
             for name, node in self._nodes.items()
@@ -60,10 +60,10 @@ class LogPatterns:
         for name, node in self._nodes.items():
             try:
                 with node.log.open("rb") as file:
-                    found += self._matches(name, file)
+                    matches += self._matches(name, file)
             except OSError as error:
                 gaps.append(f"{node.log} cannot be searched: {error.strerror}")
-        return gaps[0] if gaps and all(match.is_excused for match in found) else found
+        return gaps[0] if gaps and all(match.is_excused for match in matches) else matches
 
     def _matches(self, node: str, file: BinaryIO, base: int = 0) -> Iterator[LogMatch]:
         counts = {True: 0, False: 0}

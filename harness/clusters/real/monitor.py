@@ -204,7 +204,7 @@ class Monitor:
                 for name, status in (dict(self._polled) if is_polled else await self.statuses()).items():
                     samples.write(json.dumps({"at_s": at_s, "node": name, "status": status}) + "\n")
                     if self.readiness.may_have_exited(name, status):
-                        await self._supervisor.is_up(name)  # gives a crash its time
+                        await self._supervisor.is_up(name)  # so that a crash is recorded with its time
                 samples.flush()
                 await asyncio.sleep(SAMPLE_INTERVAL_S)
 
@@ -215,9 +215,9 @@ class Monitor:
         config, logs = self._machines.plan.config, self._machines.directory / "nodes"
         timeout_s = self._service.ready_timeout_s
         deadline_s = asyncio.get_running_loop().time() + timeout_s
-        what = ""
+        problem = ""
         while asyncio.get_running_loop().time() < deadline_s:
-            if not (what := await self._why_not_ready(elected=elected)):
+            if not (problem := await self._why_not_ready(elected=elected)):
                 return
             for name in self._nodes:
                 await self._supervisor.is_up(name)
@@ -227,8 +227,8 @@ class Monitor:
                 raise SetupError(f"cluster {config.cluster!r}: {crashes[0]}; see its log in {logs}")
             await asyncio.sleep(self.readiness.poll_s)
         raise SetupError(
-            f"cluster {config.cluster!r}: {what} within {timeout_s:g} s{self._machines.limits.told()}; see the logs in "
-            f"{logs}"
+            f"cluster {config.cluster!r}: {problem} within {timeout_s:g} s{self._machines.limits.hint()}; "
+            f"see the logs in {logs}"
         )
 
     async def _why_not_ready(self, *, elected: bool) -> str:

@@ -21,8 +21,8 @@ class Incarnation:
 
     Attributes:
         log_offset: where its output begins in the node's log.
-        faults: those that have reached it, each with the offset in the log from which on it did.
-        failing_from: the offset at which its disk was first made to fail; no call may have met that.
+        faults: the faults that have reached it, each with the log offset at that time.
+        failing_from: the log offset when its disk was first made to fail, whether or not a call has failed since.
         was_ready: it has answered a poll.
     """
 
@@ -93,7 +93,7 @@ class RealNode:
 
     def faults_at(self, offset: float = math.inf) -> tuple[Exposure, ...]:
         """Return the faults that had reached the incarnation which wrote this part of the log, or its end."""
-        begun = [one for one in self.incarnations if one.log_offset <= offset]
+        begun = [incarnation for incarnation in self.incarnations if incarnation.log_offset <= offset]
         faults = dict(begun[-1].faults) if begun else {}
         if self.damaged_from is not None:
             faults["damaged-data"] = self.damaged_from

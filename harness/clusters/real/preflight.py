@@ -1,10 +1,9 @@
 """Rejects a plan with which a system cannot be tested on real nodes.
 
-Rules of this module
-    1. A fault that its programs cannot feel would be a quiet run: it is refused, with what would help.
-    2. Clocks and disks are broken in front of the C library. Programs that ask the kernel themselves never notice:
-       those that are linked statically or written in Go are recognized where they can be looked at. A FUSE disk
-       reaches them all, and so does the clock's tracer on x86-64.
+A fault that cannot affect the system would give a run that passes without testing anything, so it is rejected with a
+remedy. In particular, the `LD_PRELOAD` shims for clocks and disks miss programs that make system calls directly. Static
+binaries and Go programs are recognized if they are on this machine. They need a FUSE disk, and for clock faults the
+tracer, which runs only on x86-64.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ import shutil
 from splitbrain.harness import workloads
 from splitbrain.harness.clusters.abilities import library_of
 from splitbrain.harness.clusters.real.faults import fuse_disks
-from splitbrain.harness.clusters.real.faults.interposition import asks_kernel
+from splitbrain.harness.clusters.real.faults.interposition import calls_kernel_directly
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.model import layout_of
@@ -32,12 +31,12 @@ CLOCK_HELP = "its clock can be shifted only on x86-64"
 
 
 def check(plan: Plan, system: Driver) -> None:
-    """Refuse what the system cannot be tested with.
+    """Raise an error if the system cannot be tested with this plan.
 
     Raises:
-        ConfigError: a workload that it does not serve, a fault that it cannot feel, a part of splitbrain that only the
-            reference system has.
-        SetupError: its program is not here.
+        ConfigError: it does not support the workload, a fault cannot affect it, or a setting needs a feature that
+            only the reference system has.
+        SetupError: one of its programs is not installed.
     """
     config, service = plan.config, _service_of(system)
     _check_workload(plan, system)
@@ -50,14 +49,14 @@ def check(plan: Plan, system: Driver) -> None:
         raise ConfigError(
             f"the system {system.name} has no port; set the port on which nodes accept clients: port = 7878"
         )
-    for feature, is_asked, what, remedy in (
+    for feature, is_asked, description, remedy in (
         ("via", config.via == "lb", "a load balancer", "give --via nodes or --via leader"),
         ("with_log", config.with_log, "an export of its log", "leave out --with-log"),
         ("bug", config.bug is not None, "seeded bugs", "leave out --bug"),
         ("session_ttl_ms", config.session_ttl_ms > 0, "client sessions", "leave out --session-ttl"),
     ):
         if is_asked and feature not in system.features:
-            raise ConfigError(f"the system {system.name} does not support {what}; {remedy}")
+            raise ConfigError(f"the system {system.name} does not support {description}; {remedy}")
     for program in service.programs if config.cluster_kind.programs != "provided" else ():
         if not os.access(program, os.X_OK) or program.is_dir():
             raise ConfigError(
@@ -92,11 +91,11 @@ def _check_roles(plan: Plan, service: Service) -> None:
 def _check_workload(plan: Plan, system: Driver) -> None:
     config = plan.config
     workload = workloads.contract_of(config.workload)
-    asked = OPERATIONS.get(workload) or dict.fromkeys(op.f for op in (*plan.ops, *plan.final))
+    operations = OPERATIONS.get(workload) or dict.fromkeys(op.f for op in (*plan.ops, *plan.final))
     if not workloads.settings_of(config).get("cas", True):
-        asked = {f: None for f in asked if f != "cas"}
+        operations = {f: None for f in operations if f != "cas"}
     planned = {op.f for op in plan.ops}
-    needed = [f for f in asked if f in planned or not operation_of(workload, f).is_optional]
+    needed = [f for f in operations if f in planned or not operation_of(workload, f).is_optional]
     if why := system.why_not(workload, needed):
         raise ConfigError(why)
 
@@ -105,15 +104,15 @@ def _bypasses_libc(plan: Plan, system: Driver) -> bool:
     """Whether a program of the system makes system calls without the C library, as far as can be seen from here."""
     service, is_here = _service_of(system), plan.config.cluster_kind.programs == "machine"
     programs = system.installed_programs(plan.nodes) if is_here else service.programs
-    return service.bypasses_libc or any(map(asks_kernel, programs))
+    return service.bypasses_libc or any(map(calls_kernel_directly, programs))
 
 
 def _why_not(event: FaultEvent, plan: Plan, system: Driver, *, is_direct: bool) -> str:
     """Return why a fault cannot affect the system, or ""; `is_direct` is the result of `_bypasses_libc`."""
-    asked = needs(event.fault, plan.nodes)
+    capabilities = needs(event.fault, plan.nodes)
     if why := system.inapplicable_faults.get(kind_of(event).partition(":")[0]):
         return why
-    if isinstance(event.fault, Custom | Upgrade) and (why := _why_not_own(event.fault, plan, system)):
+    if isinstance(event.fault, Custom | Upgrade) and (why := _why_adapter_lacks(event.fault, plan, system)):
         return why
     if (
         event.when is not None
@@ -121,7 +120,7 @@ def _why_not(event: FaultEvent, plan: Plan, system: Driver, *, is_direct: bool) 
         and not _service_of(system).logs_events
     ):
         return "it is triggered by node events, and splitbrain cannot parse this system's logs"
-    libraries = {library_of(name) for name in asked}
+    libraries = {library_of(name) for name in capabilities}
     if is_direct and "clock" in libraries and not CAN_TRACE:
         return f"{BYPASSES}; {CLOCK_HELP}"
     if is_direct and "disk" in libraries and not fuse_disks.is_used(plan):
@@ -129,7 +128,7 @@ def _why_not(event: FaultEvent, plan: Plan, system: Driver, *, is_direct: bool) 
     return ""
 
 
-def _why_not_own(fault: Custom | Upgrade, plan: Plan, system: Driver) -> str:
+def _why_adapter_lacks(fault: Custom | Upgrade, plan: Plan, system: Driver) -> str:
     """Return why the adapter or its programs do not allow such a fault, or ""."""
     if isinstance(fault, Upgrade):
         return _why_no_upgrade(plan, system)

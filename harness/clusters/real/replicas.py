@@ -1,10 +1,8 @@
-"""Asks all nodes what they hold, during a run and at its end, so that replicas can be compared.
+"""Polls all nodes for digests of their data, during a run and at its end, so that the replicas can be compared.
 
-Theory of operation
-    All nodes are asked at once, so that they are about equally far. Then there is a pause of at least `INTERVAL_S`, and
-    of `PAUSES` times as long as the slowest answer took: a digest that is dear to make is asked for less often, and the
-    load of the run has the nodes for itself nearly all of the time. At the end nothing moves any more: the nodes are
-    asked until all that answer are at one position, for at most `SETTLE_S`.
+All nodes are polled at once, so that they are at similar positions. The pause between rounds grows with the time that
+a round takes, so expensive digests take little from the load. At the end, the nodes are polled until all that respond
+are at the same position, for at most `SETTLE_S`.
 """
 
 from __future__ import annotations
@@ -15,57 +13,51 @@ from collections.abc import Awaitable, Callable, Sequence
 from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import Digests
 
-INTERVAL_S = 2.0
-PAUSES = 50
+INTERVAL_S = 2.0  # the shortest pause between rounds
+PAUSES = 50  # a pause is at least this many times as long as the round before it
 SETTLE_S, SETTLE_PAUSE_S = 5.0, 0.1
 
-#: What a node holds; None where it does not tell, and a sentence where its system says why.
+#: Returns a node's digests, an error message of the adapter, or None without a response. It has its own timeout.
 Ask = Callable[[str], Awaitable[Digests | str | None]]
 
 
 class ReplicaWatch:
-    """See the module.
-
-    Args:
-        nodes: to be asked.
-        ask: asks one; has a limit of its own.
-        now_ns: the time of the run.
-    """
+    """The polls of one run; `replicas` has the result of comparing them."""
 
     def __init__(self, nodes: Sequence[str], ask: Ask, now_ns: Callable[[], int]) -> None:
         self.replicas = Replicas()
         self._nodes = nodes
         self._ask = ask
         self._now_ns = now_ns
-        self._has_heard = False  # from any node
+        self._has_any_digest = False  # from any node
 
     async def watch(self) -> None:
-        """Until cancelled, or until there is no more to find."""
+        """Poll until cancelled, or until the replicas differ."""
         while not self.replicas.is_broken:
             began_s = asyncio.get_running_loop().time()
             await self._ask_all()
             await asyncio.sleep(max(INTERVAL_S, PAUSES * (asyncio.get_running_loop().time() - began_s)))
 
     async def settle(self) -> None:
-        """The load is over, and all faults are healed."""
+        """Poll until the nodes have converged; call it after the load has ended and all faults are healed."""
         deadline_s = asyncio.get_running_loop().time() + SETTLE_S
         while asyncio.get_running_loop().time() < deadline_s and not self.replicas.is_broken:
-            told = await self._ask_all()
-            if len(told) > 1 and len({next(iter(digests)) for digests in told}) == 1:
+            reported = await self._ask_all()
+            if len(reported) > 1 and len({next(iter(digests)) for digests in reported}) == 1:
                 return
-            if not self._has_heard:  # of servers that cannot tell
+            if not self._has_any_digest:  # these servers report no digests
                 return
             await asyncio.sleep(SETTLE_PAUSE_S)
 
     async def _ask_all(self) -> list[Digests]:
-        """What those told that did."""
+        """Poll all nodes once, and return the digests of those that reported any."""
         answers = await asyncio.gather(*map(self._ask, self._nodes))
-        told = []
+        reported = []
         for node, answer in zip(self._nodes, answers, strict=True):
             if isinstance(answer, str):
                 self.replicas.trouble = f"{node}: {answer}"
             elif answer:
                 self.replicas.take(node, answer, self._now_ns())
-                told.append(answer)
-                self._has_heard = True
-        return told
+                reported.append(answer)
+                self._has_any_digest = True
+        return reported

@@ -1,4 +1,4 @@
-"""The files of a node that are kept after a run: those that its system names.
+"""Selects the files of a node that are kept after a run: those that match the adapter's `keep`.
 
 A failed run also keeps the other files, the smallest first, up to `DATA_BYTES_MAX` for each node: a database leaves
 hundreds of megabytes. The reference system names nothing: its directories stay as they are.
@@ -37,7 +37,7 @@ def packing(directory: PurePosixPath, patterns: Sequence[str], *, with_data: boo
 
 
 def unpack(archive: bytes, directory: Path) -> None:
-    """Bring here what such a script has written; nothing where there was nothing."""
+    """Extract the output of that script into a directory; an empty or damaged archive is ignored."""
     with contextlib.suppress(tarfile.TarError), tarfile.open(fileobj=io.BytesIO(archive)) as packed:
         # The filter is not in the first releases of Python 3.11.
         safely: Any = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
@@ -58,9 +58,9 @@ def _smallest_files(directory: Path) -> Iterator[Path]:
 
 
 def tidy(directory: Path, patterns: Sequence[str], *, with_data: bool = False) -> None:
-    """Remove all files but those, and the directories that are empty then."""
+    """Remove the files that are not to be kept, and the directories that become empty."""
     kept = {path for pattern in patterns for path in directory.glob(pattern)}
-    kept |= {path for one in kept if one.is_dir() for path in one.rglob("*")}
+    kept |= {path for match in kept if match.is_dir() for path in match.rglob("*")}
     if with_data:
         kept.update(_smallest_files(directory))
     for path in sorted(directory.rglob("*"), reverse=True):

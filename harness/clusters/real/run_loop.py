@@ -110,7 +110,7 @@ class RunLoop:
         """Await one step of closing; its error does not prevent the next step."""
         try:
             await step
-        except Exception as error:  # noqa: BLE001 - see the module
+        except Exception as error:  # noqa: BLE001 - it is reported with the results
             if (message := _message(error)) not in self.problems:
                 self.problems.append(message)
 
@@ -118,7 +118,7 @@ class RunLoop:
         """Call one step of the cleanup outside the loop; if it fails, the watcher process tries again."""
         try:
             step()
-        except Exception as error:  # noqa: BLE001 - see the module
+        except Exception as error:  # noqa: BLE001 - it is reported with the results
             watcher.need()
             self.problems.append(_message(error))
             if not self._has_begun:  # there will be no results

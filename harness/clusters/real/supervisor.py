@@ -71,9 +71,11 @@ class Supervisor:
         )
         if is_restarted and self.restarts.is_explained(name):
             node.expose("dependency")
-        output = node.log_tail() + machines.limits.told()
+        output = node.log_tail() + machines.limits.hint()
         cause: Cause = "clock-skew" if node.has_logged(machines.service.clock_exit_message) else "status"
-        is_starting = not node.incarnations[-1].was_ready and any(one.was_ready for one in node.incarnations)
+        is_starting = not node.incarnations[-1].was_ready and any(
+            earlier.was_ready for earlier in node.incarnations
+        )
         self.exits.append(
             NodeExit(
                 name,
@@ -223,9 +225,8 @@ class Supervisor:
             self._nodes[name].expose("shutdown")
             self.restarts.note_fault("down", name, is_active=True)
             await self._machines.send_signal(name, signal.SIGTERM)
-            await self._machines.send_signal(
-                name, signal.SIGCONT
-            )  # a signal to a tree of processes stops them first
+            # A signal to a process tree stops its processes first.
+            await self._machines.send_signal(name, signal.SIGCONT)
             deadline_s = _loop_time() + timeout_s
             while await self.is_up(name) and _loop_time() < deadline_s:  # noqa: ASYNC110 - another process
                 await asyncio.sleep(timeout_s / SHUTDOWN_POLLS)

@@ -144,7 +144,9 @@ class RealTarget:
     async def _wait_for_clock_read(self, node: str) -> None:
         """Wait until the server itself has read the shifted clock, or raise `RefusedError`."""
         if program := await asyncio.to_thread(
-            lambda: interposition.deaf(interposition.untraced(self.machines.pids(node)), "libsbclock")
+            lambda: interposition.first_bypassing(
+                interposition.untraced(self.machines.pids(node)), "libsbclock"
+            )
         ):
             raise RefusedError(
                 f"{program} of {node} reads the time directly from the kernel, which bypasses the LD_PRELOAD shim"

@@ -1,4 +1,4 @@
-"""A node of OpenBao or Vault: its settings, and how it is opened after each start."""
+"""The configuration of a node of OpenBao or Vault, and its unsealing after each start."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from splitbrain.harness.systems.contract import Node, Refused
 
 
 def settings(node: Node, own: str) -> str:
-    """The file of a node that finds the others by itself."""
+    """Return the configuration file of a node that joins the others by itself; `own` holds further lines."""
     joins = "".join(
         f'  retry_join {{ leader_api_addr = "http://{address}:8200" }}\n' for address in node.nodes.values()
     )
@@ -29,10 +29,10 @@ listener "tcp" {{
 
 
 def unsealed(bao: Http, key: str) -> bool:
-    """Give a node its key if it needs it; whether it leads then."""
+    """Unseal the node with the key if it is sealed, and return whether it leads."""
     if bao.ask("GET", "/v1/sys/seal-status")["sealed"]:
         bao.ask("PUT", "/v1/sys/unseal", {"key": key})
-    said = bao.ask("GET", "/v1/sys/leader")
-    if not said["leader_address"]:
+    status = bao.ask("GET", "/v1/sys/leader")
+    if not status["leader_address"]:
         raise Refused("it knows no leader")
-    return bool(said["is_self"])
+    return bool(status["is_self"])

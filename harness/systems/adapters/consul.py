@@ -74,7 +74,7 @@ class Consul(OverHttp, Leases, OneKey, System):
         consul.ask("PUT", f"/v1/kv/{key}", json.dumps(value).encode())
 
     def grant(self, consul: Http, ttl_ms: int) -> Any:
-        if ttl_ms < TTL_MS_MIN:  # it would be lengthened, and the lease looked at with the wrong time
+        if ttl_ms < TTL_MS_MIN:  # Consul would extend it, and the checker would assume the wrong TTL
             raise Refused("a session lasts 10 s at least; add --option ttl_ms=10000")
         # By default a session also ends when the health check of its node fails, however recently it was renewed.
         session = {
@@ -111,6 +111,6 @@ class Consul(OverHttp, Leases, OneKey, System):
 
 
 class StaleReads(Consul):
-    """Any server answers a read from what it has."""
+    """Any server serves reads from its own state."""
 
     reads = "stale"

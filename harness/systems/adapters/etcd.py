@@ -20,7 +20,9 @@ from splitbrain.harness.systems.adapters.polling import PollConnections
 from splitbrain.harness.systems.contract import PANICS, Node, System
 from splitbrain.harness.systems.custom_faults import fault
 
-ALIKE = 50  # revisions from one that all members tell of to the next
+CHECKPOINT_REVISIONS = (
+    50  # all members also report their keys at the latest multiple of this revision, so they can be compared
+)
 ADMIN_TIMEOUT_S = 3.0
 #: A new member exits if it cannot reach the others; until it has a log, it is started again.
 _JOINING = 'while :; do "$@"; code=$?; test -d etcd/member/wal && exit $code; sleep 0.5; done'
@@ -61,20 +63,22 @@ class Etcd(Coordination, Guarded, System):
         return ["sh", "-c", _JOINING, "join", *self.start(node), "--initial-cluster-state=existing"]
 
     def leads(self, node: Node) -> int | bool:
-        said = _POLLS.poll(node.address, self.status_timeout_s, lambda etcd: etcd.call("maintenance/status"))
-        return int(said["raftTerm"]) if said["leader"] == said["header"]["member_id"] else False
+        status = _POLLS.poll(
+            node.address, self.status_timeout_s, lambda etcd: etcd.call("maintenance/status")
+        )
+        return int(status["raftTerm"]) if status["leader"] == status["header"]["member_id"] else False
 
     def server_version(self, node: Node) -> str:
         return str(Gateway(node.address, 2379, self.status_timeout_s).call("maintenance/status")["version"])
 
     def digests(self, node: Node) -> dict[int, Any]:
-        """The keys as this member has them, now and at the last revision of which all can tell alike."""
+        """Return the member's own keys at its current revision, and at the latest checkpoint revision."""
         etcd = Gateway(node.address, 2379, 5.0)
-        now, held = all_keys(etcd)
-        digests = {now: held}
-        if alike := now - now % ALIKE:
+        now, keys = all_keys(etcd)
+        digests = {now: keys}
+        if checkpoint := now - now % CHECKPOINT_REVISIONS:
             with contextlib.suppress(BadStatus):  # it may be compacted
-                digests[alike] = all_keys(etcd, alike)[1]
+                digests[checkpoint] = all_keys(etcd, checkpoint)[1]
         return digests
 
     def connect(self, node: Node, timeout_s: float) -> Gateway:
@@ -87,8 +91,10 @@ class Etcd(Coordination, Guarded, System):
         etcd.call("kv/put", key=text(key), value=text(value))
 
     def look(self, etcd: Gateway, keys: Sequence[str]) -> dict[str, tuple[Any, int]]:
-        said = etcd.txn({}, [{"request_range": {"key": text(key)}} for key in keys])[1]
-        return {key: found_in(one["response_range"]) for key, one in zip(keys, said, strict=True)}
+        responses = etcd.txn({}, [{"request_range": {"key": text(key)}} for key in keys])[1]
+        return {
+            key: found_in(response["response_range"]) for key, response in zip(keys, responses, strict=True)
+        }
 
     def put_if(self, etcd: Gateway, writes: Mapping[str, Any], versions: Mapping[str, int]) -> bool:
         return etcd.txn(versions, [put(key, value) for key, value in writes.items()])[0]
@@ -161,6 +167,6 @@ def _remove_member(etcd: Gateway, node: Node) -> None:
 
 
 class StaleReads(Etcd):
-    """Reads that any member answers from what it has: stale by design, and found to be."""
+    """Any member serves reads from its own state, so they are stale by design."""
 
     serializable = True

@@ -18,19 +18,19 @@ LOCKED_WRITE_TIMEOUT_S = 30.0
 
 
 def text(value: Any) -> str:
-    """A key or a value, as the gateway wants it."""
+    """Encode a key or a value for the gateway, as JSON in base64."""
     return b64encode(json.dumps(value).encode()).decode()
 
 
-def found_in(said: Any) -> tuple[Any, int]:
-    """What a range of one key holds, and the revision that wrote it; None and 0 where there is nothing."""
-    if "kvs" not in said:
+def found_in(response: Any) -> tuple[Any, int]:
+    """Return the value and the modification revision in the response to a read of one key; None and 0 if absent."""
+    if "kvs" not in response:
         return None, 0
-    return json.loads(b64decode(said["kvs"][0]["value"])), int(said["kvs"][0]["mod_revision"])
+    return json.loads(b64decode(response["kvs"][0]["value"])), int(response["kvs"][0]["mod_revision"])
 
 
 def put(key: str, value: Any, lease: str = "0") -> dict[str, Any]:
-    """A write, as part of a transaction; None removes the key."""
+    """Return a write as a step of a transaction; the value None deletes the key."""
     removed = {"request_delete_range": {"key": text(key)}}
     return (
         removed
@@ -42,28 +42,28 @@ def put(key: str, value: Any, lease: str = "0") -> dict[str, Any]:
 class Gateway(Http):
     """A connection to one member."""
 
-    def call(self, name: str, **asked: Any) -> Any:
-        """One request."""
-        return self.ask("POST", f"/v3/{name}", asked)
+    def call(self, name: str, **fields: Any) -> Any:
+        """POST these fields to an endpoint of the API, and return the response."""
+        return self.ask("POST", f"/v3/{name}", fields)
 
     def txn(self, versions: Mapping[str, int], then: list[Any]) -> tuple[bool, list[Any]]:
-        """Do all or nothing, if these keys were last written then."""
-        held = [{"key": text(key), "target": "MOD", "mod_revision": at} for key, at in versions.items()]
-        said = self.call("kv/txn", compare=held, success=then)
-        return said.get("succeeded", False), said.get("responses", [])
+        """Run the steps atomically if each key has this modification revision; return whether, and the responses."""
+        conditions = [{"key": text(key), "target": "MOD", "mod_revision": at} for key, at in versions.items()]
+        response = self.call("kv/txn", compare=conditions, success=then)
+        return response.get("succeeded", False), response.get("responses", [])
 
 
 def all_keys(etcd: Gateway, revision: int = 0) -> tuple[int, dict[str, Any]]:
-    """What the member itself holds, the first `KEYS_MAX` keys, and at which revision; without one, that of now.
+    """Return a revision, by default the current one, and the member's own first `KEYS_MAX` keys at that revision.
 
-    HashKV would be shorter, but the gateway of etcd 3.4 has only Hash, which is not meant to be used beside writes.
+    HashKV would be cheaper, but the gateway of etcd 3.4 has only Hash, which must not be used during writes.
     """
     every = b64encode(b"\0").decode()
-    said = etcd.call(
+    response = etcd.call(
         "kv/range", key=every, range_end=every, serializable=True, revision=revision, limit=KEYS_MAX
     )
-    held = {b64decode(kv.pop("key")).decode(errors="replace"): kv for kv in said.get("kvs", ())}
-    return revision or int(said["header"]["revision"]), held
+    keys = {b64decode(kv.pop("key")).decode(errors="replace"): kv for kv in response.get("kvs", ())}
+    return revision or int(response["header"]["revision"]), keys
 
 
 class Coordination(Leases):
@@ -99,11 +99,13 @@ class Coordination(Leases):
             raise Refused(f"not locked: {type(error).__name__}: {error}") from error
         if not is_locked:
             raise Aborted("another client has the lock")
-        (_, since), (had, _) = (found_in(answer["response_range"]) for answer in answers[1:])
+        (_, lock_revision), (elements, _) = (found_in(answer["response_range"]) for answer in answers[1:])
         time.sleep(self.lock_hold_ms / 1000)
         # An application waits for its write. Hanging up would cancel one that a paused member has not read yet.
         with etcd.waiting(LOCKED_WRITE_TIMEOUT_S):
-            if not etcd.txn({lock: since} if fencing else {}, [put(key, [*(had or ()), element])])[0]:
+            if not etcd.txn(
+                {lock: lock_revision} if fencing else {}, [put(key, [*(elements or ()), element])]
+            )[0]:
                 raise Aborted("the lease ended before the write")
         with contextlib.suppress(OSError, BadStatus):  # the element is added, and the lease ends by itself
             self.revoke(etcd, lease)
@@ -112,6 +114,7 @@ class Coordination(Leases):
         return int(etcd.call("kv/put", key=text(key), value=text(value))["header"]["revision"])
 
     def changes(self, etcd: Gateway, own: str | None, from_start: bool, _wait_ms: int) -> dict[str, Any]:  # noqa: FBT001 - the contract
+        """Return the watched changes since this client's last call; `own` is the run's key prefix, if it has one."""
         # Keys are JSON texts: a quotation mark comes first.
         begin = f'"{own or ""}watched/'
         where = {"key": _base64(begin), "range_end": _base64(begin[:-1] + chr(ord("/") + 1))}
@@ -120,13 +123,15 @@ class Coordination(Leases):
         after = 0 if from_start else client_state().get("upto", now)
         events: list[list[Any]] = []
         if upto > after:
-            for said in etcd.stream("/v3/watch", {"create_request": {**where, "start_revision": after + 1}}):
-                for kv in (event["kv"] for event in said["result"].get("events", ())):
+            for response in etcd.stream(
+                "/v3/watch", {"create_request": {**where, "start_revision": after + 1}}
+            ):
+                for kv in (event["kv"] for event in response["result"].get("events", ())):
                     key = json.loads(b64decode(kv["key"])).removeprefix(own or "")
                     events.append([int(kv["mod_revision"]), key, json.loads(b64decode(kv["value"]))])
                 if events and events[-1][0] >= upto:
                     break
-            else:  # a member that is killed may end the answer as if it were whole
+            else:  # a member that is killed may end the stream as if it were complete
                 raise ConnectionError("the member ended the watch before its last change")
         client_state()["upto"] = now
         return {"from": after, "to": now, "events": [event for event in events if event[0] <= now]}

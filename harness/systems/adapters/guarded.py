@@ -1,22 +1,20 @@
-"""Registers, sets, queues, numbers, locks and transactions, for a system that has two requests.
+"""Mixins that derive most workloads from two requests: a versioned read, and a conditional write.
 
-One sees a key and its version, the other writes it if nobody has changed it since:
+With single-key requests, they provide registers, sets, queues, counters, unique IDs and locks:
 
     class MyDb(OneKey, splitbrain.System):
         def find(self, db, key): ...                       # (value or None, version)
-        def put_at(self, db, key, value, version): ...     # whether the version was still this one
+        def put_at(self, db, key, value, version): ...     # whether the key still had this version
         def write(self, db, key, value): ...
 
-Where the two take several keys at one point in time, there are transactions and banks as well:
+With atomic multi-key requests, they also provide transactions and bank transfers:
 
     class MyDb(Guarded, splitbrain.System):
         def look(self, db, keys): ...                      # {key: (value or None, version)}
-        def put_if(self, db, writes, versions): ...        # whether all versions were still these
+        def put_if(self, db, writes, versions): ...        # whether all keys still had these versions
 
-Rules of this module
-    1. As long as it has only looked, an operation has certainly done nothing: what goes wrong then is a refusal.
-    2. Where somebody else was faster it looks again, `TRIES` times. That it gave up then is a refusal too.
-    3. A key that is to go is written as None, which reads as an absent one.
+An update is an optimistic read-modify-write. If its read fails, or it loses the race `TRIES` times, it has certainly
+had no effect, so it raises `Refused`. A key is deleted by writing None, which reads as absent.
 """
 
 from __future__ import annotations
@@ -71,9 +69,9 @@ class OneKey:
         """
         for _ in range(TRIES):
             seen = self._seen(db, keys)
-            writes, said = make({key: value for key, (value, _) in seen.items()})
+            writes, result = make({key: value for key, (value, _) in seen.items()})
             if not writes or self.put_if(db, writes, {key: version for key, (_, version) in seen.items()}):
-                return said
+                return result
         raise Refused(f"others were faster {TRIES} times")
 
     def _seen(self, db: Any, keys: Sequence[str]) -> Mapping[str, tuple[Any, Any]]:
@@ -89,7 +87,7 @@ class OneKey:
 
     def cas(self, db: Any, key: str, old: Any, new: Any) -> bool:
         return bool(
-            self.change(db, [key], lambda had: ({key: new}, True) if had[key] == old else (None, False))
+            self.change(db, [key], lambda values: ({key: new}, True) if values[key] == old else (None, False))
         )
 
     # -- collections and numbers --------------------------------------------------------------------------------------
@@ -104,8 +102,8 @@ class OneKey:
 
     def dequeue(self, db: Any, key: str) -> Any:
         def make(values: Values) -> tuple[Values | None, Any]:
-            held = values[key]
-            return ({key: held[1:]}, held[0]) if held else (None, None)
+            queue = values[key]
+            return ({key: queue[1:]}, queue[0]) if queue else (None, None)
 
         return self.change(db, [key], make)
 
@@ -120,7 +118,7 @@ class OneKey:
 
     def next_id(self, db: Any, key: str) -> Any:
         return self.change(
-            db, [f"ids/{key}"], lambda had: ({f"ids/{key}": (n := (had[f"ids/{key}"] or 0) + 1)}, n)
+            db, [f"ids/{key}"], lambda values: ({f"ids/{key}": (n := (values[f"ids/{key}"] or 0) + 1)}, n)
         )
 
     # -- locks ------------------------------------------------------------------------------------------------------
@@ -131,13 +129,17 @@ class OneKey:
     def acquire(self, db: Any, key: str) -> bool:
         """Acquire the lock for this connection; return False if it is already held."""
         name = self._owner(db)
-        return bool(self.change(db, [key], lambda had: (None, False) if had[key] else ({key: name}, True)))
+        return bool(
+            self.change(db, [key], lambda values: (None, False) if values[key] else ({key: name}, True))
+        )
 
     def release(self, db: Any, key: str) -> bool:
         """Release the lock; return False if this connection does not hold it."""
         name = self._owner(db)
         return bool(
-            self.change(db, [key], lambda had: ({key: None}, True) if had[key] == name else (None, False))
+            self.change(
+                db, [key], lambda values: ({key: None}, True) if values[key] == name else (None, False)
+            )
         )
 
 
@@ -154,10 +156,10 @@ class Guarded(OneKey):
             writes: Values = {}
             done = []
             for f, name, value in operations:
-                held = writes.get(str(name), values[str(name)])
+                current = writes.get(str(name), values[str(name)])
                 if f != "r":
-                    writes[str(name)] = [*(held or []), value] if f == "append" else value
-                done.append([f, name, held if f == "r" else value])
+                    writes[str(name)] = [*(current or []), value] if f == "append" else value
+                done.append([f, name, current if f == "r" else value])
             return writes, done
 
         done: list[Any] = self.change(db, [str(name) for _, name, _ in operations], make)
@@ -168,11 +170,18 @@ class Guarded(OneKey):
         return [[f, name.removeprefix(f"{group}/"), value] for f, name, value in done]
 
     def transfer(self, db: Any, bank: str, payer: int, payee: int, amount: int, first: int) -> bool:
+        """Move an amount between two accounts; one that was never written has the balance `first`."""
         source, target = f"{bank}/{payer}", f"{bank}/{payee}"
 
         def make(values: Values) -> tuple[Values | None, bool]:
-            has, gets = (first if values[name] is None else values[name] for name in (source, target))
-            return ({source: has - amount, target: gets + amount}, True) if has >= amount else (None, False)
+            source_balance, target_balance = (
+                first if values[name] is None else values[name] for name in (source, target)
+            )
+            return (
+                ({source: source_balance - amount, target: target_balance + amount}, True)
+                if source_balance >= amount
+                else (None, False)
+            )
 
         return bool(self.change(db, [source, target], make))
 
@@ -182,6 +191,7 @@ class Guarded(OneKey):
         return [first if seen[name][0] is None else seen[name][0] for name in names]
 
     def insert_alone(self, db: Any, group: str, row: str) -> bool:
+        """Insert one of a group's two rows, unless either exists; this is the workload `g2`."""
         rows = [f"{group}/a", f"{group}/b"]
 
         def make(values: Values) -> tuple[Values | None, bool]:

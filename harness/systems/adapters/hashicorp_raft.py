@@ -20,12 +20,12 @@ class HashiCorpRaft(Registers, System):
 
 
 class VerifiedReads(HashiCorpRaft):
-    """The leader asks a majority whether it still leads, and answers from what it has."""
+    """The leader confirms its leadership with a majority, and then reads its own state."""
 
     reads = "verify"
 
 
 class LocalReads(HashiCorpRaft):
-    """Whoever thinks that it leads answers: a deposed leader for as long as its lease."""
+    """Any node that claims to lead serves reads, including a deposed leader until its lease ends."""
 
     reads = "local"

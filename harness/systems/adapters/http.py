@@ -1,4 +1,4 @@
-"""JSON over HTTP for adapters, on one connection that is kept, with no retry of its own.
+"""A client for JSON over HTTP, for adapters. It keeps one connection open, and never retries.
 
 >>> isinstance(NotConnected("nobody is there"), OSError)
 True
@@ -22,7 +22,7 @@ class NotConnected(OSError):
 
 
 class BadStatus(Exception):
-    """The answer is an error; what it says is in `status` and `body`."""
+    """The response has an error status."""
 
     def __init__(self, status: int, body: bytes) -> None:
         super().__init__(f"{status} {body[:200].decode(errors='replace').strip()}")
@@ -51,25 +51,25 @@ class Http:
         self._connection = _Connection(address, port, timeout=timeout_s)
 
     def ask(self, method: str, path: str, body: Any = None, headers: dict[str, str] | None = None) -> Any:
-        """The answer, as JSON where it is that.
+        """Send a request, and return the response's body: parsed if it is JSON, and otherwise as text.
 
         Raises:
             NotConnected: nothing was sent.
-            BadStatus: the answer is an error.
-            OSError: there was none; nobody knows.
+            BadStatus: the response has an error status.
+            OSError: there was no response, so the outcome is unknown.
         """
         try:
-            answer = self._begin(method, path, body, headers)
-            said = answer.read()
+            response = self._begin(method, path, body, headers)
+            data = response.read()
         except BaseException:
-            self._connection.close()  # its answer must not be taken for that to the next request
+            self._connection.close()  # a late response must not be taken for that of the next request
             raise
-        if not 200 <= answer.status < 300:
-            raise BadStatus(answer.status, said)
+        if not 200 <= response.status < 300:
+            raise BadStatus(response.status, data)
         try:
-            return json.loads(said) if said else None
+            return json.loads(data) if data else None
         except ValueError:
-            return said.decode(errors="replace")
+            return data.decode(errors="replace")
 
     def find(self, path: str, headers: dict[str, str] | None = None, *, absent: bytes | None = None) -> Any:
         """Return what is at a path, or None for a 404.
@@ -84,7 +84,7 @@ class Http:
             return None
 
     def done(self, *asked: Any, no: bytes = b"") -> bool:
-        """Whether it was: a conflict, or an error with these words, means that its condition did not hold."""
+        """Send a conditional request; return False on a 409, or on an error whose body contains `no`."""
         try:
             self.ask(*asked)
         except BadStatus as error:
@@ -109,7 +109,7 @@ class Http:
             self._connection.sock.settimeout(timeout_s)
 
     def stream(self, path: str, body: Any) -> Iterator[Any]:
-        """An answer that does not end, line by line; the connection is closed with it."""
+        """POST a request, and yield each line of the streamed response as JSON; then close the connection."""
         try:
             answer = self._begin("POST", path, body, None)
             while line := answer.readline():
@@ -131,12 +131,11 @@ class Http:
         return connection.getresponse()
 
     def close(self) -> None:
-        """End the connection."""
         self._connection.close()
 
 
 class OverHttp:
-    """A system whose clients speak HTTP to its port."""
+    """A mixin for an adapter whose clients speak HTTP to its `port`."""
 
     port = 0
     refusals: tuple[type[BaseException], ...] = (NotConnected,)

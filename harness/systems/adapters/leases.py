@@ -1,14 +1,13 @@
-"""Leases, and a set behind a lock by lease, for a system that has them.
+"""A mixin that derives the workload `lease` from a database's own leases or sessions.
 
     class MyDb(Leases, OneKey, splitbrain.System):
         def grant(self, db, ttl_ms): ...                   # a new lease; it may last longer, never shorter
-        def put_with(self, db, key, value, lease): ...     # a key that goes with it
-        def keep_alive(self, db, lease): ...               # False where it has ended
+        def put_with(self, db, key, value, lease): ...     # write a key that is deleted when the lease ends
+        def keep_alive(self, db, lease): ...               # renew it; False if it has ended
         def revoke(self, db, lease): ...
 
-Rules of this module
-    1. A lease belongs to the connection that asked for it. One of unknown outcome is left to run out.
-    2. The key holds the name of its lease, so that everybody who looks knows whose it is.
+Each lease gets a random name, which is the value of its key, so that a reader can identify the holder. A lease whose
+request had an unknown outcome is left to expire.
 """
 
 from __future__ import annotations
@@ -26,6 +25,7 @@ class Leases:
     A lease belongs to the connection that requested it.
     """
 
+    #: The name and the lease that each connection holds.
     _held: ClassVar[weakref.WeakKeyDictionary[Any, tuple[str, Any]]] = weakref.WeakKeyDictionary()
 
     def grant(self, db: Any, ttl_ms: int) -> Any:

@@ -38,8 +38,8 @@ class OpenBao(OverHttp, OneKey, System):
     def form(self, node: Node) -> None:
         bao = Http(node.address, self.port, 20)
         if not self._key:
-            made = bao.ask("PUT", "/v1/sys/init", {"secret_shares": 1, "secret_threshold": 1})
-            self._key, self._headers = made["keys"][0], {"X-Vault-Token": made["root_token"]}
+            secrets = bao.ask("PUT", "/v1/sys/init", {"secret_shares": 1, "secret_threshold": 1})
+            self._key, self._headers = secrets["keys"][0], {"X-Vault-Token": secrets["root_token"]}
         self.leads(node)
         if "kv/" not in bao.ask("GET", "/v1/sys/mounts", None, self._headers):
             bao.ask("POST", "/v1/sys/mounts/kv", {"type": "kv", "options": {"version": "2"}}, self._headers)
@@ -79,19 +79,19 @@ class OpenBao(OverHttp, OneKey, System):
         return bao
 
     def find(self, bao: Http, key: str) -> tuple[Any, int]:
-        said = bao.find(f"/v1/kv/data/{key}", self._headers, absent=b'{"errors":[]}')
-        return (said["data"]["data"]["v"], said["data"]["metadata"]["version"]) if said else (None, 0)
+        secret = bao.find(f"/v1/kv/data/{key}", self._headers, absent=b'{"errors":[]}')
+        return (secret["data"]["data"]["v"], secret["data"]["metadata"]["version"]) if secret else (None, 0)
 
     def write(self, bao: Http, key: str, value: Any) -> None:
         bao.ask("POST", f"/v1/kv/data/{key}", {"data": {"v": value}}, self._headers)
 
     def put_at(self, bao: Http, key: str, value: Any, version: int) -> bool:
-        asked = {"data": {"v": value}, "options": {"cas": version}}
-        return bao.done("POST", f"/v1/kv/data/{key}", asked, self._headers, no=b"check-and-set")
+        request = {"data": {"v": value}, "options": {"cas": version}}
+        return bao.done("POST", f"/v1/kv/data/{key}", request, self._headers, no=b"check-and-set")
 
 
 class StandbyReads(OpenBao):
-    """As it is by default: any node answers reads."""
+    """OpenBao's default configuration, in which standbys serve reads too."""
 
     own = ""
 

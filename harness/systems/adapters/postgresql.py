@@ -54,18 +54,18 @@ class PostgreSQL(Sql, System):
 
 
 class RepeatableRead(PostgreSQL):
-    """Snapshot isolation, by its right name."""
+    """The level "repeatable read", which in PostgreSQL is snapshot isolation."""
 
     isolation = "repeatable read"
 
 
 class ReadCommitted(PostgreSQL):
-    """What PostgreSQL does unless it is asked for more."""
+    """PostgreSQL's default isolation level."""
 
     isolation = "read committed"
 
 
 class StandbyReads(RepeatableRead):
-    """Reads of any server: a standby is behind."""
+    """Clients also read from standbys, which lag behind."""
 
     servers = "any"

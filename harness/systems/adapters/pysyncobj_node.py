@@ -22,17 +22,16 @@ class Registers(SyncObjConsumer):  # type: ignore[misc]
 
     def __init__(self) -> None:
         super().__init__()
-        self.values: dict[
-            str, Any
-        ] = {}  # snapshots hold only the attributes that are set after the line above
+        # Snapshots hold only the attributes that are set after `super().__init__()`.
+        self.values: dict[str, Any] = {}
 
     @replicated  # type: ignore[untyped-decorator]
     def apply(self, f: str, key: str, *arguments: Any) -> Any:
         """Perform a read, write or cas, and return the value before it."""
-        held = self.values.get(key)
-        if f == "write" or (f == "cas" and held == arguments[0]):
+        previous = self.values.get(key)
+        if f == "write" or (f == "cas" and previous == arguments[0]):
             self.values[key] = arguments[-1]
-        return held
+        return previous
 
 
 class Handler(BaseHTTPRequestHandler):

@@ -1,4 +1,4 @@
-"""What clients ask of a database that speaks PostgreSQL's protocol: one table, a row for each key."""
+"""The client of a database that speaks PostgreSQL's protocol. It uses one table, with a row for each key."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ INSERT = "insert into kv (key, value) values (%s, %s) on conflict "
 
 
 class Db(Connection[Any]):
-    """A connection that waits no longer than `timeout_s` for an answer; by itself the driver waits for ever."""
+    """A connection that waits at most `timeout_s` for a response; by default the driver waits for ever."""
 
     timeout_s = 60.0
 
@@ -33,7 +33,7 @@ def opened(
     user: str = "postgres",
     database: str = "postgres",
 ) -> Db:
-    """A connection in which each statement is a transaction; `servers` as libpq's `target_session_attrs`."""
+    """Open a connection in autocommit mode; `servers` is libpq's `target_session_attrs`."""
     where = f"host={address} port={port} user={user} dbname={database} target_session_attrs={servers}"
     escaped = re.sub(r"\\? ", r"\\ ", isolation)
     level = f"-c default_transaction_isolation={escaped}" if isolation else None
@@ -43,9 +43,9 @@ def opened(
 
 
 class Sql(Transactions):
-    """Registers, sets, transactions and a bank."""
+    """A mixin with the operations of registers, sets, transactions and bank transfers."""
 
-    #: All was rolled back, by the definition of these errors. A broken connection is not among them.
+    #: These errors guarantee a rollback. A broken connection does not.
     refusals: tuple[type[BaseException], ...] = (
         errors.SerializationFailure,
         errors.DeadlockDetected,
@@ -54,8 +54,8 @@ class Sql(Transactions):
     aborts: tuple[type[BaseException], ...] = (errors.SerializationFailure, errors.DeadlockDetected)
 
     def read(self, db: Db, key: str) -> Any:
-        found = db.execute("select value from kv where key = %s", [key]).fetchone()
-        return found and found[0]
+        row = db.execute("select value from kv where key = %s", [key]).fetchone()
+        return row and row[0]
 
     def write(self, db: Db, key: str, value: Any) -> None:
         db.execute(INSERT + "(key) do update set value = excluded.value", [key, Jsonb(value)])

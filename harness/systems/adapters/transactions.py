@@ -49,11 +49,13 @@ class Transactions:
     def transfer(self, db: Any, key: str, payer: int, payee: int, amount: int, first: int) -> bool:
         """Compute the new balances in the client, as applications do, so that weak isolation loses updates."""
         with self.transaction(db):
-            has, gets = (self._balance(db, key, account, first) for account in (payer, payee))
-            if has >= amount:
-                self.write(db, f"{key}/{payer}", has - amount)
-                self.write(db, f"{key}/{payee}", gets + amount)
-            return has >= amount
+            payer_balance, payee_balance = (
+                self._balance(db, key, account, first) for account in (payer, payee)
+            )
+            if payer_balance >= amount:
+                self.write(db, f"{key}/{payer}", payer_balance - amount)
+                self.write(db, f"{key}/{payee}", payee_balance + amount)
+            return payer_balance >= amount
 
     def balances(self, db: Any, key: str, accounts: int, first: int) -> list[int]:
         with self.transaction(db):

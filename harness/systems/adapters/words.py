@@ -1,12 +1,12 @@
-"""Registers of a server that speaks in lines of words, as those of `harness/systems/servers` do.
+"""The client of the line protocol that the register servers in `harness/systems/servers` speak.
 
     read KEY            ok VALUE
     write KEY VALUE     ok
     cas KEY OLD NEW     ok, or mismatch
-    lead                ok TERM where it leads, else no
+    lead                ok TERM on the leader, and otherwise no
 
-Values are JSON without spaces. `refused WHY` means that it was not done and never will be, `unknown WHY` that nobody
-knows.
+Values are JSON without spaces. The response `refused WHY` means that the request had no effect and never will, and
+`unknown WHY` that its outcome is unknown.
 """
 
 from __future__ import annotations
@@ -20,36 +20,35 @@ from splitbrain.harness.systems.contract import Node, Refused
 
 
 class Words:
-    """A connection."""
+    """A connection to one such server."""
 
     def __init__(self, address: str, port: int, timeout_s: float) -> None:
         self._socket = socket.create_connection((address, port), timeout_s)
         self._answers = self._socket.makefile(encoding="utf-8")
 
     def ask(self, *words: str) -> list[str]:
-        """The words of the answer, of which the first says how it went."""
+        """Send a request, and return the words of the response; raise `Refused` or `OSError` for a failure."""
         self._socket.sendall(" ".join(words).encode() + b"\n")
-        how, *rest = self._answers.readline().split() or ["unknown", "no answer"]
-        if how == "refused":
+        status, *rest = self._answers.readline().split() or ["unknown", "no answer"]
+        if status == "refused":
             raise Refused(" ".join(rest))
-        if how == "unknown":
+        if status == "unknown":
             raise OSError(" ".join(rest))
-        return [how, *rest]
+        return [status, *rest]
 
     def close(self) -> None:
-        """End it."""
         self._socket.close()
 
 
 class Registers:
-    """What such a server is asked."""
+    """A mixin with the register operations of such a server."""
 
     port = 8000
     status_timeout_s = 1.0
 
     def leads(self, node: Node) -> int | bool:
-        how, *term = Words(node.address, self.port, self.status_timeout_s).ask("lead")
-        return int(term[0]) if how == "ok" else False
+        status, *term = Words(node.address, self.port, self.status_timeout_s).ask("lead")
+        return int(term[0]) if status == "ok" else False
 
     def connect(self, node: Node, timeout_s: float) -> Words:
         return Words(node.address, self.port, timeout_s)
@@ -69,5 +68,5 @@ def _word(value: Any) -> str:
 
 
 def built(name: str) -> tuple[str, ...]:
-    """The server of that name, where it was built: on the PATH, or here."""
+    """Return `programs` for a server that the user has built: it is on the PATH, or in the working directory."""
     return (shutil.which(name) or name,)

@@ -124,7 +124,9 @@ class Disk:
         """Record a loss, with its times converted to the clock of the run."""
         if loss.discards or loss.unseen:
             now_ns = self._now_ns()
-            discards = tuple(replace(one, at_ns=one.at_ns + now_ns - loss.now_ns) for one in loss.discards)
+            discards = tuple(
+                replace(discard, at_ns=discard.at_ns + now_ns - loss.now_ns) for discard in loss.discards
+            )
             self.records.append(DiskLoss(self._name, now_ns, cause, discards, loss.unseen))
 
     def _draw(self) -> float:

@@ -12,15 +12,15 @@ from splitbrain.nemesis.linux import shim
 
 
 def unbuildable_shims() -> dict[str, str]:
-    """Why the libraries for clock and disk cannot be built, if they cannot."""
-    refusals: dict[str, str] = {}
+    """Try to compile each `LD_PRELOAD` shim; return the error of each that fails."""
+    errors: dict[str, str] = {}
     with scratch.passing("shims") as directory:
         for name in shims.KINDS:
             try:
                 shim.build(name, Path(directory))
             except shim.ShimError as error:
-                refusals[name] = str(error)
-    return refusals
+                errors[name] = str(error)
+    return errors
 
 
 def with_fuse(

@@ -48,10 +48,10 @@ def why_unavailable(cluster: str) -> str:
     is_root = os.geteuid() == 0
     if cluster == "docker" and not (is_root and _is_engine_here()):
         return "a mount inside a container needs root on the Docker host; run splitbrain there, or use --cluster local"
-    apart = ["unshare", *([] if is_root else ["--user", "--map-root-user"]), "--mount"]
+    unshare = ["unshare", *([] if is_root else ["--user", "--map-root-user"]), "--mount"]
     try:
-        done = subprocess.run(  # noqa: S603 - our own command line
-            [*apart, *SERVER, "--check"],
+        result = subprocess.run(  # noqa: S603 - our own command line
+            [*unshare, *SERVER, "--check"],
             capture_output=True,
             text=True,
             check=False,
@@ -59,7 +59,7 @@ def why_unavailable(cluster: str) -> str:
         )
     except (OSError, subprocess.TimeoutExpired) as error:
         return f"a trial mount failed: {error}"
-    return f"a trial mount failed: {_last_line(done.stderr)}" if done.returncode else done.stdout
+    return f"a trial mount failed: {_last_line(result.stderr)}" if result.returncode else result.stdout
 
 
 def _is_engine_here() -> bool:
@@ -128,7 +128,7 @@ class _Server:
     def __init__(self, node: str, command: Sequence[str], log: Path) -> None:
         self._node = node
         self._log = log
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._unread = 1  # the greeting, and results of commands whose caller was cancelled
         self._has_failed = False
         with log.open("ab") as errors:
@@ -140,7 +140,7 @@ class _Server:
     async def ask(self, *command: Any) -> Any:
         """Call a method of `nemesis.linux.fuse.server.Commands`; raise `SetupError` if the server has failed."""
         assert self._process.stdin is not None, "a pipe was asked for"
-        async with self._turn:
+        async with self._lock:
             try:
                 self._process.stdin.write(json.dumps(command).encode() + b"\n")
                 self._unread += 1

@@ -1,7 +1,7 @@
-"""Whether the programs of a node go through a library that stands in front of their C library.
+"""Finds out whether an `LD_PRELOAD` shim takes effect in the processes of a node.
 
-A probe with the same environment feels a shifted clock also where the node does not: its program may be linked
-statically, be written in Go, or have been started by a script that says nothing of it.
+A probe with the node's environment sees a shifted clock even if the node does not: the node's program may be linked
+statically, be written in Go, or have been started by a script that dropped the variable.
 """
 
 from __future__ import annotations
@@ -13,14 +13,14 @@ from pathlib import Path
 
 from splitbrain.nemesis.linux.programs import bypasses_libc
 
-RUNNER = b"splitbrain.nemesis.linux."  # `programs` or `launcher` starts the others, where there are several
+RUNNER = b"splitbrain.nemesis.linux."  # in the command line of our own process that starts a node's programs
 
 
-def deaf(pids: Sequence[int], library: str) -> str:
-    """The first program that does not notice what the library of that name does; "" where all do.
+def first_bypassing(pids: Sequence[int], library: str) -> str:
+    """Return the name of the first program that has not loaded this library, or bypasses it; "" if there is none.
 
     >>> import os
-    >>> deaf([os.getpid()], "libc"), deaf([os.getpid()], "no such library").startswith("python")
+    >>> first_bypassing([os.getpid()], "libc"), first_bypassing([os.getpid()], "no such library").startswith("python")
     ('', True)
     """
     for pid in pids:
@@ -31,25 +31,25 @@ def deaf(pids: Sequence[int], library: str) -> str:
             maps = Path(f"/proc/{pid}/maps").read_text(encoding="utf-8", errors="replace")
         except OSError:  # it has just ended
             continue
-        if library not in maps or asks_kernel(Path(f"/proc/{pid}/exe")):
+        if library not in maps or calls_kernel_directly(Path(f"/proc/{pid}/exe")):
             return exe.name
     return ""
 
 
 def untraced(pids: Sequence[int]) -> list[int]:
     """Leave out the processes whose clock a tracer shifts, and those that have ended."""
-    found = []
+    remaining = []
     for pid in pids:
         with contextlib.suppress(OSError):
             if b"\nTracerPid:\t0\n" in Path(f"/proc/{pid}/status").read_bytes():
-                found.append(pid)
-    return found
+                remaining.append(pid)
+    return remaining
 
 
-def asks_kernel(program: Path) -> bool:
-    """Whether a program goes past the C library: one of Go, or one that is linked statically.
+def calls_kernel_directly(program: Path) -> bool:
+    """Whether a program makes system calls without the C library: it is written in Go, or linked statically.
 
-    >>> asks_kernel(Path("/bin/sh"))
+    >>> calls_kernel_directly(Path("/bin/sh"))
     False
     """
     try:

@@ -1,9 +1,7 @@
-"""The files that steer what is in front of a node's C library: its clock and its disk.
+"""The control files through which the harness steers the `LD_PRELOAD` shims of a node's clock and disk.
 
-Rules of this module
-    1. The library of a kind is put in front of nodes only where the plan has such a fault. A FUSE disk
-       replaces the library for the disk, and follows the same file.
-    2. A file is changed in place: the node maps it, and follows from its next call on.
+A shim is loaded only if the plan has a fault of its kind. A FUSE disk replaces the disk shim, and follows the same
+file. A file is changed in place: the node has it mapped, and follows it from its next call on.
 """
 
 from __future__ import annotations
@@ -18,30 +16,29 @@ from splitbrain.nemesis.linux import clock, disk, power
 from splitbrain.nemesis.target import HEALTHY_DISK, ClockRule, CrashPoint, DiskRule
 
 KINDS = ("clock", "disk")
-# Of the names of what faults need (`nemesis.abilities`).
+#: For each kind of shim, the prefixes of the capabilities (`nemesis.abilities`) that need it.
 PREFIXES: Mapping[str, tuple[str, ...]] = {"clock": ("clock",), "disk": fuse_disks.PREFIXES}
-LOSING = "disk-lose-unsynced"
-SYNCED = "synced"  # a file in which the library notes what was synced
+POWER_LOSS = "disk-lose-unsynced"
+SYNCED = "synced"  # the suffix of the file in which the disk shim records what was synced
 
 
-def _wanted(plan: Plan) -> set[str]:
+def _capabilities(plan: Plan) -> set[str]:
     return {name for event in plan.faults for name in backends.needs(event.fault, plan.nodes)}
 
 
 def needed(plan: Plan) -> tuple[str, ...]:
-    """The kinds that the plan's faults need."""
-    wanted = _wanted(plan)
+    """Return the kinds of shim that the plan's faults need."""
+    capabilities = _capabilities(plan)
     kinds = [kind for kind in KINDS if kind != "disk" or not fuse_disks.is_used(plan)]
-    return tuple(kind for kind in kinds if any(name.startswith(PREFIXES[kind]) for name in wanted))
+    return tuple(kind for kind in kinds if any(name.startswith(PREFIXES[kind]) for name in capabilities))
 
 
 def loses_power(plan: Plan) -> bool:
-    """Whether machines lose power in the plan, so that it must be known what was synced."""
-    return LOSING in _wanted(plan) and not fuse_disks.is_used(plan)
+    """Whether the plan has a power loss without a FUSE disk, so that the shim must record what was synced."""
+    return POWER_LOSS in _capabilities(plan) and not fuse_disks.is_used(plan)
 
 
 def file_of(node: str, kind: str) -> str:
-    """What the file of a node is called."""
     return f"{node}.{kind}"
 
 
@@ -49,12 +46,12 @@ Publish = Callable[[Path], Awaitable[None]]
 
 
 class ShimFiles:
-    """The files of all nodes, healthy at first, in a directory of this machine.
+    """The control files of all nodes, which start out without faults.
 
     Args:
-        directory: where they are.
-        nodes: whose.
-        publish: brings a changed file to where the node sees it, if that is not here.
+        directory: a directory of this machine for the files.
+        nodes: the names of the nodes.
+        publish: copies a changed file to the node's machine, if that is another one.
     """
 
     def __init__(self, directory: Path, nodes: Sequence[str], publish: Publish | None = None) -> None:
@@ -63,14 +60,14 @@ class ShimFiles:
         for node in nodes:
             clock.write_offset(directory / file_of(node, "clock"), 0)
             disk.write_rule(directory / file_of(node, "disk"), HEALTHY_DISK)
-            # The libraries note in them what the node felt, as whatever user it runs.
+            # The shims write back which faults took effect, as whatever user the node runs.
             for kind in KINDS:
                 (directory / file_of(node, kind)).chmod(0o666)
             self.synced(node).touch()
             self.synced(node).chmod(0o666)
 
     def synced(self, node: str) -> Path:
-        """Where is noted what the node synced, if it is noted here."""
+        """Return the file in which a node on this machine records what it has synced."""
         return self.directory / file_of(node, SYNCED)
 
     def disk_rule(self, node: str) -> Path:
@@ -78,28 +75,26 @@ class ShimFiles:
         return self.directory / file_of(node, "disk")
 
     async def set_clock(self, node: str, rule: ClockRule) -> None:
-        """Make the node's clocks exactly this."""
         file = self.directory / file_of(node, "clock")
         clock.write_rule(file, rule)
-        await self._tell(file)
+        await self._publish_change(file)
 
     async def set_disk(self, node: str, rule: DiskRule) -> None:
-        """Make the node's disk exactly this."""
         file = self.disk_rule(node)
         disk.write_rule(file, rule)
-        await self._tell(file)
+        await self._publish_change(file)
 
     async def set_crash_point(self, node: str, point: CrashPoint | None) -> None:
-        """Let the node die when it next gets there."""
+        """Make the node crash when it next reaches this point; None disarms it."""
         file = self.disk_rule(node)
         disk.write_crash_point(file, point)
-        await self._tell(file)
+        await self._publish_change(file)
 
     def struck(self, node: str) -> Mapping[str, int]:
-        """How often what is wrong with the disk struck, as far as the file here knows."""
+        """Return how many calls each disk fault has affected, according to the local copy of the file."""
         return disk.read_struck(self.disk_rule(node))
 
-    async def _tell(self, file: Path) -> None:
+    async def _publish_change(self, file: Path) -> None:
         if self._publish is not None:
             await self._publish(file)
 
@@ -113,15 +108,15 @@ def environment(
     *,
     notes_synced: bool = False,
 ) -> dict[str, str]:
-    """What a node is started with, so that it follows its files; paths are those on its own machine.
+    """Return the variables that make a node load its shims. All paths are those on the node's machine.
 
     Args:
-        kinds: of library.
-        libraries: where they are.
-        files: where the node's files are.
-        node: its name.
-        data: what its disk is.
-        notes_synced: whether it must be known what was synced.
+        kinds: the kinds of shim to load.
+        libraries: the path of each.
+        files: the directory of the control files.
+        node: the node's name.
+        data: its data directory, to which disk faults apply.
+        notes_synced: whether the disk shim must record what was synced.
     """
     if not kinds:
         return {}

@@ -1,4 +1,4 @@
-"""Slow processes: stopped and let go in turns, so that each gets its share of every tenth of a second."""
+"""Slows a node down by alternating SIGSTOP and SIGCONT, so that it runs for only a fraction of the time."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ RUN_S = 0.01  # how long a slow process runs at a time
 
 
 class SlowProcesses:
-    """Those of the nodes that are slow.
+    """The slowed nodes of one run.
 
     Args:
-        may_run: whether the process of a node is up, and nobody has paused it.
-        send: a signal to the process of a node.
+        may_run: whether a node's process is up and not paused by another fault.
+        send: sends a signal to a node's process.
     """
 
     def __init__(
@@ -30,11 +30,11 @@ class SlowProcesses:
 
     @property
     def held(self) -> Mapping[str, int]:
-        """How often each node was stopped; nothing of one that never was."""
+        """How often each node was stopped; a node that never was has no entry."""
         return self._held
 
     async def set(self, node: str, factor: float) -> None:
-        """Let the node's process run for a while, and stand for so much longer, again and again; 1 heals it."""
+        """Make a node `factor` times as slow; 1 heals it."""
         task = self._tasks.pop(node, None)
         if task is not None:
             task.cancel()
@@ -43,7 +43,7 @@ class SlowProcesses:
             self._tasks[node] = asyncio.create_task(self._slow_down(node, factor))
 
     async def close(self) -> None:
-        """Let all processes go."""
+        """Heal all nodes."""
         for task in self._tasks.values():
             task.cancel()
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
@@ -57,11 +57,11 @@ class SlowProcesses:
                 await self._send(node, signal.SIGSTOP)
                 self._held[node] = self._held.get(node, 0) + 1
                 await asyncio.sleep(RUN_S * (factor - 1))
-                await self._let_go(node)
+                await self._resume(node)
         finally:
-            await asyncio.shield(self._let_go(node))
+            await asyncio.shield(self._resume(node))
 
-    async def _let_go(self, node: str) -> None:
+    async def _resume(self, node: str) -> None:
         if await self._may_run(node):
             with contextlib.suppress(Exception):  # it may have died a moment ago
                 await self._send(node, signal.SIGCONT)

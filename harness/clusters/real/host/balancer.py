@@ -1,12 +1,12 @@
-"""The load balancer in front of the nodes: HAProxy, which sends every request to the node that says it leads.
+"""The load balancer of `--via lb`: HAProxy, which sends every request to the node that claims to lead.
 
-Rules of this module
-    1. Who leads is asked of the nodes (`leader_path`: 200 only on the leader), ten times a second.
-    2. HAProxy must not repeat a request, for only the client knows what is safe to repeat: `retries 0`.
-    3. Where no node leads, HAProxy answers 503 itself, before it has sent anything to anybody. Its body is the
-       system's own way of saying "refused", so that clients know that the operation did not happen.
-    4. When a leader steps down or is silent, its connections are cut: requests under way are then lost, which is what
-       their clients must assume.
+It polls each node's `leader_path`, where only the leader responds with 200. Its configuration keeps the outcomes of
+operations truthful:
+
+    1. It never repeats a request (`retries 0`): only the client knows what is safe to repeat.
+    2. Without a leader, it responds with 503 before it has forwarded anything. The body is the system's own refusal,
+       so clients know that the operation did not happen.
+    3. When a leader steps down or falls silent, its connections are cut, so requests in flight become indeterminate.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from splitbrain.harness.systems.base import Service
 
 PORT = 8000
 CHECK_MS = 100
-VERSION_MIN = (2, 2)  # `http-error` and `http-check expect` as the configuration has them
+VERSION_MIN = (2, 2)  # for `http-error` and this form of `http-check expect`
 
 _CONFIG = """\
 global
@@ -58,7 +58,7 @@ resolvers here
 def config(
     service: Service, addresses: Mapping[str, str], bind: str = f":{PORT}", *, by_name: bool = False
 ) -> str:
-    """HAProxy's configuration for nodes with these addresses; names are looked up again every second."""
+    """Return HAProxy's configuration. With `by_name`, the addresses are host names, resolved again every second."""
     head = _CONFIG.format(
         bind=bind,
         path=service.leader_path,
@@ -74,26 +74,22 @@ def config(
 
 
 def require() -> str:
-    """The program, for clusters on which it runs beside the harness.
-
-    Raises:
-        SetupError: it is not installed.
-    """
-    found = shutil.which("haproxy", path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
-    if found is None:
+    """Return the path of HAProxy on this machine, or raise `SetupError` if it is missing or too old."""
+    program = shutil.which("haproxy", path=f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin")
+    if program is None:
         raise SetupError("the load balancer needs haproxy here; on Debian: apt-get install haproxy")
-    said = subprocess.run([found, "-v"], capture_output=True, text=True, check=False, timeout=30).stdout  # noqa: S603
-    version = re.search(r"version (\d+)\.(\d+)", said)
+    output = subprocess.run([program, "-v"], capture_output=True, text=True, check=False, timeout=30).stdout  # noqa: S603
+    version = re.search(r"version (\d+)\.(\d+)", output)
     if version is not None and (int(version[1]), int(version[2])) < VERSION_MIN:
         raise SetupError(
-            f"the load balancer needs haproxy {VERSION_MIN[0]}.{VERSION_MIN[1]} or newer, and {found} is "
+            f"the load balancer needs haproxy {VERSION_MIN[0]}.{VERSION_MIN[1]} or newer, and {program} is "
             f"{version[1]}.{version[2]}; install a newer one, or use --via nodes"
         )
-    return found
+    return program
 
 
 def free_port() -> int:
-    """A port of loopback that was free just now."""
+    """Return a loopback port that is free at this moment."""
     with socket.socket() as probe:
         probe.bind(("127.0.0.1", 0))
         return int(probe.getsockname()[1])
@@ -107,15 +103,15 @@ def spawn(
     directory: Path,
     log: Path,
 ) -> subprocess.Popen[bytes]:
-    """Start it as a process of this machine, which ends with ours.
+    """Start HAProxy as a local process, which is killed when this process exits.
 
     Args:
-        prefix: what leads into the network where it is to listen.
-        service: the system's.
-        addresses: of all nodes.
-        bind: where to listen.
-        directory: for its configuration.
-        log: for what it says.
+        prefix: the command line that enters the network in which it listens.
+        service: the system under test.
+        addresses: the address of each node.
+        bind: the address and port to listen on.
+        directory: where its configuration is written.
+        log: the file for its output.
     """
     file = directory / "haproxy.cfg"
     file.write_text(config(service, addresses, bind), encoding="ascii")

@@ -1,11 +1,9 @@
-"""What a node is made of, for a machine that has nothing but Python: code, wheels, and libraries for faults.
+"""Assembles what a node needs on a machine that has only Python: our code, its libraries, and the shims.
 
-Rules of this module
-    1. Code is copied from where it is installed, so that what is tested is what is here.
-    2. Libraries are brought from here, since nodes often reach no package index: as they are installed, where the node
-       has the same Python on the same kind of machine, else as wheels for its own, which are fetched. A wheel of a
-       library is a plain archive: no pip is needed to unpack it.
-    3. The libraries that shift clocks and break disks are compiled here, and tried there.
+The code is copied from this installation, so that the nodes run the code that is under test. Libraries are supplied
+from here too, since nodes often cannot reach a package index. They are copied as installed if the node has the same
+Python and architecture; otherwise wheels for the node are downloaded and unpacked, which needs no pip there. The
+`LD_PRELOAD` shims are compiled here.
 """
 
 from __future__ import annotations
@@ -30,7 +28,7 @@ from splitbrain.nemesis.linux import shim
 
 PACKAGES = ("raft", "nemesis")
 NEEDED = ("msgspec>=0.20,<1",)  # what a node imports beside our own packages
-SHIMS = "shims"  # the directory of the libraries
+SHIMS = "shims"  # the subdirectory of the compiled shims
 FETCH_TIMEOUT_S = 300
 WHEEL_PLATFORMS = ("manylinux2014", "manylinux_2_28")  # the first is preferred
 # What macOS, Docker and Windows call the architectures of wheels for Linux.
@@ -38,7 +36,7 @@ ARCHITECTURES = {"arm64": "aarch64", "amd64": "x86_64"}
 
 
 def architecture(machine: str) -> str:
-    """As Linux and its wheels call it.
+    """Return the name that Linux and its wheels use for an architecture.
 
     >>> architecture("arm64"), architecture("AMD64"), architecture("ppc64le")
     ('aarch64', 'x86_64', 'ppc64le')
@@ -47,61 +45,67 @@ def architecture(machine: str) -> str:
 
 
 def digest() -> str:
-    """What a node is made of now; something that was built from other code would be tested in its place."""
-    sum_ = hashlib.sha256()
-    sum_.update(Path(splitbrain.__file__).read_bytes())
+    """Return a digest of the code that nodes run, so that an image built from other code is never used."""
+    hasher = hashlib.sha256()
+    hasher.update(Path(splitbrain.__file__).read_bytes())
     for package in PACKAGES:
-        root = _where(package)
+        root = _package_directory(package)
         for path in sorted(root.rglob("*")):
             if path.suffix in (".py", ".c", ".h"):
-                sum_.update(f"{package}/{path.relative_to(root)}\0".encode() + path.read_bytes())
-    return sum_.hexdigest()
+                hasher.update(f"{package}/{path.relative_to(root)}\0".encode() + path.read_bytes())
+    return hasher.hexdigest()
 
 
-def _where(package: str) -> Path:
-    found = importlib.util.find_spec(f"splitbrain.{package}")
-    assert found is not None, "our own packages are installed"
-    assert found.origin is not None, "and are no namespace packages"
-    return Path(found.origin).parent
+def _package_directory(package: str) -> Path:
+    spec = importlib.util.find_spec(f"splitbrain.{package}")
+    assert spec is not None, "our own packages are installed"
+    assert spec.origin is not None, "and are no namespace packages"
+    return Path(spec.origin).parent
 
 
 def fill(directory: Path, python: str, machine: str, kinds: Iterable[str]) -> list[str]:
-    """Put everything into a directory, to be named in PYTHONPATH; returns the kinds of library that could be built.
+    """Put everything into a directory for the node's PYTHONPATH; return the kinds of shim that could be built.
 
     Args:
-        directory: an empty one, or one that there is not yet.
-        python: version of the node's Python, such as `3.11`.
-        machine: architecture of the node, such as `x86_64`.
-        kinds: libraries wanted.
+        directory: empty, or not created yet.
+        python: the version of the node's Python, such as `3.11`.
+        machine: the node's architecture, such as `x86_64`.
+        kinds: the kinds of shim to build.
 
     Raises:
-        SetupError: a wheel cannot be had.
+        SetupError: a wheel cannot be downloaded.
     """
     ours = directory / "splitbrain"
     ours.mkdir(parents=True)
     shutil.copy(Path(splitbrain.__file__), ours)
     for package in PACKAGES:
         ignored = shutil.ignore_patterns("__pycache__", "*.so", "*.[ch]")
-        shutil.copytree(_where(package), ours / package, ignore=ignored)
+        shutil.copytree(_package_directory(package), ours / package, ignore=ignored)
     add_libraries(directory, NEEDED, python, machine)
     (directory / SHIMS).mkdir()
     built = []
-    for kind in kinds if _is_alike(machine) else ():  # what is compiled here runs on machines like this one
-        with contextlib.suppress(shim.ShimError):  # who needs it says what is missing
+    for kind in (
+        kinds if _is_like_this_machine(machine) else ()
+    ):  # a shim that is compiled here runs only on such a machine
+        with contextlib.suppress(shim.ShimError):  # a plan that needs it is rejected later, with the reason
             shim.build(kind, directory / SHIMS)
             built.append(kind)
     return built
 
 
-def _is_alike(machine: str) -> bool:
+def _is_like_this_machine(machine: str) -> bool:
     return sys.platform == "linux" and architecture(platform.machine()) == architecture(machine)
 
 
 def add_libraries(directory: Path, requirements: Iterable[str], python: str, machine: str) -> None:
-    """Put libraries for that Python and that machine into a directory, without their dependencies; see rule 2."""
-    runs_binaries = _is_alike(machine) and python == f"{sys.version_info[0]}.{sys.version_info[1]}"
+    """Put libraries for that Python and architecture into a directory, without their dependencies."""
+    runs_binaries = (
+        _is_like_this_machine(machine) and python == f"{sys.version_info[0]}.{sys.version_info[1]}"
+    )
     missing = [
-        one for one in requirements if not _copy_installed(directory, one, runs_binaries=runs_binaries)
+        requirement
+        for requirement in requirements
+        if not _copy_installed(directory, requirement, runs_binaries=runs_binaries)
     ]
     if missing:
         _fetch(directory, missing, python, machine)
@@ -125,7 +129,7 @@ def _copy_installed(directory: Path, requirement: str, *, runs_binaries: bool) -
 
 
 def _fetch(directory: Path, requirements: Iterable[str], python: str, machine: str) -> None:
-    """Wheels for that Python on that machine, unpacked."""
+    """Download and unpack the wheels for that Python and architecture."""
     wheels = directory / "wheels"
     wheels.mkdir()
     platforms = [f"--platform={tag}_{architecture(machine)}" for tag in WHEEL_PLATFORMS]
@@ -155,11 +159,11 @@ def _pip_command() -> list[str]:
 def _pip(*arguments: str) -> None:
     argv = [*_pip_command(), "--quiet", "--disable-pip-version-check", *arguments]
     try:
-        done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=FETCH_TIMEOUT_S)  # noqa: S603
+        result = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=FETCH_TIMEOUT_S)  # noqa: S603
     except subprocess.TimeoutExpired:
         raise SetupError(
             f"pip {arguments[0]} took more than {FETCH_TIMEOUT_S} s; check the package index"
         ) from None
-    if done.returncode:
-        words = done.stderr.strip().splitlines()[-1:] or ["no reason given"]
-        raise SetupError(f"pip {arguments[0]} failed: {words[0]}; check that pip reaches a package index")
+    if result.returncode:
+        last_line = result.stderr.strip().splitlines()[-1:] or ["no reason given"]
+        raise SetupError(f"pip {arguments[0]} failed: {last_line[0]}; check that pip reaches a package index")

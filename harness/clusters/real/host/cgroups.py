@@ -1,14 +1,11 @@
-"""Limits of CPU and memory for nodes that are processes of this machine: one control group a node.
+"""Limits the CPU and memory of local nodes, with one control group for each node.
 
-Rules of this module
-    1. Only groups of our own are made, named after this process, and removed at the end; `sweep` removes those whose
-       maker is gone.
-    2. Where the machine does not let us, that is said before the run; limits are never left out quietly.
+The groups are named after this process and removed at the end; `sweep` removes those of a process that is gone. If the
+machine does not allow them, the run is rejected: a limit is never dropped silently.
 
-Theory of operation
-    Version 2 has one tree, in which the controllers have to be handed down once; where that is systemd's, it is asked
-    (`scopes`). Version 1 has a tree for each controller. A process enters by writing its number before it becomes the
-    node.
+Version 2 of cgroups has one tree, in which the controllers must be enabled for subgroups; if systemd owns that tree,
+`scopes` is used instead. Version 1 has a tree for each controller. A shell joins the group by writing its process ID,
+and then executes the node's command.
 """
 
 from __future__ import annotations
@@ -32,45 +29,36 @@ REMOVE_TIMEOUT_S = 5.0
 
 
 class Limits(NamedTuple):
-    """What a node may use at most; None for all that there is.
+    """The resource limits of a node; None for no limit.
 
     Attributes:
-        cpus: how many CPUs, such as 0.5.
-        memory_mb: how many megabytes; beyond that the kernel kills it.
+        cpus: a number of CPUs, such as 0.5.
+        memory_mb: megabytes; the kernel kills a node that uses more.
     """
 
     cpus: float | None = None
     memory_mb: int | None = None
 
-    def told(self) -> str:
-        """The end of a sentence about nodes that did not do what they should: it may be for want of these.
+    def hint(self) -> str:
+        """Return a suffix for an error message about a node, since the limits may have caused the error.
 
-        >>> Limits(memory_mb=16).told()
+        >>> Limits(memory_mb=16).hint()
         '; each node has no more than --node-memory 16 megabytes'
-        >>> Limits().told()
+        >>> Limits().hint()
         ''
         """
         cpus = "" if self.cpus is None else f"--node-cpus {self.cpus:g}"
         memory = "" if self.memory_mb is None else f"--node-memory {self.memory_mb} megabytes"
-        said = " and ".join(filter(None, (cpus, memory)))
-        return f"; each node has no more than {said}" if said else ""
+        options = " and ".join(filter(None, (cpus, memory)))
+        return f"; each node has no more than {options}" if options else ""
 
 
 def limits_of(plan: Plan) -> Limits:
-    """What the nodes of a plan may use."""
     return Limits(plan.config.node_cpus, plan.config.node_memory_mb)
 
 
 class Groups:
-    """The control groups of some nodes.
-
-    Args:
-        nodes: whose.
-        limits: of each.
-
-    Raises:
-        SetupError: the machine does not allow it.
-    """
+    """Creates a control group with these limits for each node; raises `SetupError` if the machine does not allow it."""
 
     def __init__(self, nodes: Sequence[str], limits: Limits) -> None:
         self._paths: dict[str, list[Path]] = {}
@@ -98,7 +86,7 @@ class Groups:
             ) from None
 
     def command(self, node: str, argv: Sequence[str]) -> list[str]:
-        """The command line that enters the group of a node, and then becomes another one."""
+        """Wrap a command line, so that it runs in the group of a node."""
         if self._by_systemd is not None:
             return scopes.command(*self._by_systemd, argv)
         if not self._paths:
@@ -107,7 +95,7 @@ class Groups:
         return ["sh", "-ec", f'{entries}; exec "$@"', "sb-cgroup", *argv]
 
     def remove(self) -> None:
-        """Remove the groups; their processes have ended."""
+        """Remove the groups; call it after their processes have exited."""
         for paths in self._paths.values():
             for path in paths:
                 _remove(path)
@@ -115,11 +103,12 @@ class Groups:
 
 
 def _trees(controllers: Sequence[str]) -> list[Path]:
+    """Return the directories in which groups with these controllers are created."""
     if not (ROOT / "cgroup.controllers").exists():
         return [ROOT / name for name in controllers]
-    handed_down = (ROOT / "cgroup.subtree_control").read_text(encoding="ascii").split()
+    enabled = (ROOT / "cgroup.subtree_control").read_text(encoding="ascii").split()
     for name in controllers:
-        if name not in handed_down:
+        if name not in enabled:
             (ROOT / "cgroup.subtree_control").write_text(f"+{name}", encoding="ascii")
     return [ROOT]
 
@@ -131,7 +120,7 @@ def _make(tree: Path, name: str) -> Path:
 
 
 def _limit(path: Path, limits: Limits) -> None:
-    """Write the limits that this group knows, in the way of its version."""
+    """Write the limits to those files that the group has; their names depend on the version."""
     values: dict[str, str] = {}
     if limits.cpus is not None:
         quota_us = max(1_000, round(limits.cpus * PERIOD_US))
@@ -145,7 +134,7 @@ def _limit(path: Path, limits: Limits) -> None:
 
 
 def _remove(path: Path) -> None:
-    """The kernel takes a moment to let go of processes that have ended."""
+    """Remove a group. That fails for a moment after its last process has exited, so it is retried."""
     deadline = time.monotonic() + REMOVE_TIMEOUT_S
     while path.exists() and time.monotonic() < deadline:
         with contextlib.suppress(OSError):
@@ -155,18 +144,18 @@ def _remove(path: Path) -> None:
 
 
 def sweep() -> list[str]:
-    """Remove groups whose maker is gone; says what was removed, and what could not be."""
-    found = []
+    """Remove the groups of processes that are gone; return a message for each, and for each failure."""
+    messages = []
     for path in sorted({*ROOT.glob(f"{PREFIX}[0-9]*-*"), *ROOT.glob(f"*/{PREFIX}[0-9]*-*")}):
-        maker = path.name.removeprefix(PREFIX).partition("-")[0]
-        if not maker.isdigit() or owners.runs(int(maker)):
+        owner = path.name.removeprefix(PREFIX).partition("-")[0]
+        if not owner.isdigit() or owners.runs(int(owner)):
             continue
         try:
             path.rmdir()
         except FileNotFoundError:
             continue
         except OSError as error:
-            found.append(f"could not remove control group {path}: {error.strerror}")
+            messages.append(f"could not remove control group {path}: {error.strerror}")
         else:
-            found.append(f"removed control group {path}")
-    return found
+            messages.append(f"removed control group {path}")
+    return messages

@@ -1,4 +1,4 @@
-"""Runs a local process that stands for a command of `Node.run`."""
+"""Runs the local process that performs an adapter's `Node.run`, such as nsenter or `docker exec`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How the process of a node is looked at from its machine: its state, and the clock that it reads."""
+"""Inspects a node's process from its own machine: its state, its exit status, and the clock that it reads."""
 
 from __future__ import annotations
 
@@ -6,26 +6,26 @@ import signal
 
 from splitbrain.nemesis.target import ProcessState
 
-# How far a clock is ahead: with the library in front, as the node has it, and without. What nobody shifts, the
-# monotonic clock, stands for the time between the two.
+# Prints the wall clock twice: with the node's shim, and without it. Each time it subtracts the monotonic clock, which
+# no fault shifts, so that the time between the two readings cancels out.
 CLOCK_SCRIPT = """
 script='import time; print(time.time() - time.monotonic())'
 python3 -Sc "$script"; env -u LD_PRELOAD python3 -Sc "$script"
 """
 
 
-def ahead_ms(said: str) -> float:
-    """What `CLOCK_SCRIPT` found.
+def ahead_ms(output: str) -> float:
+    """Return how far the node's clock is ahead, from the output of `CLOCK_SCRIPT`.
 
     >>> ahead_ms("1002.5 1000.0")
     2500.0
     """
-    shifted_s, true_s = map(float, said.split())
+    shifted_s, true_s = map(float, output.split())
     return (shifted_s - true_s) * 1000
 
 
 def state_of(stat: str) -> ProcessState:
-    """What `/proc/PID/stat` says; nothing of a process that is gone.
+    """Return the state in the text of `/proc/PID/stat`, which is empty for a process that is gone.
 
     >>> state_of("7 (python3) T 1 7 7 0"), state_of("")
     ('paused', 'down')

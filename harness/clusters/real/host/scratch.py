@@ -1,4 +1,4 @@
-"""Temporary directories of runs, named after the process that made them, so that what a killed run left is found."""
+"""Temporary directories of runs. Each is named after its owning process, so that those of a killed run can be found."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ PREFIX = "sb-run-"
 
 
 def make(kind: str) -> Path:
-    """A new directory, which others may look into: nodes run as other users."""
+    """Create a directory that the caller removes. It is readable by all, because nodes may run as other users."""
     directory = Path(tempfile.mkdtemp(prefix=_prefix(kind)))
     directory.chmod(0o755)
     return directory
@@ -41,33 +41,33 @@ def _make_writable(directory: Path) -> None:
 
 
 def passing(kind: str) -> tempfile.TemporaryDirectory[str]:
-    """One for a `with` statement."""
+    """Return a private temporary directory for a `with` statement."""
     return tempfile.TemporaryDirectory(prefix=_prefix(kind))
 
 
 def _prefix(kind: str) -> str:
-    """With the space of process numbers: containers may share the directory, and have numbers of their own."""
+    """Include the PID namespace: containers may share the temporary directory, and have the same process IDs."""
     return f"{PREFIX}{os.getpid()}-{kind}.{owners.space()}-"
 
 
 def left() -> list[Path]:
-    """Those whose maker is gone."""
-    there = sorted(Path(tempfile.gettempdir()).glob(f"{PREFIX}[0-9]*-*"))
-    makers = {one: one.name.removeprefix(PREFIX).partition("-")[0] for one in there}
+    """Return the directories whose owning process is gone."""
+    directories = sorted(Path(tempfile.gettempdir()).glob(f"{PREFIX}[0-9]*-*"))
+    pids = {directory: directory.name.removeprefix(PREFIX).partition("-")[0] for directory in directories}
     return [
-        one
-        for one, maker in makers.items()
-        if maker.isdigit() and _is_of_here(one) and not owners.runs(int(maker))
+        directory
+        for directory, pid in pids.items()
+        if pid.isdigit() and _is_in_our_namespace(directory) and not owners.runs(int(pid))
     ]
 
 
-def _is_of_here(directory: Path) -> bool:
-    place = re.search(r"\.(\d+)-", directory.name)
-    return place is None or place[1] == owners.space()
+def _is_in_our_namespace(directory: Path) -> bool:
+    namespace = re.search(r"\.(\d+)-", directory.name)
+    return namespace is None or namespace[1] == owners.space()
 
 
 def sweep() -> list[str]:
-    """Remove them; says what was removed, and what could not be."""
+    """Remove the directories whose owning process is gone; return a message for each, and for each failure."""
     lines = []
     for directory in left():
         _make_writable(directory)

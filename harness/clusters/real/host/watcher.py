@@ -1,10 +1,8 @@
-"""A process beside this one that removes what is left of its runs, should it be killed.
+"""A companion process that removes the leftovers of this process's runs if it is killed.
 
-Rules of this module
-    1. There is one for each process that has runs on real clusters, in a session of its own: a closed terminal, or a
-       Ctrl-C for all that runs in it, does not end it.
-    2. It costs a shell that waits at the end of a pipe. Only where this process ends without a word, or says that it
-       could not remove something, that shell becomes `harness.clusters.leftovers`.
+The watcher is only a shell that waits on a pipe, in a session of its own, so it survives Ctrl-C and a closed terminal.
+On a normal exit we write "done" to the pipe. If the pipe closes without that, because this process was killed or could
+not remove something, the shell executes `harness.clusters.leftovers`.
 """
 
 from __future__ import annotations
@@ -22,18 +20,18 @@ END_TIMEOUT_S = 5.0
 
 
 class _Watcher:
-    """The one of this process."""
+    """The state of this process's watcher."""
 
     process: subprocess.Popen[bytes] | None = None
     is_needed = False
 
 
 def start() -> None:
-    """From now on somebody clears up after us; before anything is made that would stay."""
+    """Start the watcher, once; call it before creating anything that would outlive this process."""
     if _Watcher.process is not None:
         return
     argv = ["sh", "-c", _SCRIPT, "sb-watcher", sys.executable, "-m", _MODULE]
-    with contextlib.suppress(OSError):  # no shell, no more processes: `doctor --heal` is left
+    with contextlib.suppress(OSError):  # without a watcher, `doctor --heal` still cleans up
         _Watcher.process = subprocess.Popen(  # noqa: S603 - our own command line
             argv,
             stdin=subprocess.PIPE,
@@ -45,7 +43,7 @@ def start() -> None:
 
 
 def need() -> None:
-    """Something could not be removed: it is tried again when this process has ended."""
+    """Make the watcher clean up after this process exits, because something could not be removed."""
     _Watcher.is_needed = True
 
 
@@ -58,7 +56,7 @@ def _dismiss() -> None:
 
 
 def _forget() -> None:
-    """In a copy of this process: with the pipe open there the watcher would wait for its end too."""
+    """Close the pipe in a forked child; otherwise the watcher would wait for the child's exit too."""
     process, _Watcher.process = _Watcher.process, None
     if process is not None and process.stdin is not None:
         with contextlib.suppress(OSError):
