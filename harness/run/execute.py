@@ -65,8 +65,8 @@ class Execution:
 def execute(plan: Plan, run_dir: Path, progress: Progress, *, live: object = None) -> Execution:
     """Run the plan, check the history, and store everything in the run directory.
 
-    `live` is a generator or a `by_test.Conductor` that chooses the operations during the run. Those are then stored as the
-    plan, so that the run can be replayed and shrunk.
+    `live` is a generator or a `by_test.Conductor` that chooses the operations during the run. Those are then stored
+    as the plan, so that the run can be replayed and shrunk.
 
     Raises:
         SplitbrainError: the plan names something unknown, or the environment fails; what was recorded is kept.

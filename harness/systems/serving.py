@@ -542,7 +542,7 @@ def _short_digest(value: Any) -> str:
 def _canonical(value: Any) -> Any:
     """Return a canonical JSON form of a value, which does not depend on the order of a set or a mapping.
 
-    >>> _plain({2: {"b", "a"}, "x": (1, b"y")}) == _plain({"x": [1, b"y"], 2: {"a", "b"}})
+    >>> _canonical({2: {"b", "a"}, "x": (1, b"y")}) == _canonical({"x": [1, b"y"], 2: {"a", "b"}})
     True
 
     Raises:

@@ -29,7 +29,7 @@ def test_the_exit_is_excused_only_by_a_clock_fault(
 ):
     monkeypatch.setattr(supervisor, "Disk", mock.create_autospec(supervisor.Disk))
     nodes, statuses = {name: RealNode(name, tmp_path / name) for name in ("n1", "n2")}, {}
-    machines = mock.AsyncMock(nodes=nodes, service=by_name("cockroachdb").service, limits=mock.Mock(told=str))
+    machines = mock.AsyncMock(nodes=nodes, service=by_name("cockroachdb").service, limits=mock.Mock(hint=str))
     machines.specs = {name: ServiceSpec(name) for name in nodes}
     machines.read_assertions.return_value = b""
     machines.exit_status.side_effect = lambda name: statuses.pop(name, None)

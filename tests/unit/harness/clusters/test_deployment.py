@@ -59,7 +59,7 @@ def test_a_restart_counts_only_if_the_node_was_started(tmp_path, monkeypatch, er
     monkeypatch.setattr(supervisor, "Disk", mock.create_autospec(supervisor.Disk))
     monkeypatch.setattr(supervisor, "SUPERVISION_POLL_S", 0.01)
     nodes, statuses = {"a": RealNode("a", tmp_path / "a")}, {"a": "exit code 1"}
-    machines = mock.AsyncMock(nodes=nodes, service=by_name("etcd").service, limits=mock.Mock(told=str))
+    machines = mock.AsyncMock(nodes=nodes, service=by_name("etcd").service, limits=mock.Mock(hint=str))
     machines.specs = from_compose({"services": {"a": {"restart": "always"}}}).nodes
     machines.read_assertions.return_value = b""
     machines.exit_status.side_effect = lambda name: statuses.pop(name, None)
