@@ -212,6 +212,7 @@ class History:
         ignored: the names that the user declared irrelevant with ``--field ignore=``.
         names_processes: False if the file does not identify processes, so that the reader assigned them.
         reinterpret: a function of further ``--field`` values and an ``--order``; None if nothing is ambiguous.
+        find_skew: a function that looks for signs of different clocks, which could explain a violation.
         is_parsed: whether a reader made the history, so that `model` and `checkers` come from data, not from a program.
         reread: a function that reads the file for a user-defined model; None if that would give the same events.
         read_recorded: a function that returns the uninterpreted events, if the file is laid out as that of a run.
@@ -228,6 +229,7 @@ class History:
     ignored: frozenset[str] = frozenset()
     names_processes: bool = True
     reinterpret: Callable[..., History] | None = None
+    find_skew: Callable[[History], Iterable[Assumption]] | None = None
 
     def __init__(  # noqa: PLR0913  (all but the first by name, each with a default)
         self,

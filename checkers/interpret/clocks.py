@@ -1,15 +1,19 @@
-"""Signs that the processes of a history have no common clock, so that times do not give the order of events.
+"""Evidence on whether the times in a history come from one clock.
 
-Clocks that differ by less than any of these signs can show are taken to agree.
+The stated times hold unless the file has evidence against them. The strongest is an *early read*: a read that ends
+before another client begins to write what it returns. Not even a faulty system can produce one, so it shows that the
+events are in the wrong order. An offset between clocks that leaves no such trace cannot be detected.
 """
 
 from __future__ import annotations
 
+import operator
 from collections import Counter
 from collections.abc import Hashable, Iterator, Sequence
-from itertools import pairwise
+from itertools import count, islice, pairwise
+from typing import Any, NamedTuple
 
-from splitbrain.checkers.history import READS, WRITES, History, Op
+from splitbrain.checkers.history import READS, WRITES, History, Op, is_transaction
 from splitbrain.checkers.history.assumptions import EITHER, INVALID, Assumption
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.synonyms import SPELLINGS, TAKES
@@ -19,17 +23,30 @@ from splitbrain.checkers.interpret.records import is_client
 _EPOCH_SECONDS_MIN = 1_200_000_000
 _UNIT_RATIOS = (10**3, 10**6, 10**9)
 _TIMES_SAMPLE = 256
-#: An offset between clocks shows among the first events.
-_EVENTS_SAMPLE = 1000
-#: A pause that is so many times longer than the rest of a history is rather an offset between clocks.
+#: Early reads are sought among so many events at the start; an offset between clocks shows there.
+_EVENTS_SAMPLE = 4000
+#: Of a set or list that was read, only the last elements are looked up; they are usually the newest.
+_ELEMENTS_SAMPLE = 32
+#: A pause that is so many times longer than the rest of a history is probably an offset between clocks.
 _PAUSE_RATIO = 100
-#: Clocks are few, so their offsets are found in few rounds.
-_ROUNDS_MAX = 16
+#: Logs ran at the same time if their durations add up to this multiple of the history's. Two logs of equal length
+#: then overlap by two thirds.
+_PARALLELISM_MIN = 1.5
+#: Updates that add to the state, so that a read returns more than one argument.
+_CUMULATIVE = frozenset({"add", "subtract", "append"})
+_STORING = WRITES | {"set", "enqueue", "push", "add", "append"}
 _REMEDY = "record all times on one clock, or give --order time if they are"
 
 
+class EarlyRead(NamedTuple):
+    """The completion of an early read, and the invocation of the write that it saw."""
+
+    read: Op
+    write: Op
+
+
 def assumptions_on_units(times: Sequence[int]) -> Iterator[Assumption]:
-    """Yield a doubt if a sample of the times has the same date in two units, as the logs of two programs may."""
+    """Yield an assumption if a sample of the times has the same date in two units, as the logs of two programs may."""
     for low, high in pairwise(sorted(times[:: 1 + len(times) // _TIMES_SAMPLE])):
         if low >= _EPOCH_SECONDS_MIN and any(
             abs(high // ratio - low) < low // 10_000 for ratio in _UNIT_RATIOS
@@ -38,41 +55,110 @@ def assumptions_on_units(times: Sequence[int]) -> Iterator[Assumption]:
             yield Assumption(subject, EITHER, (), "write all times in one unit", "was taken for a pause")
 
 
-def assumptions_on_clocks(history: History) -> Iterator[Assumption]:
-    """Yield a doubt for each sign of different clocks in a history that was joined by time."""
+def assumptions_on_pauses(history: History) -> Iterator[Assumption]:
+    """Yield an assumption if joined logs lie so far apart in time that their clocks probably differ."""
     if pause := _separating_pause(history.lines):
         subject = f"the jump from time {pause[0]} to {pause[1]}, which looks like a change of clock,"
         yield Assumption(subject, EITHER, (), _REMEDY, "was taken for a pause")
-    elif early := early_read(history.lines):
+
+
+def skew_in_logs(history: History) -> Iterator[Assumption]:
+    """Yield an assumption if logs that were joined by time have an early read."""
+    if early := early_read(history.lines, history.initial):
+        yield assumption_on(early, f"{_REMEDY}; if the logs ran one after the other, give --order lines")
+
+
+def skew_in_records(history: History) -> Iterator[Assumption]:
+    """Yield the signs of different clocks in a file of whole operations, unless it is one log in time order."""
+    lines = history.lines
+    early = early_read(lines, history.initial)
+    if early and (
+        _crosses_logs(lines, early)
+        or not _is_sorted_by_time([op for op in lines if op.key == early.read.key])
+    ):
+        yield assumption_on(early)
+    elif (pauses := list(assumptions_on_pauses(history))) and not _is_sorted_by_time(lines):
+        yield from pauses
+
+
+def skew_in_lines(history: History) -> Iterator[Assumption]:
+    """Yield an assumption if the lines are logs that stand end to end, and one reads what a later one writes."""
+    lines = history.lines
+    if len(lines) > _EVENTS_SAMPLE and _clients(lines[:_TIMES_SAMPLE]) & _clients(lines[-_TIMES_SAMPLE:]):
+        return
+    if (early := early_read(lines, history.initial)) and _crosses_logs(lines, early):
         read, write = early
         subject = (
-            f"the clock of process {read.process}, whose {read.f} at time {read.time_ns} returns what process "
-            f"{write.process} begins to write at time {write.time_ns},"
+            f"the order of the logs, in which the {read.f} of process {read.process} at index {read.index} "
+            f"returns what process {write.process} begins to write at index {write.index},"
         )
-        yield Assumption(subject, INVALID, (), _REMEDY, "was taken to agree with the others")
+        remedy = (
+            "record the time of each event on one clock, or give --order lines if the logs ran in this order"
+        )
+        yield Assumption(subject, INVALID, (), remedy, "was taken from the lines")
 
 
-def has_constant_offsets(processes: Sequence[int], times: Sequence[int]) -> bool:
-    """Whether times go back repeatedly between the same processes, and one offset for each process explains them all.
+def assumption_on(early: EarlyRead, remedy: str = _REMEDY) -> Assumption:
+    """Return the assumption that the clocks agree despite an early read, which rules out the verdict invalid."""
+    read, write = early
+    subject = (
+        f"the clock of process {read.process}, whose {read.f} at time {read.time_ns} returns what process "
+        f"{write.process} begins to write at time {write.time_ns},"
+    )
+    return Assumption(subject, INVALID, (), remedy, "was taken to agree with the others")
 
-    The lines of buffered or joined logs admit no such offsets. They are shortest distances, found by Bellman-Ford.
-    """
-    steps: dict[tuple[int, int], int] = {}
-    falls: Counter[tuple[int, int]] = Counter()
-    for edge, (before, after) in zip(pairwise(processes), pairwise(times), strict=True):
-        steps[edge] = min(after - before, steps.get(edge, after - before))
-        if after < before:
-            falls[edge] += 1
-    if max(falls.values(), default=0) < 2:
+
+def _clients(events: Sequence[Op]) -> set[int | str]:
+    return {op.process for op in events if is_client(op)}
+
+
+def _crosses_logs(lines: Sequence[Op], early: EarlyRead) -> bool:
+    """Whether the reader and the writer have several operations each, and no process links their parts of `lines`."""
+    processes = [op.process for op in lines if is_client(op)]
+    reader, writer = early.read.process, early.write.process
+    if min(processes.count(reader), processes.count(writer)) <= 2:
         return False
-    leads = dict.fromkeys(processes, 0)
-    for _ in range(_ROUNDS_MAX):
-        earlier = dict(leads)
-        for (first, second), step in steps.items():
-            leads[second] = min(leads[second], leads[first] + step)
-        if leads == earlier:
-            return True
-    return False
+    return not any(
+        {reader, writer}.issubset(processes[first : last + 1]) for first, last in _blocks(processes)
+    )
+
+
+def _is_sorted_by_time(events: Sequence[Op]) -> bool:
+    """Whether the file lists these operations by their starts or their ends; ``index`` is the place of a record."""
+    in_file = sorted(events, key=operator.attrgetter("index"))
+    starts = [op.time_ns for op in in_file if op.type == "invoke"]
+    ends = [op.time_ns for op in in_file if op.type == "ok"]
+    return any(
+        times == sorted(times) or (len(times) > 2 and times == sorted(times, reverse=True))
+        for times in (starts, ends)
+    )
+
+
+def ran_together(processes: Sequence[int], times: Sequence[int]) -> bool:
+    """Whether logs that stand end to end in a file cover the same period, as those of one test do.
+
+    Otherwise they may have run one after the other, on clocks that differ. A short log that lies within the one above
+    it counts too, if their clocks would have to differ by half of the history's duration.
+    """
+    duration = max(times) - min(times)
+    logs = [(times[first], times[last]) for first, last in _blocks(processes)]
+    return sum(end - start for start, end in logs) >= _PARALLELISM_MIN * duration or any(
+        start <= next_start and next_end <= end and 2 * (end - next_start) >= duration
+        for (start, end), (next_start, next_end) in pairwise(logs)
+    )
+
+
+def _blocks(processes: Sequence[Hashable]) -> Iterator[tuple[int, int]]:
+    """Yield the first and last place of each shortest block of events that has all events of its processes."""
+    lasts = dict(zip(processes, count()))
+    firsts = dict(zip(reversed(processes), count(len(processes) - 1, -1)))
+    first = last = 0
+    for process, end in lasts.items():  # in the order of their first events
+        if firsts[process] > last:
+            yield first, last
+            first = firsts[process]
+        last = max(last, end)
+    yield first, last
 
 
 def _separating_pause(lines: Sequence[Op]) -> tuple[int, int] | None:
@@ -93,29 +179,95 @@ def _separating_pause(lines: Sequence[Op]) -> tuple[int, int] | None:
     return (start, end) if 0 < _PAUSE_RATIO * active < end - start else None
 
 
-def early_read(lines: Sequence[Op]) -> tuple[Op, Op] | None:
-    """Return a read that ends before the first write of its value begins, and that write, if it is another client's.
+def early_read(lines: Sequence[Op], initial: Any = None) -> EarlyRead | None:
+    """Return an early read of another client's write among the first events, in the order of `lines`."""
+    return next((one for one in _early_reads(lines, initial) if one.read.process != one.write.process), None)
 
-    A value such as 0 or the empty string may be the initial one.
-    """
+
+def has_early_read(lines: Sequence[Op]) -> bool:
+    """Whether there is an early read among the first events, also of a write by the same process."""
+    return next(_early_reads(lines, None), None) is not None
+
+
+def _early_reads(lines: Sequence[Op], initial: Any) -> Iterator[EarlyRead]:
+    sample = [op for op in lines[:_EVENTS_SAMPLE] if is_client(op)]
+    is_cumulative = any(_name(op) in _CUMULATIVE for op in sample)
+    if is_cumulative and any(_name(op) in READS and type(op.value) is int and op.value for op in sample):
+        reads = _early_sums(lines, initial if type(initial) is int else 0)
+    else:
+        reads = _early_values(lines, initial, is_cumulative=is_cumulative)
+    # Events at one time are concurrent. Without times, all have the time 0.
+    return (one for one in reads if not 0 != one.read.time_ns == one.write.time_ns)
+
+
+def _early_values(lines: Sequence[Op], initial: Any, *, is_cumulative: bool) -> Iterator[EarlyRead]:
+    """Yield the reads of values that are first written later. One such as 0 may be initial, and does not count."""
+    initials = set(map(hashable, initial)) if isinstance(initial, list | tuple) else {hashable(initial)}
     written: set[Hashable] = set()
     unexplained: dict[Hashable, Op] = {}
     for place in range(len(lines)):
         if place >= _EVENTS_SAMPLE and not unexplained:
             break
         op = lines[place]
-        if not op.value or not is_client(op):
-            continue
-        f = SPELLINGS.get(op.f, op.f)
-        if op.type == "ok" and (f in READS or f in TAKES):
-            is_tracked = place < _EVENTS_SAMPLE and not isinstance(op.value, list)  # it may be [key, value]
-            if is_tracked and (item := hashable([op.key, op.value])) not in written:
-                unexplained.setdefault(item, op)
-        elif op.type == "invoke" and (f in WRITES or f in {"set", "cas", "enqueue", "push"}):
-            item = hashable([op.key, op.value[-1] if f == "cas" and isinstance(op.value, list) else op.value])
-            written.add(item)
-            if (read := unexplained.pop(item, op)).process != op.process:
-                return read, op
-        elif op.type == "invoke" and f in {"add", "subtract", "append"}:  # a result is then not one argument
-            return None
-    return None
+        if op.type == "ok" and place < _EVENTS_SAMPLE and is_client(op):
+            for key, value in _observed(op, is_cumulative=is_cumulative):
+                item = hashable([key, value])
+                if value and item not in written and hashable(value) not in initials:
+                    unexplained.setdefault(item, op)
+        elif op.type == "invoke" and is_client(op):
+            for item in map(hashable, _written(op)):
+                written.add(item)
+                if item in unexplained:
+                    yield EarlyRead(unexplained.pop(item), op)
+
+
+def _name(op: Op) -> str:
+    return SPELLINGS.get(op.f, op.f)
+
+
+def _observed(op: Op, *, is_cumulative: bool) -> Iterator[tuple[Any, Any]]:
+    """Yield the key and value of each write that a completion saw."""
+    if is_transaction(op.value):
+        for f, key, value in (step for step in op.value if len(step) == 3):
+            if str(f).removeprefix(":") in {"r", *READS}:
+                yield [op.key, key], value[-1] if isinstance(value, list | tuple) and value else value
+    elif op.f == "cas" and isinstance(op.value, list | tuple) and len(op.value) == 2:
+        if not isinstance(op.value[1], list | tuple):  # else it may be [key, [old, new]]
+            yield op.key, op.value[0]
+    elif _name(op) in TAKES or (_name(op) in READS and not is_cumulative):
+        yield op.key, op.value
+    elif _name(op) in READS and isinstance(op.value, list | tuple | set | frozenset):
+        yield from ((op.key, element) for element in islice(reversed(list(op.value)), _ELEMENTS_SAMPLE))
+
+
+def _written(op: Op) -> Iterator[list[Any]]:
+    """Yield the key and value of each write in an invocation."""
+    if is_transaction(op.value):
+        for f, key, value in (step for step in op.value if len(step) == 3):
+            if str(f).removeprefix(":") not in {"r", *READS}:
+                yield [[op.key, key], value]
+    elif op.f == "cas" and isinstance(op.value, list | tuple) and op.value:
+        *keys, operands = op.value
+        is_keyed = len(keys) == 1 and isinstance(operands, list | tuple) and len(operands) == 2
+        yield [op.key, [*keys, operands[1]] if is_keyed else operands]  # Jepsen's [key, [old, new]]
+    elif _name(op) in _STORING:
+        yield [op.key, op.value]
+
+
+def _early_sums(lines: Sequence[Op], initial: int) -> Iterator[EarlyRead]:
+    """Yield the reads of a counter that exceed the sum of all updates so far, and that later updates explain."""
+    bounds: Counter[Hashable] = Counter()  # by key
+    unexplained: dict[Hashable, Op] = {}
+    for place in range(len(lines)):
+        if place >= _EVENTS_SAMPLE and not unexplained:
+            break
+        op = lines[place]
+        key = hashable(op.key)
+        if op.type == "ok" and op.f in READS and place < _EVENTS_SAMPLE:
+            if type(op.value) is int and op.value > initial + bounds[key]:
+                unexplained.setdefault(key, op)
+        elif op.type == "invoke" and op.f not in READS and is_client(op):
+            amount = op.value[-1] if isinstance(op.value, list | tuple) and op.value else op.value
+            bounds[key] += abs(amount) if type(amount) is int else 1
+            if key in unexplained and unexplained[key].value <= initial + bounds[key]:
+                yield EarlyRead(unexplained.pop(key), op)

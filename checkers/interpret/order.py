@@ -1,25 +1,24 @@
-"""The order of events, which the lines of a file need not have: people sort what they export, and join logs.
+"""Decides the order of events. The lines of a file need not have it, because users sort exports and join logs.
 
 Rules of this module
     1. A unique ``index`` on each line states the order, unless the times show logs that were numbered after joining.
     2. Otherwise the candidates are the order of the lines and that of the times, in which equal times are concurrent.
-       An order in which a process completes what it has not invoked is no candidate.
-    3. Neither is that of lines that are clearly arranged by something else: newest first, or in runs of rising times
-       that share no process, key, f, type or node.
-    4. If both remain and differ, the choice is an assumption. A pass in the order of the lines stands if the times
-       show that the processes have different clocks.
+       An order in which a process completes what it has not invoked is ruled out.
+    3. The order of the lines is also ruled out if the newest is first, or if they were sorted by a field: each key, f,
+       type or node has one run of rising times, and the times of a process go back.
+    4. Whole logs may stand end to end: each process has one run of rising times. The order of the lines is then ruled
+       out if the logs ran together, or if only that order has an early read (`checkers.interpret.clocks`).
     5. Joined logs may use the same process numbers. Where that keeps the times from being an order, a process whose
-       times start again gets a new number.
-    6. Joined logs may have different clocks (`checkers.interpret.clocks`). Machines do not share that of ``time_ns``,
-       so a violation by those times must also be one in the order of the lines. A log that was sorted by a field has
-       one clock.
-    7. The logs of one test cover much the same time. If times go back only by a small part of the history, the file
-       may also be one log with several clocks, so a violation by the times must also be one by the lines.
+       times start again gets a new number. One program that was started twice leaves such a file too, so only an early
+       read rules out the order of its lines.
+    6. In one log that several processes share, the order of the times is ruled out if only that has an early read.
+    7. If both orders remain, the choice is an assumption, and the verdicts must agree.
+    8. Machines do not share the clock of ``time_ns``, so a violation by those times in the logs of several machines
+       must also be one in the order of the lines.
 """
 
 from __future__ import annotations
 
-import operator
 import re
 from array import array
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
@@ -43,14 +42,25 @@ from splitbrain.checkers.history import HistoryError, Op
 from splitbrain.checkers.history.assumptions import EITHER, INVALID, Alternative, Assumption
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.values import freeze
-from splitbrain.checkers.interpret.clocks import assumptions_on_units, early_read, has_constant_offsets
+from splitbrain.checkers.interpret.clocks import (
+    assumption_on,
+    assumptions_on_units,
+    early_read,
+    has_early_read,
+    ran_together,
+)
 from splitbrain.checkers.interpret.records import is_client
 from splitbrain.checkers.interpret.vocabulary import may_hold_times
 
 ORDERS = ("auto", "index", "time", "lines")
 _UNUSED_FIELD = re.compile(r'the field "([^"]+)"')
-#: Times that go back so often are not those of a few joined logs.
-_FALLS_MIN = 3
+_TOGETHER, _EARLY = "the logs cover the same period", "a value is read before it is written"
+_SORTING_FIELDS = ("f", "type", "node", "key")
+_LABEL_MASKS = {
+    "f": events.WORD_MASK << events.F_SHIFT,
+    "type": events.TYPE_MASK,
+    "node": events.WORD_MASK << events.NODE_SHIFT,
+}
 _BY_TIME = Alternative(order="time", meaning="if all times are from one clock")
 _BY_LINES = Alternative(order="lines", meaning="if each line was written when its event happened")
 
@@ -241,38 +251,51 @@ class FileOrder:
             overturns: tuple[str, ...] = EITHER if self._has_seam(keys) else ()
             remedy = f"correct the times, or give {_BY_LINES.option} {_BY_LINES.meaning}"
             return self._unmoved(Assumption(subject, overturns, (), remedy, chosen))
-        is_clear = is_chosen or (times_pair and not lines_pair)
-        is_clear = is_clear or (split is None and (is_reversed or self._is_grouped(keys)))
-        if not is_clear and not self._timed:
-            verdicts = INVALID if self._has_skew(keys, order, times) else EITHER
-            return self._unmoved(
-                Assumption(subject, verdicts, (_BY_TIME,), _BY_LINES.option, "was taken from the lines")
-            )
-        is_joined = not (is_chosen or is_reversed or self._is_in_blocks(keys))
-        may_be_skewed = is_joined and lines_pair and (self._timed or self._has_only_short_falls(keys))
-        overturns = EITHER if not is_clear else INVALID if may_be_skewed else ()
-        doubt = Assumption(subject, overturns, (_BY_LINES,), _BY_TIME.option, "was taken from the times")
         notes = [] if is_chosen else [self._note("time", times, fall)]
         notes += [] if split is None else ["a process whose times start again got a new number from there on"]
-        moved = self._moved(order, times, split)
-        return moved._replace(
-            timed=True, notes=tuple(notes), assumptions=(doubt,) if overturns else (), is_joined=is_joined
-        )
+        by_time = self._moved(order, times, split)._replace(timed=True, notes=tuple(notes))
+        if is_chosen or (is_reversed and times_pair and split is None):
+            return by_time
+        if not lines_pair:
+            # If neither order pairs, the error should name a line of the file as it stands.
+            is_sortable = times_pair or self._timed or self._is_grouped(keys)
+            by_time = by_time._replace(is_joined=not self._is_grouped(keys, _SORTING_FIELDS))
+            return by_time if is_sortable else self._unmoved(_lines_assumed(subject))
+        return self._either_order(by_time, keys, subject, is_split=split is not None)
 
-    def _has_skew(self, keys: Column, order: Column, times: Sequence[int]) -> bool:
-        """Whether the times go back because one log has several clocks; `order` is that of the times."""
-        if sum(map(operator.gt, keys, keys[1:])) >= _FALLS_MIN and early_read(
-            self._moved(order, times).lines
-        ):
-            return True
+    def _either_order(self, by_time: Ordered, keys: Column, subject: str, *, is_split: bool) -> Ordered:
+        """Apply rules 3 to 8 to events that pair in both orders."""
         places = self._client_places
-        return has_constant_offsets(take(self._processes, places), take(keys, places))
+        times, processes = take(keys, places), take(self._processes, places)
+        restarted = take(self._split_processes(keys), places)
+        is_steady = restarted == processes  # the times of no process go back
+        is_sorted = not is_split and self._is_grouped(keys, _SORTING_FIELDS)
+        if is_rising(times, 0) or (is_sorted and not is_steady):
+            return by_time
+        has_whole_logs = is_grouped(times, restarted, -1)
+        by_time = by_time._replace(is_joined=has_whole_logs or not is_sorted)
+        are_machines = has_whole_logs and (is_steady or self._is_grouped(keys, ("node",)))
+        if are_machines and ran_together(restarted, times):
+            is_doubtful = self._timed and not _stands_in_blocks(processes)  # rule 8
+            assumption = _times_assumed(subject, INVALID) if is_doubtful else _times_kept(subject, _TOGETHER)
+        elif has_whole_logs and not has_early_read(by_time.lines) and has_early_read(self._lines):
+            assumption = _times_kept(subject, f"by the lines {_EARLY}")
+        elif self._timed or is_sorted or are_machines:
+            assumption = _times_assumed(subject, EITHER)
+        else:
+            return self._unmoved(*self._on_shared_log(by_time, subject, is_steady=is_steady))
+        return by_time._replace(assumptions=(assumption,))
 
-    def _has_only_short_falls(self, keys: Column) -> bool:
-        """Whether the times of clients never go back by half of the history's duration (rule 7)."""
-        times = take(keys, self._client_places)
-        fall: int = max(map(operator.sub, times, times[1:]), default=0)
-        return fall > 0 and 2 * fall < max(times) - min(times)
+    def _on_shared_log(self, by_time: Ordered, subject: str, *, is_steady: bool) -> Iterator[Assumption]:
+        """Yield the assumptions behind the order of the lines of a log that several processes share (rule 6)."""
+        early = early_read(by_time.lines)
+        is_early_by_lines = early is not None and has_early_read(self._lines)
+        if early and is_steady and not is_early_by_lines:
+            yield Assumption(subject, chosen=f"was taken from the lines, because by the times {_EARLY}")
+        else:
+            yield _lines_assumed(subject)
+        if early and is_early_by_lines:  # neither order is that of the events
+            yield assumption_on(early)
 
     def _has_seam(self, keys: Column) -> bool:
         """Whether the times go back at a line that no process has events on both sides of, as between two logs."""
@@ -288,8 +311,12 @@ class FileOrder:
         """Return whether the events pair in the order of their times, and the processes if that needs rule 5."""
         if alternates(order, self._processes, self._labels):
             return True, None
-        split = split_processes(keys, self._processes, self._labels, max(self._processes) + 1)
+        split = self._split_processes(keys)
         return (True, split) if alternates(order, split, self._labels) else (False, None)
+
+    def _split_processes(self, keys: Column) -> Column:
+        """Return the process of each event, with a new one wherever the times of a process start again."""
+        return split_processes(keys, self._processes, self._labels, max(self._processes) + 1)
 
     def _on_ties(self, keys: Column, times: Sequence[int]) -> Iterator[Assumption]:
         """The order of the lines is the stricter one, so a pass under it holds for both."""
@@ -312,29 +339,21 @@ class FileOrder:
         notes = {place for place, op in lines.encoded.items() if not is_client(op)}
         return array("q", (n for n in range(len(lines)) if n not in notes)) if notes else self._places()
 
-    def _groupings(self) -> Iterator[tuple[Column, int]]:
-        """Yield each field of rule 3 for the events of clients, as a column and a mask."""
+    def _grouping(self, name: str) -> tuple[Column, int]:
+        """Return a field of the clients' events, as a column and the mask that selects the field in it."""
         places, table = self._client_places, self._table
         if table is None:
-            for name in ("process", "key", "f", "type", "node"):
-                yield _codes(freeze(getattr(self._lines[place], name)) for place in places), -1
-            return
-        yield take(self._processes, places), -1
-        labels = take(self._labels, places)
-        yield labels, events.WORD_MASK << events.F_SHIFT
-        yield labels, events.TYPE_MASK
-        yield labels, events.WORD_MASK << events.NODE_SHIFT
-        yield array("q", map(table.identity, take(table.key.column(), places))), -1
+            return _codes(freeze(getattr(self._lines[place], name)) for place in places), -1
+        if name == "process":
+            return take(self._processes, places), -1
+        if name == "key":
+            return array("q", map(table.identity, take(table.key.column(), places))), -1
+        return take(self._labels, places), _LABEL_MASKS[name]
 
-    def _is_grouped(self, keys: Column) -> bool:
-        """Apply rule 3 to the events of clients."""
+    def _is_grouped(self, keys: Column, names: Sequence[str] = ("process", *_SORTING_FIELDS)) -> bool:
+        """Whether the times of clients go back, and each value of one of these fields has one run of rising times."""
         times = take(keys, self._client_places)
-        return not is_rising(times, 0) and any(is_grouped(times, *field) for field in self._groupings())
-
-    def _is_in_blocks(self, keys: Column) -> bool:
-        """Whether the lines were sorted by a field, so that each of its values has one block of rising times."""
-        times = take(keys, self._client_places)
-        return any(is_grouped(times, *field) and _stands_in_blocks(*field) for field in self._groupings())
+        return not is_rising(times, 0) and any(is_grouped(times, *self._grouping(name)) for name in names)
 
     def _partly_timed(self, times: Sequence[int | None]) -> Ordered:
         """Keep the order of the lines, unless the lines that have a time show that it is another one."""
@@ -360,13 +379,23 @@ class FileOrder:
         return self._unmoved()._replace(notes=(note,))
 
 
-def _stands_in_blocks(column: Column, mask: int) -> bool:
-    seen = set()
-    for value, _ in groupby(column, mask.__and__):
-        if value in seen:
-            return False
-        seen.add(value)
-    return len(seen) > 1
+def _stands_in_blocks(processes: Column) -> bool:
+    """Whether the events of each process are adjacent, as in one log that was sorted by process."""
+    blocks = [process for process, _ in groupby(processes)]
+    return len(blocks) == len(set(blocks))
+
+
+def _lines_assumed(subject: str) -> Assumption:
+    return Assumption(subject, EITHER, (_BY_TIME,), _BY_LINES.option, "was taken from the lines")
+
+
+def _times_assumed(subject: str, overturns: tuple[str, ...]) -> Assumption:
+    return Assumption(subject, overturns, (_BY_LINES,), _BY_TIME.option, "was taken from the times")
+
+
+def _times_kept(subject: str, reason: str) -> Assumption:
+    """Declare the order of the times where that of the lines is ruled out, for ``--explain``."""
+    return Assumption(subject, chosen=f"was taken from the times, because {reason}")
 
 
 def _subject(times: Sequence[int], fall: int) -> str:

@@ -15,7 +15,12 @@ from splitbrain.checkers.history import CheckerCall, History, HistoryError, Op
 from splitbrain.checkers.history.assumptions import Assumption
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.interpret.clients import number_clients
-from splitbrain.checkers.interpret.clocks import assumptions_on_clocks
+from splitbrain.checkers.interpret.clocks import (
+    assumptions_on_pauses,
+    skew_in_lines,
+    skew_in_logs,
+    skew_in_records,
+)
 from splitbrain.checkers.interpret.errors import (
     assumptions_on_errors,
     assumptions_on_sentinels,
@@ -135,7 +140,12 @@ class Reading:
             history.assumptions += tuple(assumptions_on_errors(history, flags, has_statuses=has_statuses))
             history.assumptions += () if mapping.terms else tuple(assumptions_on_sentinels(history))
         if reading.is_joined and reading.timed:
-            history.assumptions += tuple(assumptions_on_clocks(history))
+            history.assumptions += tuple(assumptions_on_pauses(history))
+            history.find_skew = skew_in_logs
+        elif self.is_whole and order == "auto":
+            history.find_skew = skew_in_records
+        elif not self.numbered and order == "auto":
+            history.find_skew = skew_in_lines
         has_order = self.numbered or self.timed or any(time is not None for time in self.times or ())
         if order == "auto" and not has_order:
             history.assumptions += tuple(assumptions_on_times(history.assumptions))

@@ -219,6 +219,12 @@ def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Co
     filled = {
         (op.f, name) for op in lines if op.type == "ok" for name, value in rests[op.index].items() if value
     }
+    # Go pads all operations or none, so a response field that some lack holds results, even if those are all 0.
+    shapes = {(op.f, frozenset(rests[op.index])) for op in lines if op.type == "ok" and op.f in WRITES}
+    present = {(f, name) for f, names in shapes for name in names}
+    filled |= {
+        (f, name) for f, names in shapes for other, name in present if other == f and name not in names
+    }
     # A field that is 0 in every write shows that the 0 of a removal may be padding too.
     padded = {
         name

@@ -129,7 +129,9 @@ def _under_every_reading(history: History, request: Request) -> Judgement:
         other = _reread(history, alternative)
         return _validity(_one_reading(other, request.brief()), other)
 
-    trials = settle(history, history.assumptions, _validity(judged, history), recheck)
+    validity = _validity(judged, history)
+    skew = history.find_skew(history) if history.find_skew and validity == "invalid" else ()
+    trials = settle(history, (*history.assumptions, *skew), validity, recheck)
     return replace(judged, trials=(*trials, *judged.trials)).noting(notes_on(history.assumptions))
 
 

@@ -20,6 +20,7 @@ def explanation(history: History, trials: Sequence[Trial]) -> Iterator[str]:
     yield f"format: {history.format}, {size}"
     by_time = history.timed and not history.is_line_order
     yield f"order: {'by time; equal times are concurrent' if by_time else 'by index, or else by line'}"
+    yield "clocks: all times in the file are taken to be from one clock, unless an assumption says otherwise"
     yield from _operations(history)
     yield from (f"reading: {note}" for note in history.notes)
     for assumption, outcomes in (trial for trial in trials if not trial.assumption.is_advice):

@@ -12,17 +12,18 @@ of the operations of one name are of one of three kinds:
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
 
 from splitbrain.checkers.budget import Budget
-from splitbrain.checkers.history import WRITES, History, Op, collector_paused
+from splitbrain.checkers.history import READS, WRITES, History, Op, collector_paused
 from splitbrain.checkers.history.assumptions import EITHER, VALID, Alternative, Assumption
 from splitbrain.checkers.history.calls import calls_of, hashable
 from splitbrain.checkers.history.events import Events, pairs_of
-from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, REMOVALS
+from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, REMOVALS, TAKES
 from splitbrain.checkers.history.values import FALSE, TRUE, freeze, same, show
 from splitbrain.checkers.interpret.vocabulary import is_acknowledgment, outcome_of
 from splitbrain.checkers.linear import check_linearizable
@@ -46,6 +47,10 @@ _MODELS_WITH_OWNERS = ("owned-mutex", "fenced-mutex")
 _PUTS = frozenset({"enqueue", "push"})
 #: A lower number that all puts return, other than 0 and 1, is rather a length than a status code.
 _STATUS_CODE_MIN = 100
+#: Results that contradict the object's state so often, and never show it, follow a convention. Fewer may be a fault.
+_CONVENTION_MIN = 3
+#: The name in ``--field ignore=`` that confirms that an update which always returns null only acknowledges.
+_NULLS = "nulls"
 _LENGTHS_BUDGET = Budget(seconds=10.0)
 _SPELLINGS_MAX = 4  # of acknowledgments that are recognized on columns
 
@@ -108,10 +113,38 @@ def assumptions_of(history: History, name: str, uses: Mapping[str, Use]) -> Iter
             f"leave the {part.part} out, with --field ignore={part.part} or by not recording them",
             needs_one=True,
         )
-    if name == REPORTING_KV and "results" not in history.ignored:
-        for f in sorted(history.client_fs() & {*WRITES, "delete"}):
-            if {hashable(one.completion.value) for one in _answers(history, f)} == {NO_RESULT}:
-                yield Assumption(f"the result of each {f} (taken for an acknowledgment)")
+    if name == REPORTING_KV and history.ignored.isdisjoint(("results", _NULLS)):
+        yield from _assumptions_on_nulls(history)
+
+
+def _assumptions_on_nulls(history: History) -> Iterator[Assumption]:
+    """Yield an assumption for each kind of update whose results all count as acknowledgments.
+
+    If other updates return previous values, a null may instead say that the key was absent, and hide a lost value.
+    """
+    updates = _answers(history, *WRITES, "delete")
+    results = {hashable(one.completion.value) for one in updates}
+    has_previous_values = not results.isdisjoint(_written(history) - {NO_RESULT, TRUE, FALSE})
+    for f in sorted({one.completion.f for one in updates}):
+        if all(one.completion.value is NO_RESULT for one in updates if one.completion.f == f):
+            overwrites = _count_overwrites(updates, f, exists_at_first=history.initial is not None)
+            is_doubtful = has_previous_values and 0 < overwrites < _CONVENTION_MIN
+            yield Assumption(
+                f"the result of each {f} (taken for an acknowledgment)",
+                VALID if is_doubtful else (),
+                remedy=f"other updates return the previous value, so give --field ignore={_NULLS} if a {f} does not",
+            )
+
+
+def _count_overwrites(updates: Sequence[_Answer], f: str, *, exists_at_first: bool) -> int:
+    """Count the operations `f` that found a value in their key, by the order of completions."""
+    exists: dict[Hashable, bool] = {}
+    count = 0
+    for op, _ in updates:
+        key = hashable(op.key)
+        count += op.f == f and exists.get(key, exists_at_first)
+        exists[key] = op.f in WRITES
+    return count
 
 
 def _checks_result(model: str, f: str) -> bool:
@@ -182,6 +215,8 @@ def _unused_results(history: History, answers: Sequence[_Answer], *, may_report:
     written = _written(history)
     if len(distinct) == 1 and _is_status(history, others, written, may_report=may_report):
         may_be_length = first.f in {*_PUTS, "append"} and type(first.value) is int
+        if may_be_length and first.value == 1 and _may_be_wrong_ones(history, first.f):
+            return [UnusedPart("results", first, True)]
         return (
             [UnusedPart("results", first)] if may_be_length or (may_report and first.value in (0, 1)) else []
         )
@@ -235,7 +270,7 @@ def _is_status(
     if may_report and result in (0, 1) and result is not False:
         updates = _answers(history, *WRITES, "add", *REMOVALS)
         is_shared = all(same(one.completion.value, result) for one in updates)
-        return is_shared and (result == 0 or _idle_removals(updates) > 1)
+        return is_shared and (result == 0 or _idle_removals(updates) >= _CONVENTION_MIN)
     if isinstance(result, bool) or (
         f in {"add", "subtract"} and invocation.value is None and type(result) is int
     ):
@@ -250,7 +285,7 @@ def _is_status(
 
 
 def _idle_removals(updates: Sequence[_Answer]) -> int:
-    """Count the removals of what was absent, by the order of completions. A single one may be a violation."""
+    """Count the removals of what was absent, by the order of completions."""
     exists: dict[Hashable, bool] = {}
     count = 0
     for op, _ in updates:
@@ -277,39 +312,94 @@ def _are_receipts(
         return False
     results = {(hashable(one.invocation.key), hashable(one.completion.value)) for one in answers}
     if kinds == {int} and f in {*_PUTS, "append"}:
-        is_offset = f == "append" or (len(results) == len(answers) and not _falls_like_length(history, f))
-        return all(one.completion.value >= 0 for one in answers) if is_offset else _are_lengths(history, f)
+        if min(one.completion.value for one in answers) < 0:
+            return False
+        if f == "append" and not _has_only_appends(history):  # a write or a removal resets the length
+            return True
+        is_unique = len(results) == len(answers)
+        return (is_unique and _are_offsets_or_ids(history, answers)) or _are_lengths(history, f)
     fresh = sum(result not in written for _, result in results)
     return (kinds == {dict} or (f in {*ACKNOWLEDGED, "delete"} and kinds != {bool})) and 2 * fresh > len(
         answers
     )
 
 
-def _falls_like_length(history: History, f: str) -> bool:
-    """Whether no result is too large for a length, unlike IDs, and one is below an earlier one, unlike offsets."""
-    longest = len(history.initial) if isinstance(history.initial, list | tuple) else 0
+def _has_only_appends(history: History) -> bool:
+    return history.client_fs() <= {"append", *READS}
+
+
+def _initial_length(history: History) -> int:
+    return len(history.initial) if isinstance(history.initial, list | tuple) else 0
+
+
+def _are_offsets_or_ids(history: History, answers: Sequence[_Answer]) -> bool:
+    """Whether the distinct numbers that puts or appends return differ too much from lengths to be wrong ones."""
+    f = answers[0].completion.f
+    longest = _initial_length(history) + sum(op.f == f and op.type == "invoke" for op in history.lines)
+    if 2 * sum(one.completion.value <= longest for one in answers) <= len(answers):
+        return True
+    if _has_falling_result(history, f):
+        return False
+    numbers = {(hashable(one.invocation.key), one.completion.value) for one in answers}
+    is_of_text = f == "append" and any(
+        op.f in READS and isinstance(op.value, str) for op in history.samples
+    )  # its length is not the number of appends
+    if is_of_text or any(number == 0 for _, number in numbers):
+        return True
+    gaps = sum(number > 1 and (key, number - 1) not in numbers for key, number in numbers)
+    return gaps + _count_puts_after_takes(history, f) >= _CONVENTION_MIN
+
+
+def _has_falling_result(history: History, f: str) -> bool:
+    """Whether an operation `f` returns less than one on the same key that ended before it began, unlike offsets."""
     highest: dict[Hashable, int] = {}  # by key
-    floors: dict[
-        int | str, tuple[Hashable, int]
-    ] = {}  # by process: the key, and its highest result at the invocation
-    results, has_fall = [], False
+    floors: dict[int | str, tuple[Hashable, int]] = {}  # by process: the key, and its highest result so far
     for op in history.lines:
         if op.f == f and op.type == "invoke":
-            longest, key = longest + 1, hashable(op.key)
-            floors[op.process] = key, highest.get(key, 0)
+            floors[op.process] = hashable(op.key), highest.get(hashable(op.key), 0)
         elif op.f == f and op.type == "ok" and op.process in floors and type(op.value) is int:
             key, floor = floors[op.process]
+            if op.value < floor:
+                return True
             highest[key] = max(highest.get(key, 0), op.value)
-            has_fall = has_fall or op.value < floor
-            results.append(op.value)
-    return has_fall and max(results) <= longest
+    return False
+
+
+def _count_puts_after_takes(history: History, f: str) -> int:
+    """Count the puts that are the first to complete after an element was taken from their container."""
+    shortened: set[Hashable] = set()
+    count = 0
+    for invocation, completion in _answers(history, f, *TAKES):
+        key = hashable(invocation.key)
+        if completion.f == f:
+            count += key in shortened
+            shortened.discard(key)
+        elif completion.value is not None:
+            shortened.add(key)
+    return count
+
+
+def _may_be_wrong_ones(history: History, f: str) -> bool:
+    """Whether the 1 that all puts return may be a length: one that is wrong, but too rarely to be an acknowledgment."""
+    if f == "append" and not _has_only_appends(history):
+        return False
+    sizes: Counter[Hashable] = Counter()  # by key
+    crowded = 0  # the puts that found an element, by the order of completions
+    for invocation, completion in _answers(history, f, *TAKES):
+        key = hashable(invocation.key)
+        if completion.f == f:
+            crowded += _initial_length(history) + sizes[key] > 0
+            sizes[key] += 1
+        else:
+            sizes[key] -= completion.value is not None
+    return crowded < _CONVENTION_MIN and not _are_lengths(history, f)
 
 
 def _are_lengths(history: History, f: str) -> bool:
     """Whether each put returns the length of its queue or stack in one order of all puts and takes."""
     from splitbrain.checkers.linear.observed_containers import with_lengths  # noqa: PLC0415 - few histories have lengths
 
-    model = with_lengths(f, len(history.initial) if isinstance(history.initial, list | tuple) else 0)
+    model = with_lengths(f, _initial_length(history))
     counted = history.with_lines([op for op in history.lines if op.f in model.steps])
     return check_linearizable(counted, model, budget=_LENGTHS_BUDGET, explain=False).valid == "valid"
 

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from splitbrain import HistoryError, check
-from tests.support.history_files import as_json_lines
+from tests.support.history_files import as_json_lines, outcome_of
 
 Rows = list[dict[str, Any]]
 
@@ -102,6 +102,30 @@ PAIRS = {
             {"order": "time"},
         ),
     ),
+    "a later client's clock is behind, or its log was appended": (
+        Recording(
+            [PUT, op(1, "get", None, 0, 5), op(1, "get", None, 6, 8)],
+            event_log(clock=lambda _, time: time + 100, written=lambda process, time: (process, time)),
+            {"order": "time"},
+        ),
+        Recording(
+            [PUT, op(1, "get", None, 30, 35), op(1, "get", None, 36, 38)],
+            event_log(clock=lambda process, time: time + 100 - 30 * process),
+            {"order": "lines"},
+        ),
+    ),
+    "an earlier client's clock is ahead, or its log was put first": (
+        Recording(
+            [op(0, "get", None, 0, 5), op(1, "put", 1, 10, 20)],
+            event_log(clock=lambda process, time: time + 900 * (1 - process)),
+            {"order": "lines"},
+        ),
+        Recording(
+            [op(0, "get", None, 900, 905), op(1, "put", 1, 10, 20)],
+            event_log(written=lambda process, time: (process, time)),
+            {"order": "time"},
+        ),
+    ),
     "events with equal times were sorted, or were logged as they happened": (
         Recording(
             [op(0, "put", 1, 10, 27), op(1, "get", None, 23, 30)],
@@ -132,25 +156,41 @@ def test_a_file_that_fits_a_correct_and_a_faulty_system_needs_an_option(name):
     ]
 
 
-def queue_returning(*results):
-    """Return the operations of a queue that is empty before its second put, and whose puts return these results."""
-    first, second, third = (
-        op(0, "offer", 5 + n, 30 * n, 30 * n + 5, result=result) for n, result in enumerate(results)
-    )
-    return [first, op(0, "poll", None, 10, 20, result=5), second, third]
+def queue_returning(results):
+    """Return the operations of a queue whose puts return these results. Its lengths are 1, 1, 2, 2, 3, 3 and so on."""
+    operations = []
+    for n, result in enumerate(results):
+        operations.append(op(0, "offer", 100 + n, 30 * n, 30 * n + 5, result=result))
+        operations += [op(0, "poll", None, 30 * n + 10, 30 * n + 20, result=100 + n // 2)] * (n % 2 == 0)
+    return operations
 
 
-@pytest.mark.parametrize("receipts", [(1, 1, 1), (1, 2, 3)], ids=["acknowledgments", "offsets"])
-def test_wrong_lengths_that_equal_the_receipts_of_a_correct_queue_pass_with_a_note(receipts):
-    """The true lengths are 1, 1 and 2. No checker can tell a queue that miscounts from one that returns receipts."""
-    verdict = check(io.StringIO(as_json_lines(queue_returning(*receipts))))
+@pytest.mark.parametrize("receipts", [[1] * 6, range(1, 7)], ids=["acknowledgments", "offsets"])
+def test_receipts_that_differ_from_lengths_only_once_or_twice_may_be_wrong_lengths(receipts):
+    short = queue_returning(receipts[:4])
+    with pytest.raises(HistoryError, match="--field ignore=results"):
+        check(short)
+    assert check(short, **NO_RESULTS).valid == "valid"
+    verdict = check(queue_returning(receipts))
     assert verdict.valid == "valid"
     assert any("the check ignored the result of each enqueue" in note for note in verdict.notes)
 
 
-def test_puts_that_always_return_null_pass_with_a_note():
-    """A store that loses previous values records the same as one whose puts return nothing."""
-    rows = [PUT, op(0, "put", 2, 22, 25), *twice("delete", None, 2, None)]
-    verdict = check(io.StringIO(as_json_lines(rows)))
-    assert (verdict.valid, verdict.model) == ("valid", "kv-with-results")
-    assert any("the check ignored the result of each put" in note for note in verdict.notes)
+def test_a_null_from_a_put_may_hide_a_lost_value_if_deletes_return_previous_values():
+    def overwriting(times, deleted=9):
+        puts = [op(0, "put", 9, 2 * n, 2 * n + 1) for n in range(1 + times)]
+        return [*puts, *twice("delete", None, deleted, None)]
+
+    with pytest.raises(HistoryError, match="--field ignore=nulls"):
+        check(overwriting(1))
+    assert [outcome_of(overwriting(times)) for times in range(4)] == [
+        "valid",
+        "rejected",
+        "rejected",
+        "valid",
+    ]
+    assert check(overwriting(1), fields=["ignore=nulls"]).valid == "valid"
+    assert outcome_of(overwriting(1, deleted=8), fields=["ignore=nulls"]) != "valid", (
+        "deletes are still checked"
+    )
+    assert any("the check ignored the result of each put" in note for note in check(overwriting(3)).notes)

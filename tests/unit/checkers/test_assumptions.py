@@ -199,7 +199,13 @@ def test_a_stated_status_beats_the_presence_of_an_error():
         ([op("insert", 5, result=True), op("delete", 5, result=False)], "invalid"),
         ([op("add", 5), op("contains", 5, result=0)], "invalid"),
         ([op("put", 5, result=True), *[op("delete", result=True)] * 2], "rejected"),
-        ([op("put", 5, result=True), *[op("delete", result=True)] * 3], "valid"),
+        ([op("put", 5, result=True), *[op("delete", result=True)] * 3], "rejected"),
+        ([op("put", 5, result=True), *[op("delete", result=True)] * 4], "valid"),
+        ([op("put", 0, result=None), op("put", 6, result=0), op("put", 7, result=0)], "invalid"),
+        ([op("append", 5, result=1), op("append", 6, result=2), op("read", result=[5, 6])], "valid"),
+        ([*(op("append", 5 + n, result=length) for n, length in enumerate((1, 2, 2)))], "rejected"),
+        ([op("append", "ab", result=2), op("append", "c", result=3), op("get", result="abc")], "valid"),
+        ([op("append", "ab", result=2), op("append", "c", result=1), op("get", result="abc")], "rejected"),
         ([op("put", 5), *[op("delete", result=True)] * 3], "rejected"),
         ([op("put", 5, result=0), op("delete", result=0)], "valid"),
         ([op("put", 5, result="OK"), op("delete", result=0)], "rejected"),
@@ -250,7 +256,10 @@ def test_the_lengths_that_concurrent_puts_return_must_fit_together(lengths, expe
 @pytest.mark.parametrize(
     ("results", "expected"),
     [
-        ((1, 2, 3), "valid"),
+        ((1, 1, 2), "valid"),
+        ((1, 2, 3), "rejected"),
+        ((1, 1, 1), "rejected"),
+        ((1, 999, 2), "rejected"),
         ((907, 15, 320), "valid"),
         ((200, 200, 200), "valid"),
         ((1, 3, 2), "rejected"),
@@ -278,7 +287,7 @@ def test_logs_that_hardly_overlap_may_be_one_log_with_several_clocks():
     with pytest.raises(HistoryError, match=r"but valid with --order lines .* or --order time"):
         check(rows)
     assert [check(rows, order=order).valid for order in ("time", "lines")] == ["invalid", "valid"]
-    assert check([*rows[:4], *pair(0, "read", 2, 90, 100), *rows[6:]]).valid == "valid"
+    assert check([*rows[:4], *pair(0, "read", 2, 90, 100), *rows[6:]]).valid == "valid", "2 is read first"
     assert check([*rows[:4], *pair(0, "read", 3, 90, 100), *rows[6:]]).valid == "invalid"
 
 
@@ -374,13 +383,39 @@ def test_a_shared_log_keeps_its_order_if_its_times_show_different_clocks():
         return [row | {"f": "add", "value": 1} if row["f"] == "write" else row for row in rows]
 
     constant, varying = (9, 9, 9, 9), (9, -90, 9, 9)
-    assert outcome_of(additions(log((1, 2, 3, 4), constant))) == "valid", "one offset explains the times"
-    assert outcome_of(additions(log((1, 2, 3, 4), varying))) == "rejected"
-    assert outcome_of(log((1, 2, 3, 4), varying)) == "valid", (
-        "by the times, values are read before they are written"
-    )
+    for lags in (constant, varying):  # by the times, values are read before they are written
+        assert (
+            outcome_of(log((1, 2, 3, 4), lags)) == outcome_of(additions(log((1, 2, 3, 4), lags))) == "valid"
+        )
     assert outcome_of(log((1, 2, 3, 3), constant)) == "invalid"
     assert outcome_of(log((None, 1, 2, 3), constant)) == "rejected"
+    late = log((None, 1, 2, 3), (-9,) * 4)  # stale reads, from a client whose lines are always written early
+    assert outcome_of(sorted(late, key=lambda row: row["time"] - 20 * row["process"])) == "rejected"
+
+
+@pytest.mark.parametrize("layout", ["events without times", "events in EDN", "records"])
+def test_logs_that_stand_in_time_order_may_still_have_their_own_clocks(layout):
+    reads = [Timed(1, 10 * n, 10 * n + 5, "read", "k", None, n) for n in (1, 2)]
+    writes = [Timed(0, 90 + 10 * n, 95 + 10 * n, "write", "k", n, n) for n in (1, 2)]
+    rows = LAYOUTS.get(layout, LAYOUTS["events in EDN"])[0](reads + writes)
+    if layout not in LAYOUTS:
+        rows = [{name: row[name] for name in row if name != "time"} for row in rows]
+    with pytest.raises(
+        HistoryError, match=r"returns what process 0 begins to write .*on one clock.* --order"
+    ):
+        check(rows)
+    assert check(rows, order="lines").valid == "invalid"
+    assert check([row | {"process": 0} for row in rows]).valid == "invalid", "one client has one clock"
+
+
+def test_explain_states_that_the_times_are_trusted(cli, tmp_path):
+    (tmp_path / "h").write_text(as_json_lines(FIRST_MACHINE + SECOND_MACHINE))
+    code, out, _ = cli("check", tmp_path / "h", "--explain", "--json")
+    lines = json.loads(out)["explanation"]
+    assert (code, any(line.startswith("clocks: all times") for line in lines)) == (1, True)
+    assert any(
+        line.endswith("was taken from the times, because the logs cover the same period") for line in lines
+    )
 
 
 def test_a_value_that_is_never_written_is_no_sign_of_another_clock():

@@ -245,12 +245,16 @@ RENUMBERED = 3  # the arrangement in which both machines count their processes f
 
 
 def rearrangements(rng, rows):
-    """Yield the rows as one or several files, in other orders, and whether that must keep the verdict."""
+    """Yield the rows as one or several files, in other orders, and whether that must keep the verdict.
+
+    Short logs of events that stand end to end may also be one log with several clocks; long ones are tested below.
+    """
+    are_records = "start" in rows[0] or "start_ms" in rows[0]
     machines = [[row for row in rows if row["process"] % 2 == machine] for machine in (1, 0)]
     renumbered = [row | {"process": row["process"] // 2} for machine in machines for row in machine]
     yield [part for part in machines if part], True
-    yield [machines[0] + machines[1]], True
-    yield [sorted(rows, key=lambda row: row["process"])], True
+    yield [machines[0] + machines[1]], are_records
+    yield [sorted(rows, key=lambda row: row["process"])], are_records
     yield [renumbered], False
     yield [rows[len(rows) // 2 :], rows[: len(rows) // 2]], False
     yield [rows[::-1]], False
@@ -288,6 +292,86 @@ def test_the_arrangement_of_a_log_and_the_wording_of_errors_do_not_matter(tmp_pa
             for error in rng.sample(ERRORS, 3):
                 reworded = [one._replace(error=one.error and error) for one in operations]
                 assert outcome(write, rows_of(reworded)) != opposite, (seed, layout, error)
+
+
+def random_steps(rng, kind, *, is_correct):
+    """Return 60 steps of an object. Unless it is correct, one read in the second half returns an earlier state."""
+    states, steps, stale = [{"counter": 0, "set": []}.get(kind)], [], rng.randrange(30, 60)
+    for turn in range(1, 61):
+        if turn == stale and not is_correct:
+            steps.append(read(rng.choice(states[-4:-1])))
+        elif turn > 3 and rng.random() < 0.5:
+            steps.append(read(states[-1]))
+        elif kind in {"counter", "set"}:
+            steps.append(update("add", turn))
+            states.append(states[-1] + (turn if kind == "counter" else [turn]))
+        else:
+            states.append(turn if kind == "register" else rng.randint(1, 3))
+            steps.append(update("write", states[-1]))
+    return steps
+
+
+def recordings(rng, operations):
+    """Yield the name of a way to record the operations on two machines, and the events of its file."""
+    events, first = LAYOUTS["events in EDN"][0](operations), rng.randrange(2)
+
+    def machine(event):
+        return (event["process"] + first) % 2
+
+    def skewed(rows, offset):
+        return [row | {"time": 10**6 + row["time"] + offset * machine(row)} for row in rows]
+
+    yield "joined", sorted(events, key=machine)
+    yield "joined", sorted(events, key=lambda event: event["process"])
+    yield "renumbered", [row | {"process": row["process"] // 2} for row in sorted(events, key=machine)]
+    for offset in (-15, -150, -700, -90_000, rng.randint(1, 700)):
+        yield "shared, with two clocks", skewed(events, offset)
+        yield (
+            "written late",
+            sorted(events, key=lambda event: event["time"] + abs(offset) % 200 * machine(event)),
+        )
+    # The machines take turns. Their logs would look joined only if the second were set back by about its length.
+    halves = [one._replace(process=2 * one.process + first + (one.start > 310)) for one in operations]
+    for offset in (-15, -150, -700, -90_000):
+        yield "consecutive, with two clocks", skewed(LAYOUTS["events in EDN"][0](halves), offset)
+
+
+@pytest.mark.parametrize("seeds", cases([3, 60], default=[3]))
+@pytest.mark.parametrize("kind", ["register", "register of three values", "counter", "set"])
+def test_skewed_clocks_and_late_lines_never_give_the_opposite_verdict(kind, seeds):
+    """Whole logs of one period need no option, unless they reuse process numbers and no value shows their order."""
+    for seed in range(seeds):
+        rng = random.Random(f"{kind} {seed}")
+        for is_correct in (True, False):
+            operations = timed(rng, random_steps(rng, kind, is_correct=is_correct), reach=rng.choice((4, 9)))
+            expected = outcome_of(LAYOUTS["events"][0](operations))
+            assert expected == "valid" or not is_correct, seed
+            for name, events in recordings(rng, operations):
+                is_clear = name == "joined" or (name, kind) == ("renumbered", "register")
+                assert outcome_of(events) in {expected, expected if is_clear else "rejected"}, (seed, name)
+
+
+@pytest.mark.parametrize("seeds", cases([10, 200], default=[10]))
+@pytest.mark.parametrize(("put", "take"), [("offer", "poll"), ("push", "pop"), ("append", None)])
+def test_a_wrong_length_never_passes_as_a_receipt(put, take, seeds):
+    """Only lengths that are wrong at least three times can look like acknowledgments or offsets."""
+    for seed in range(seeds):
+        rng, elements, steps = random.Random(seed), [], []
+        for turn in range(100, 100 + rng.choice((5, 8, 20))):
+            if take and elements and rng.random() < 0.6:
+                steps.append(read(elements.pop(0 if take == "poll" else -1), f=take))
+            else:
+                elements.append(turn)
+                steps.append(Step(put, turn, len(elements)))
+        rows_of, write = LAYOUTS[rng.choice(list(LAYOUTS))]
+        assert outcome_of(io.StringIO(write(rows_of(timed(rng, steps, reach=4))))) == "valid", seed
+        step = rng.choice([step for step in steps if step.f == put])
+        for length in {1, step.result + 1, step.result - 1, NEVER} - {step.result, 0}:
+            changed = [step._replace(result=length) if one is step else one for one in steps]
+            assert outcome_of(io.StringIO(write(rows_of(timed(rng, changed, reach=4))))) != "valid", (
+                seed,
+                length,
+            )
 
 
 @pytest.mark.parametrize("layouts", cases([2, len(LAYOUTS)], default=[2]))

@@ -238,18 +238,20 @@ def decide(seed):
     rng = random.Random(seed)
     events = generate(rng)
     layout = Layout(rng)
-    text, fields = layout.text(events), []
+    text, fields, order = layout.text(events), [], "auto"
     for _ in range(5):
         try:
-            verdict = check(parse_history(text.encode(), fields=fields))
+            verdict = check(parse_history(text.encode(), fields=fields, order=order))
         except HistoryError as error:
             suggested = first_suggestion(str(error))
-            if not suggested:
+            if "give --order time" in str(error):
+                order = "time"
+            elif not suggested:
                 raise
             fields += suggested
         else:
             assert verdict.valid == clean_verdict(events), (seed, fields, verdict.lines(), text[:600])
-            return not fields, verdict.valid
+            return not fields and order == "auto", verdict.valid
     raise AssertionError((seed, fields, text[:600]))
 
 

@@ -8,16 +8,16 @@ from splitbrain.checkers import HistoryError, parse_history
 from splitbrain.checkers.check import check
 from splitbrain.checkers.interpret.times import NoTimeError, column_of, moments
 
-#: The read of 2 returns before 2 is written; the lines are sorted by process.
+#: The last read is stale; the lines are sorted by process.
 ROWS = (
     (10, 0, "invoke", "write", 1),
     (20, 0, "ok", "write", 1),
     (70, 0, "invoke", "write", 2),
     (80, 0, "ok", "write", 2),
     (30, 1, "invoke", "read", None),
-    (40, 1, "ok", "read", 2),
+    (40, 1, "ok", "read", 1),
     (90, 1, "invoke", "read", None),
-    (95, 1, "ok", "read", 2),
+    (95, 1, "ok", "read", 1),
 )
 FIELDS = ("process", "type", "f", "value")
 
