@@ -17,20 +17,22 @@ from splitbrain.checkers.history.assumptions import INVALID, UNUSED, VALID, Alte
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.synonyms import REMOVALS, SPELLINGS, TAKES
 from splitbrain.checkers.history.values import show
+from splitbrain.checkers.interpret.field_table import LOOKUPS
 from splitbrain.checkers.interpret.fields import FieldMapping
 from splitbrain.checkers.interpret.records import TAKE_VALUES
 from splitbrain.checkers.interpret.vocabulary import hints_at, outcome_of, rules_out
 
 #: The names of these assumptions in ``--field ignore=``.
 REASONS, SENTINELS = "reasons", "sentinels"
-_LOOKUPS = READS | TAKES | {"peek"}
 #: For each meaning that an error can have, the operations that it applies to, and its description.
 _MEANINGS = {
-    "absent": (_LOOKUPS | REMOVALS, "there was no value"),
+    "absent": (LOOKUPS | REMOVALS, "there was no value"),
     "mismatch": (frozenset({"cas"}), "the value was not the expected one"),
 }
 _ALL, _LISTED_MAX = "*", 3
-_NULL_WORDS = frozenset({"nil", "(nil)", "<nil>", "null", "none", "empty", "absent", "missing", "undefined"})
+_NULL_WORDS = frozenset(
+    {"nil", "(nil)", "<nil>", "null", "none", "empty", "absent", "miss", "missing", "undefined"}
+)
 #: Objects start empty, so a sentinel shows among the first events.
 _SENTINEL_EVENTS = 1000
 
@@ -51,7 +53,7 @@ def with_stated_meanings(lines: Sequence[Op], mapping: FieldMapping) -> Sequence
                 continue
             if meaning == "mismatch" and mapping.terms is None:
                 return replace(op, type="fail", error=meaning)
-            return replace(op, type="ok", value=None if op.f in _LOOKUPS else False, error=None)
+            return replace(op, type="ok", value=None if op.f in LOOKUPS else False, error=None)
         return op
 
     return list(map(restated, lines)) if mapping.errors else lines
@@ -73,13 +75,14 @@ def may_be_answer(op: Op, *, needs_hint: bool = True) -> bool:
 
 
 def assumptions_on_errors(
-    history: History, flags: Collection[str], *, has_statuses: bool
+    history: History, flags: Collection[str], *, has_statuses: bool, has_mismatches: bool
 ) -> Iterator[Assumption]:
     """Yield an assumption for each meaning that some errors could have; `flags` are field names that serve as errors.
 
     An error that writes have too must name the meaning. So must that of a stated failure, if the file also reports the
     meaning in another way. An error without any hint is tried only if the file has neither statuses nor another way,
-    which may be an error with a hint, and if no update has it too.
+    which may be an error with a hint, and if no update has it too. Without `has_mismatches`, the errors of a cas are
+    left alone.
     """
     if REASONS in history.ignored or not any(map(_has_error, history.samples)):
         return
@@ -89,9 +92,10 @@ def assumptions_on_errors(
     general = {op.error for op in failures.values() if op.f in WRITES}
     of_updates = {op.error for op in failures.values() if SPELLINGS.get(op.f, op.f) in TAKE_VALUES}
     hinted = {
-        op.f for op in failures.values() if op.f in _LOOKUPS and op.error not in general and may_be_answer(op)
+        op.f for op in failures.values() if op.f in LOOKUPS and op.error not in general and may_be_answer(op)
     }
-    for meaning, (fs, description) in _MEANINGS.items():
+    for meaning in _MEANINGS if has_mismatches else ("absent",):
+        fs, description = _MEANINGS[meaning]
         has_other_way = any(op.f in fs and _is_plainly_negative(op) for op in history.samples)
         tried, untried = set[str](), set[str]()
         for op in (op for op in failures.values() if op.f in fs and may_be_answer(op, needs_hint=False)):
@@ -119,12 +123,12 @@ def assumptions_on_errors(
 
 def is_absent_by(op: Op, mappings: Collection[str]) -> bool:
     """Whether the error of a lookup names an absent key, and one of these values of ``--field`` reads it so."""
-    is_named = op.f in _LOOKUPS and _has_error(op) and outcome_of(op.error) == "absent"
+    is_named = op.f in LOOKUPS and _has_error(op) and outcome_of(op.error) == "absent"
     return is_named and any(f"absent={text}" in mappings for text in (op.error, _ALL))
 
 
 def _is_lookup(op: Op) -> bool:
-    return op.type == "ok" and op.f in _LOOKUPS
+    return op.type == "ok" and op.f in LOOKUPS
 
 
 def _spelling(op: Op) -> str | None:
@@ -149,7 +153,7 @@ def assumptions_on_sentinels(history: History) -> Iterator[Assumption]:
         return
     events = history.lines[:_SENTINEL_EVENTS]
     written = {None} | {
-        _spelling(op) for op in events if op.type == "invoke" and op.f not in _LOOKUPS | REMOVALS
+        _spelling(op) for op in events if op.type == "invoke" and op.f not in LOOKUPS | REMOVALS
     }
     has_removals = not history.client_fs().isdisjoint(TAKES | REMOVALS)
     for op in filter(_is_lookup, events):

@@ -20,7 +20,7 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from splitbrain.checkers.formats.positions import Where
-from splitbrain.checkers.history import READS, WRITES, HistoryError, ModelTerms, Op
+from splitbrain.checkers.history import READS, WRITES, HistoryError, Op
 from splitbrain.checkers.history.assumptions import (
     EITHER,
     INVALID,
@@ -36,6 +36,8 @@ from splitbrain.checkers.interpret import vocabulary
 from splitbrain.checkers.interpret.field_table import (
     CONDITIONAL,
     EMPTY,
+    INSERTIONS,
+    LOOKUPS,
     RESULT_NAMES,
     TAKERS,
     Columns,
@@ -46,6 +48,7 @@ from splitbrain.checkers.interpret.field_table import (
     outcome_of_flag,
 )
 from splitbrain.checkers.interpret.fields import EXTRA_ROLES, MEANINGS, RESERVED, FieldMapping, Source, word
+from splitbrain.checkers.interpret.increments import INCREMENTS
 from splitbrain.checkers.interpret.records import TAKE_VALUES
 from splitbrain.checkers.interpret.unused_fields import UnusedFields
 from splitbrain.checkers.interpret.vocabulary import OPERATIONS, leaf, outcome_of
@@ -53,7 +56,10 @@ from splitbrain.checkers.interpret.vocabulary import OPERATIONS, leaf, outcome_o
 EXTRA_FIELDS_MAX = 256
 #: So many numbers without a repetition are revisions or lengths, and no status codes.
 _SERIAL_MIN = 3
-_INSERTIONS = frozenset({"enqueue", "enq", "offer", "push"})
+#: Updates that may return the previous value, so that null is a result too.
+_REPLACING = WRITES | REMOVALS
+#: If more increments than this return their amounts, that is a convention.
+_ECHOES_MAX = 3
 _ROLE_NAMES = {
     "old": "the value that a cas expects",
     "found": "a flag that says whether the key existed",
@@ -116,7 +122,7 @@ def interpret(
     """
     if not columns and not needs_interpretation(lines):
         return Interpretation(lines)
-    fields = _Fields(lines, columns, source, where, mapping.terms, is_whole=is_whole, sample=sample)
+    fields = _Fields(lines, columns, source, where, mapping, is_whole=is_whole, sample=sample)
     fields.apply_mapping(mapping)
     fields.apply_certain()
     rest = UnusedFields(fields.lines, fields.columns, where, is_whole=is_whole, sample=sample)
@@ -145,12 +151,12 @@ class _Fields(FieldTable):
         columns: Columns,
         source: str,
         where: Where,
-        terms: ModelTerms | None,
+        mapping: FieldMapping,
         *,
         is_whole: bool,
         sample: Sample | None,
     ) -> None:
-        self.terms = terms
+        self.terms, self.ignored = mapping.terms, mapping.ignored
         flagged = {
             name.removeprefix(RESERVED): _with_booleans(name, column) for name, column in columns.items()
         }
@@ -198,6 +204,8 @@ class _Fields(FieldTable):
             "final": self._set_final,
         }
         for one in sorted(sources, key=lambda one: ("error", *EXTRA_ROLES).index(one.role)):
+            if (one.role, one.path) == ("result", "value") and one.path not in self.columns:
+                continue  # a trial of `checkers.interpret.increments`; the completions have the value already
             column = self.columns.get(one.path, [None] * len(self.lines))
             if one.words or one.role in {"outcome", "error", "found"}:
                 self.need_all_values(one.path)
@@ -309,11 +317,22 @@ class _Fields(FieldTable):
                     )
 
     def _set_result(self, column: Sequence[Any]) -> None:
-        for place in self.answered():
+        """Set the results of the kinds of operation that have the field. Reads keep theirs if only updates fill it."""
+        lines, answered = self.lines, self.answered()
+        reporting = {lines[place].f for place in answered if column[place] is not None} - READS
+        is_of_reads = (
+            not reporting
+            or bool(self.reads_without_answers())
+            or any(column[place] not in EMPTY for place in answered if lines[place].f in READS)
+        )
+        for place in answered:
+            op = lines[place]
             if self.terms is not None:
-                self.lines[place] = replace(self.lines[place], value=column[place])
-            elif column[place] is not None or self.lines[place].f in READS:
-                self.lines[place] = _with_result(self.lines[place], column[place])
+                lines[place] = replace(op, value=column[place])
+            elif (
+                is_of_reads if op.f in READS else column[place] is not None or op.f in reporting & _REPLACING
+            ):
+                lines[place] = _with_result(op, column[place])
 
     def _set_error(self, column: Sequence[Any]) -> None:
         found: list[bool | None] = [None] * len(column)
@@ -328,7 +347,12 @@ class _Fields(FieldTable):
         self.absences.append(found)
 
     def _set_found(self, column: Sequence[Any]) -> None:
-        reporting = {self.lines[place].f for place in self.answered() if column[place] is True} & REMOVALS
+        # Go writes the flag as false on operations that never set it. Writes show whether this recorder does.
+        is_padded = any(
+            column[place] is not None for place in self.answered() if self.lines[place].f in WRITES
+        )
+        flags = (True,) if is_padded else (True, False)
+        reporting = {self.lines[place].f for place in self.answered() if column[place] in flags} & REMOVALS
         for place in self.answered():
             op = self.lines[place]
             if (op.f == "contains" or (op.f in reporting and not self.terms)) and isinstance(
@@ -417,7 +441,10 @@ class _Fields(FieldTable):
                     return
 
     def _take_errors(self) -> None:
-        """Apply the errors that say that a key is absent, and those on lines that a flag also marks as not ok."""
+        """Apply the errors that say that a key is absent, and those on lines that a flag also marks as not ok.
+
+        A failure without an error gets one that may be an answer, for `checkers.interpret.errors` to try.
+        """
         flags = [
             (name, column)
             for name, column in self.columns.items()
@@ -426,6 +453,14 @@ class _Fields(FieldTable):
         for name in [name for name in self.columns if vocabulary.is_error_name(name)]:
             errors = list(self.columns[name])
             certain: list[Any] = [None] * len(errors)
+            for place in self.clients:
+                op = self.lines[place]
+                if (
+                    op.type in {"fail", "info"}
+                    and op.error is None
+                    and vocabulary.may_name_answer(errors[place])
+                ):
+                    self.lines[place], errors[place] = replace(op, error=errors[place]), None
             for place in self.answered():
                 error = errors[place]
                 if not isinstance(error, str):
@@ -449,6 +484,7 @@ class _Fields(FieldTable):
                 (value or None) if op.type == "invoke" and op.f in TAKE_VALUES and op.value is None else None
                 for op, value in zip(self.lines, self.columns[name], strict=True)
             ]
+            self._doubt_echoed_increments(name)
             echoes = self._echoed_writes(self.columns[name])
             for place in self.answered():
                 rest[place] = None if place in echoes else self._take_result(place, self.columns[name][place])
@@ -456,6 +492,25 @@ class _Fields(FieldTable):
             self.columns[name] = rest
             if all(value is None for value in rest):
                 del self.columns[name]
+
+    def _doubt_echoed_increments(self, name: str) -> None:
+        """A few increments that each return their amount may instead have lost each other's update."""
+        column, lines = self.columns[name], self.lines
+        places = [place for place in self.answered() if lines[place].f in INCREMENTS]
+        if (
+            not self.is_whole
+            or not 1 < sum(map(self.weight, places)) <= _ECHOES_MAX
+            or "results" in self.ignored
+        ):
+            return
+        are_echoes = all(
+            type(column[place]) is int and column[place] == lines[place].value for place in places
+        )
+        if are_echoes and len({hashable(lines[place].key) for place in places}) < len(places):
+            remedy = (
+                "give --model add-and-get if it is the counter, or --field ignore=results if it is the amount"
+            )
+            self.doubts.append(Assumption(self.subject(name, places[0]), VALID, remedy=remedy))
 
     def _take_results_of_updates(self, name: str, rest: list[Any]) -> None:
         """Make the values that updates return their results. One that was never written may still be a status."""
@@ -471,9 +526,7 @@ class _Fields(FieldTable):
             self.need_all_lines()
         numbers = [rest[place] for place in updates if type(rest[place]) is int]
         are_serial = len(set(numbers)) == len(numbers) >= _SERIAL_MIN
-        are_lengths = (
-            len(numbers) > len(set(numbers)) > 1 and returning <= _INSERTIONS
-        )  # the judge tests them
+        are_lengths = len(numbers) > len(set(numbers)) > 1 and returning <= INSERTIONS  # the judge tests them
         are_receipts = (are_serial or are_lengths) and not any(
             number <= 0 or outcome_of_code(name, number) for number in numbers
         )
@@ -572,17 +625,19 @@ class _Fields(FieldTable):
         return outcomes or None
 
     def _doubt_refusals(self, name: str, outcomes: dict[int, str]) -> None:
-        """A flag that is false may also mean a timeout or, on a read, an absent key."""
+        """A flag that is false may also mean a timeout or, on a read or a take, that there was no value."""
         lines = self.lines
         refused = [
             place for place, outcome in outcomes.items() if outcome == "refused" and lines[place].type == "ok"
         ]
-        reads = [place for place in refused if lines[place].f in READS]
-        writes = [place for place in refused if lines[place].f not in {*READS, "cas"}]
+        reads = [place for place in refused if lines[place].f in LOOKUPS]
+        writes = [place for place in refused if lines[place].f not in {*LOOKUPS, "cas"}]
         failed, unknown = f"outcome={name}:false=fail", f"outcome={name}:false=info"
         absent, ignored = f"found={name}", f"ignore={name}"
         succeeded = {lines[place].f for place, outcome in outcomes.items() if outcome == "ok"}
-        found = [place for place, outcome in outcomes.items() if outcome == "ok" and lines[place].f in READS]
+        found = [
+            place for place, outcome in outcomes.items() if outcome == "ok" and lines[place].f in LOOKUPS
+        ]
         succeeded |= {lines[place].f for place in self.answered() if place not in outcomes}
         if any(lines[place].f not in succeeded for place in writes):
             # Go writes every field of a struct, so the flag may be false only because these operations never set it.
@@ -593,11 +648,13 @@ class _Fields(FieldTable):
                 lines[place].type != "info" for place in self.clients
             ):  # else timeouts are reported otherwise
                 self._doubt(name, writes[0], INVALID, (failed, unknown), ignored)
-        elif reads and all(lines[place].f in READS for place in outcomes):
+        elif reads and all(lines[place].f in LOOKUPS for place in outcomes):
             outcomes.update(dict.fromkeys(reads, "absent"))
             self._doubt(name, reads[0], INVALID, (absent, failed), ignored)
-        elif reads and leaf(name) == "ok" and not any(lines[place].value in EMPTY for place in found):
-            self._doubt(name, reads[0], VALID, (failed, absent), ignored)
+        elif reads and not any(lines[place].value in EMPTY for place in found):
+            may_be_absence = leaf(name) == "ok" or lines[reads[0]].f not in READS
+            if may_be_absence:
+                self._doubt(name, reads[0], VALID, (failed, absent), ignored)
 
     def _doubt(
         self, name: str, place: int, overturns: tuple[str, ...], mappings: tuple[str, ...], other: str

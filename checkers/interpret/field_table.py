@@ -24,8 +24,12 @@ RESULT_NAMES = ("result", "output", "response")
 EMPTY = (None, "", 0)
 #: Operations that a correct system may refuse.
 CONDITIONAL = frozenset({"cas", "acquire", "lock"})
+#: Operations that put an element into a queue or stack.
+INSERTIONS = frozenset({"enqueue", "enq", "offer", "push"})
+#: Operations that return a stored value, or find none.
+LOOKUPS = READS | TAKES | {"peek"}
 #: Operations that return a value.
-TAKERS = READS | TAKES | {"peek", "size", "generate", "contains", "drain"}
+TAKERS = LOOKUPS | {"size", "generate", "contains", "drain"}
 
 _UNSET: Any = object()
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -29,6 +29,7 @@ from splitbrain.checkers.interpret.errors import (
 from splitbrain.checkers.interpret.extras import Interpretation, interpret
 from splitbrain.checkers.interpret.field_table import Columns
 from splitbrain.checkers.interpret.fields import NO_MAPPING, RESERVED, FieldMapping
+from splitbrain.checkers.interpret.increments import assumptions_on_amounts, without_amounts
 from splitbrain.checkers.interpret.keyed_values import KEYED, PAIRS, apart, by_key
 from splitbrain.checkers.interpret.order import FileOrder, assumptions_on_times
 from splitbrain.checkers.interpret.recorded import may_have_keys, with_keys
@@ -109,8 +110,11 @@ class Reading:
             reading, locator = reading.ordered(source, order)
             is_usual = mapping.terms is None and PAIRS not in mapping.ignored
             reading = (is_usual and reading.as_regular()) or reading.completed(source, mapping, locator)
+        has_amounts = self.is_whole and mapping.terms is None
         history = History(
-            with_stated_meanings(reading.lines, mapping),
+            with_stated_meanings(
+                without_amounts(reading.lines, mapping) if has_amounts else reading.lines, mapping
+            ),
             source=source,
             timed=reading.timed,
             bare_mismatch=self.bare_mismatch,
@@ -130,15 +134,8 @@ class Reading:
         history.names_processes = self.names_processes and all(
             op.process != "" for op in self.lines[:_SAMPLE]
         )
-        if (
-            not (self.told.is_native or self.bare_mismatch) or self.is_whole
-        ):  # else the format defines its failures
-            has_statuses = self.has_statuses or any(
-                one.role in {"outcome", "error"} for one in mapping.sources
-            )
-            flags = {name.removeprefix(RESERVED) for name in self.extras}
-            history.assumptions += tuple(assumptions_on_errors(history, flags, has_statuses=has_statuses))
-            history.assumptions += () if mapping.terms else tuple(assumptions_on_sentinels(history))
+        history.assumptions += tuple(self._assumptions_on_answers(history, mapping))
+        history.assumptions += tuple(assumptions_on_amounts(history, mapping)) if has_amounts else ()
         if reading.is_joined and reading.timed:
             history.assumptions += tuple(assumptions_on_pauses(history))
             history.find_skew = skew_in_logs
@@ -154,6 +151,22 @@ class Reading:
                 source, other or order, mapping.extended(more)
             )
         return history
+
+    def _assumptions_on_answers(self, history: History, mapping: FieldMapping) -> Iterator[Assumption]:
+        """Yield the guesses about errors and sentinels, as far as the format leaves their meaning open."""
+        if self.told.is_native and not self.is_whole:
+            return
+        is_jepsen = (
+            self.bare_mismatch and not self.is_whole
+        )  # it defines a failed cas, and has nil for no value
+        has_statuses = self.has_statuses or any(one.role in {"outcome", "error"} for one in mapping.sources)
+        flags = {name.removeprefix(RESERVED) for name in self.extras}
+        errors = assumptions_on_errors(
+            history, flags, has_statuses=has_statuses, has_mismatches=not is_jepsen
+        )
+        yield from (one for one in errors if one.overturns or not is_jepsen)
+        if not is_jepsen and not mapping.terms:
+            yield from assumptions_on_sentinels(history)
 
     def cut_off(self, truncation: str) -> Reading:
         """Return the reading of a file whose end is missing, if there is a note that says so."""

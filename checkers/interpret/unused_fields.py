@@ -12,12 +12,21 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.checkers.history import READS, WRITES, Op
-from splitbrain.checkers.history.assumptions import EITHER, INVALID, Assumption, by_fields, field_options
+from splitbrain.checkers.history.assumptions import (
+    EITHER,
+    INVALID,
+    VALID,
+    Assumption,
+    by_fields,
+    field_options,
+)
+from splitbrain.checkers.history.synonyms import REMOVALS
 from splitbrain.checkers.history.values import same
 from splitbrain.checkers.interpret import vocabulary
 from splitbrain.checkers.interpret.field_table import (
     CONDITIONAL,
     EMPTY,
+    INSERTIONS,
     RESULT_NAMES,
     TAKERS,
     FieldTable,
@@ -49,7 +58,11 @@ class UnusedFields(FieldTable):
             if vocabulary.is_annotation(name) or self._is_constant(name):
                 yield Assumption(f'the field "{name}"')
                 continue
+            if (condition := self._condition_on_writes(name)) is not None:
+                yield condition
+                continue
             place, mappings = self._as_outcome(name, answered)
+            results = self._as_result_of_updates(name, answered)
             mappings = [
                 *self._as_argument(name),
                 *self._as_answer(name, answered),
@@ -62,6 +75,11 @@ class UnusedFields(FieldTable):
                 is_named = vocabulary.is_key_name(name) or vocabulary.is_scope_name(name)
                 overturns = EITHER if mappings or is_named else INVALID
                 mappings.insert(0 if is_named else len(mappings), f"key={name}")
+            if results:  # further results can only add violations
+                mappings, overturns = (
+                    list(dict.fromkeys((*results, *mappings))),
+                    overturns if mappings else VALID,
+                )
             if not mappings:
                 yield Assumption(f'the field "{name}"')
                 continue
@@ -70,6 +88,18 @@ class UnusedFields(FieldTable):
             yield Assumption(
                 self.subject(name, place), overturns, by_fields(mappings), field_options([f"ignore={name}"])
             )
+
+    def _condition_on_writes(self, name: str) -> Assumption | None:
+        """Return an assumption if the field makes some writes conditional, like the NX of Redis. No role says that."""
+        column = self.columns[name]
+        places = self.clients if vocabulary.is_condition_name(name) else ()
+        place = next(
+            (p for p in places if self.lines[p].f in {*WRITES, "set"} and column[p] in (1, "true")), None
+        )
+        remedy = (
+            f"record a conditional write as a cas with the value [old, new], or give --field ignore={name}"
+        )
+        return None if place is None else Assumption(self.subject(name, place), EITHER, remedy=remedy)
 
     def _is_constant(self, name: str) -> bool:
         """Whether every line has the same text or number, and the name does not suggest an error or a version."""
@@ -177,6 +207,19 @@ class UnusedFields(FieldTable):
         is_flag = all(isinstance(column[place], bool | None) for place in answered)
         return [f"result={name}"] if is_candidate and not is_flag and not self.is_known_early(column) else []
 
+    def _as_result_of_updates(self, name: str, answered: Sequence[int]) -> list[str]:
+        """The field may hold a key's previous value, whether an update changed anything, or a queue's length."""
+        column = self.columns[name]
+        having = [place for place in answered if column[place] is not None]
+        fs = {self.lines[place].f for place in having}
+        numbers = {column[place] if isinstance(column[place], int) else None for place in having}
+        fits = (
+            (vocabulary.is_update_result_name(name) and not fs <= TAKERS)
+            or (fs <= {*REMOVALS, "add", "insert"} and numbers <= {0, 1} and not self.is_known_early(column))
+            or (fs <= INSERTIONS and 1 in numbers and re.search("size|len|depth", name))
+        )
+        return [f"result={name}"] if having and fits else []
+
     def _as_argument(self, name: str) -> list[str]:
         """The field may hold the value that a write expects, the owner of a lock, or the amount of an addition."""
         column = self.columns[name]
@@ -235,18 +278,21 @@ def could_matter(name: str, value: Any, op: Op) -> bool:
     if vocabulary.is_scope_name(name):
         return True
     if op.type == "invoke":
-        is_version = (leaf(name).endswith("version") or vocabulary.is_old_name(name)) and op.f in WRITES
+        is_version = (
+            leaf(name).endswith("version")
+            or vocabulary.is_old_name(name)
+            or vocabulary.is_condition_name(name)
+        ) and op.f in WRITES
         return (
             is_version
             or (op.key is None and vocabulary.is_key_name(name))
             or (op.f in WRITES and op.value is None)
         )
-    return (
-        op.type == "ok"
-        and value != ""
-        and not same(value, op.value)
-        and _could_change_answer(name, value, op)
-    )
+    if op.type != "ok":
+        return op.error is None and vocabulary.is_error_name(name) and vocabulary.may_name_answer(value)
+    if vocabulary.is_update_result_name(name) and op.f not in TAKERS:
+        return True
+    return value != "" and not same(value, op.value) and _could_change_answer(name, value, op)
 
 
 def _could_change_answer(name: str, value: Any, op: Op) -> bool:

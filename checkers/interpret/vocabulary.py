@@ -94,6 +94,11 @@ _SCOPE_NAMES = frozenset(
     {"table", "namespace", "ns", "bucket", "collection", "database", "db", "tenant", "group"}
 )
 _OWNER_NAME = re.compile(r"owner|holder|session|client|user|^who$")
+_UPDATE_RESULT_NAME = re.compile(
+    r"^(?:prev|previous|prior)(?:_?(?:val|value|kv))?$|^old_?val(?:ue)?$|affected|^row_?count$|"
+    r"^(?:(?:is|was|n|num)_)?(?:deleted|removed|added|created|changed|existed)(?:_?count)?$"
+)
+_CONDITION_NAME = re.compile(r"^(?:nx|xx|(?:only_?)?if_?(?:absent|present|(?:not_?)?exists?)|create_?only)$")
 _OLD_NAME = re.compile(r"^(?:old|from|expected|expect|prev|previous|compare|if_match)(?:_?val(?:ue)?)?$")
 
 
@@ -142,6 +147,11 @@ def rules_out(meaning: str, text: str) -> bool:
 def hints_at(meaning: str, text: str) -> bool:
     """Whether an error has a word that goes with the meaning ``absent`` or ``mismatch``."""
     return outcome_of(text) == meaning or _HINTS[meaning].search(field_of(text)) is not None
+
+
+def may_name_answer(error: Any) -> bool:
+    """Whether an error is a text that hints at an absent key or a mismatch."""
+    return isinstance(error, str) and any(hints_at(meaning, error) for meaning in _HINTS)
 
 
 def is_acknowledgment(result: Any) -> bool:
@@ -201,6 +211,20 @@ def is_owner_name(path: str) -> bool:
 def is_old_name(path: str) -> bool:
     """Whether the name suggests the value that a conditional write expects."""
     return _OLD_NAME.search(leaf(path)) is not None
+
+
+def is_condition_name(path: str) -> bool:
+    """Whether the name suggests a flag that makes a write depend on whether its key exists."""
+    return _CONDITION_NAME.search(leaf(path)) is not None
+
+
+def is_update_result_name(path: str) -> bool:
+    """Whether the name suggests what an update found: the previous value, or whether it changed anything.
+
+    >>> [is_update_result_name(path) for path in ("rows_affected", "prev_kv.value", "prev_kv.version", "revision")]
+    [True, True, False, False]
+    """
+    return _UPDATE_RESULT_NAME.search(leaf(path.removesuffix(".value"))) is not None
 
 
 def is_error_name(path: str) -> bool:

@@ -38,7 +38,13 @@ from splitbrain.checkers.history.assumptions import (
 from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.events import Events
 from splitbrain.checkers.history.synonyms import FINAL_READ, SPELLINGS, in_terms_of, synonym_in
-from splitbrain.checkers.judge.usage import REPORTING_SET, UnusedPart, unused_parts
+from splitbrain.checkers.judge.usage import (
+    REPORTING_SET,
+    UnusedPart,
+    has_falling_revision,
+    unused_parts,
+    with_unwrapped_results,
+)
 from splitbrain.checkers.models import model_by_name, uses_of
 from splitbrain.checkers.models.registers import REPORTING_KV
 
@@ -251,6 +257,10 @@ class _Shape:
             "fifo-queue": self._queue,
         }.get(model, self._plain)
         choice = refine(model)
+        if names <= {*READS, *WRITES, "cas", "delete"} and has_falling_revision(self.history):
+            meaning = "if the revision of a key must never go back"
+            rival = _rival("revision-register", meaning, "valid", is_decisive=True)
+            choice = replace(choice, rivals=(rival, *choice.rivals))
         return replace(choice, rivals=(*self._empty_objects(), *choice.rivals)) if names <= READS else choice
 
     def _empty_objects(self) -> Iterator[Assumption]:
@@ -399,7 +409,7 @@ class _Shape:
 
     def _unused_parts(self, model: str) -> list[UnusedPart]:
         uses = uses_of(model_by_name(model)) or {}
-        return unused_parts(in_terms_of(self.history, uses, self.fs), uses)
+        return unused_parts(with_unwrapped_results(in_terms_of(self.history, uses, self.fs)), uses)
 
     def _unused_by(self, model: str) -> set[str]:
         return {part.part for part in self._unused_parts(model)}

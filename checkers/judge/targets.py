@@ -18,7 +18,7 @@ from splitbrain.checkers.history import (
 from splitbrain.checkers.history.synonyms import in_terms_of
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.judge.judgement import Judgement
-from splitbrain.checkers.judge.usage import assumptions_of, with_plain_results
+from splitbrain.checkers.judge.usage import assumptions_of, with_plain_results, with_unwrapped_results
 from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import Model, model_by_name, uses_of
 from splitbrain.checkers.models.validation import UserModel, terms_of
@@ -81,7 +81,7 @@ def by_target(history: History, target: str | Model | CheckerCall, request: Requ
     is_built_in, uses = not isinstance(model, UserModel), uses_of(model) or {}
     history = in_terms_of(history, uses, history.client_fs())
     if is_built_in:
-        history = with_plain_results(history, model.name)
+        history = with_plain_results(with_unwrapped_results(history), model.name)
     verdict = _by_model(history, model, request)
     if verdict.valid == "invalid" and is_built_in:
         _expect_comparable_reads(history)

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from msgspec.structs import replace
@@ -25,7 +25,14 @@ from splitbrain.checkers.history.calls import calls_of, hashable
 from splitbrain.checkers.history.events import Events, pairs_of
 from splitbrain.checkers.history.synonyms import ACKNOWLEDGED, REMOVALS, TAKES
 from splitbrain.checkers.history.values import FALSE, TRUE, freeze, same, show
-from splitbrain.checkers.interpret.vocabulary import is_acknowledgment, outcome_of
+from splitbrain.checkers.interpret.fields import leaves
+from splitbrain.checkers.interpret.vocabulary import (
+    flag_outcome,
+    is_acknowledgment,
+    is_error_name,
+    is_update_result_name,
+    outcome_of,
+)
 from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.models import model_by_name, uses_of
 from splitbrain.checkers.models.effects import Use
@@ -44,6 +51,7 @@ _FULLER_MODELS = {
     "reentrant-mutex": ("reentrant-fenced-mutex",),
 }
 _MODELS_WITH_OWNERS = ("owned-mutex", "fenced-mutex")
+_COUNTER_NAMES = frozenset({"value", "count", "counter", "total", "new_value"})
 _PUTS = frozenset({"enqueue", "push"})
 #: A lower number that all puts return, other than 0 and 1, is rather a length than a status code.
 _STATUS_CODE_MIN = 100
@@ -85,12 +93,14 @@ class UnusedPart(NamedTuple):
         op: an event that has one.
         is_observation: whether they may show the state of the object.
         is_evident: whether they can hardly be anything else, so that they decide the choice of a model.
+        is_failure: whether the result of `op` says that it failed, although it was recorded as ``ok``.
     """
 
     part: str
     op: Op
     is_observation: bool = False
     is_evident: bool = False
+    is_failure: bool = False
 
 
 def assumptions_of(history: History, name: str, uses: Mapping[str, Use]) -> Iterator[Assumption]:
@@ -100,6 +110,10 @@ def assumptions_of(history: History, name: str, uses: Mapping[str, Use]) -> Iter
         subject = (
             f"the {noun} of each {f} (such as {show(freeze(part.op.value), 30)} at index {part.op.index})"
         )
+        if part.is_failure:
+            remedy = "name the field with the outcome, as in --field outcome=result.ok, or give --field ignore=results"
+            yield Assumption(subject, EITHER, remedy=remedy)
+            continue
         models: Sequence[str] = _MODELS_WITH_OWNERS if (name, noun) == ("mutex", "argument") else ()
         if part.is_observation:
             models = [one for one in _FULLER_MODELS.get(name, ()) if _checks_result(one, f)]
@@ -211,6 +225,15 @@ def _unused_results(history: History, answers: Sequence[_Answer], *, may_report:
     ]
     if not others or all(one.returns_operand(1) for one in answers):
         return []
+    if failed := next((one.completion for one in others if _reports_failure(one.completion.value)), None):
+        return [UnusedPart("results", failed, is_failure=True)]
+    return _informative_results(history, answers, others, may_report=may_report)
+
+
+def _informative_results(
+    history: History, answers: Sequence[_Answer], others: Sequence[_Answer], *, may_report: bool
+) -> list[UnusedPart]:
+    """Classify results of which some, the `others`, are no plain acknowledgments."""
     distinct, first = {hashable(one.completion.value) for one in answers}, others[0].completion
     written = _written(history)
     if len(distinct) == 1 and _is_status(history, others, written, may_report=may_report):
@@ -338,7 +361,7 @@ def _are_offsets_or_ids(history: History, answers: Sequence[_Answer]) -> bool:
     longest = _initial_length(history) + sum(op.f == f and op.type == "invoke" for op in history.lines)
     if 2 * sum(one.completion.value <= longest for one in answers) <= len(answers):
         return True
-    if _has_falling_result(history, f):
+    if _has_fall(history, lambda op: op.value if op.f == f else None):
         return False
     numbers = {(hashable(one.invocation.key), one.completion.value) for one in answers}
     is_of_text = f == "append" and any(
@@ -350,18 +373,24 @@ def _are_offsets_or_ids(history: History, answers: Sequence[_Answer]) -> bool:
     return gaps + _count_puts_after_takes(history, f) >= _CONVENTION_MIN
 
 
-def _has_falling_result(history: History, f: str) -> bool:
-    """Whether an operation `f` returns less than one on the same key that ended before it began, unlike offsets."""
+def has_falling_revision(history: History) -> bool:
+    """Whether the revision of a key goes back. That of an absent key may be 0."""
+    return history.has_revisions() and _has_fall(history, lambda op: op.revision or None)
+
+
+def _has_fall(history: History, number_of: Callable[[Op], Any]) -> bool:
+    """Whether a completion has a lower number than one on the same key that ended before its operation began."""
     highest: dict[Hashable, int] = {}  # by key
-    floors: dict[int | str, tuple[Hashable, int]] = {}  # by process: the key, and its highest result so far
+    floors: dict[int | str, tuple[Hashable, int]] = {}  # by process: the key, and its highest number so far
     for op in history.lines:
-        if op.f == f and op.type == "invoke":
-            floors[op.process] = hashable(op.key), highest.get(hashable(op.key), 0)
-        elif op.f == f and op.type == "ok" and op.process in floors and type(op.value) is int:
+        if op.type == "invoke":
+            key = hashable(op.key)
+            floors[op.process] = key, highest.get(key, 0)
+        elif op.type == "ok" and op.process in floors and type(number := number_of(op)) is int:
             key, floor = floors[op.process]
-            if op.value < floor:
+            if number < floor:
                 return True
-            highest[key] = max(highest.get(key, 0), op.value)
+            highest[key] = max(highest.get(key, 0), number)
     return False
 
 
@@ -428,6 +457,47 @@ def _are_current_values(history: History, answers: Sequence[_Answer], others: Se
         if ends.get(hashable([call.key, call.result]), -1) < call.call:
             return False
     return True
+
+
+def with_unwrapped_results(history: History) -> History:
+    """Where an update returns a map such as ``{"deleted": 1, "revision": 7}``, keep the field with what it found."""
+    updates = () if "results" in history.ignored else {*WRITES, "add", "cas", *REMOVALS}
+    fs = {
+        op.f for op in history.samples if op.type == "ok" and op.f in updates and isinstance(op.value, dict)
+    }
+    unwrapped: dict[int, Op] = {}  # by the identity of a completion
+    for f in fs:
+        completions = [one.completion for one in _answers(history, f) if not one.is_silent]
+        maps = [_fields_of(op.value) for op in completions]
+        names = {name for fields in maps for name, value in fields.items() if _holds_result(f, name, value)}
+        for op, fields in zip(completions, maps, strict=True) if len(names) == 1 else ():
+            result = fields.get(*names)
+            is_refused = f == "cas" and result is False
+            unwrapped[id(op)] = (
+                replace(op, type="fail", error="mismatch") if is_refused else replace(op, value=result)
+            )
+    return history.with_lines([unwrapped.get(id(op), op) for op in history.lines]) if unwrapped else history
+
+
+def _fields_of(result: Any) -> dict[str, Any]:
+    return dict(leaves(result)) if isinstance(result, dict) else {}
+
+
+def _holds_result(f: str, name: str, value: Any) -> bool:
+    """Whether this field of the map that an update returns says what the update found."""
+    if f == "cas":
+        return isinstance(value, bool) and flag_outcome(name) == "ok"
+    is_counter = f == "add" and type(value) is int and name in _COUNTER_NAMES
+    return is_counter or (value is not None and is_update_result_name(name))
+
+
+def _reports_failure(result: Any) -> bool:
+    """Whether a result is a map with an error, or with a flag of success that is false."""
+    return any(
+        (value is False and flag_outcome(name) == "ok")
+        or (is_error_name(name) and value and outcome_of(value) != "ok")
+        for name, value in _fields_of(result).items()
+    )
 
 
 @collector_paused()

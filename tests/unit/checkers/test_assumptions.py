@@ -238,6 +238,127 @@ def test_the_results_of_updates(operations, expected):
         assert check(in_turn(*operations), fields=["ignore=results"]).valid == "valid"
 
 
+@pytest.mark.parametrize("write", [as_json_lines, as_csv])
+@pytest.mark.parametrize(
+    ("name", "correct", "faulty"),
+    [
+        ("previous", (None, 5, 6), (None, None, 6)),
+        ("old_value", (None, 5, 6), (None, 5, None)),
+        ("rows_affected", (1, 1, 1), (1, 1, 0)),
+    ],
+)
+def test_an_unused_field_may_hold_the_results_of_updates(write, name, correct, faulty):
+    def text(results, last):
+        updates = [op("put", 4), op("delete"), op("put", 5), op("put", 6), op("delete"), op("delete")]
+        first = (None, 4) if last is None else (1, 1)
+        rows = [one | {name: result} for one, result in zip(updates, (*first, *results, last), strict=True)]
+        return io.StringIO(
+            write(
+                in_turn(
+                    *rows,
+                    op("put", 7, **{name: first[0]}),
+                    op("put", 8, **{name: first[0] or 7}),
+                    op("get", 8),
+                )
+            )
+        )
+
+    last = 0 if name == "rows_affected" else None
+    assert (
+        check(text(correct, last)).valid
+        == check(text(correct, last), fields=[f"result={name}"]).valid
+        == "valid"
+    )
+    with pytest.raises(HistoryError, match=f"invalid with --field result={name}"):
+        check(text(faulty, last))
+
+
+@pytest.mark.parametrize(
+    ("previous", "deleted", "expected"), [(5, 1, "valid"), (4, 1, "invalid"), (5, 0, "invalid")]
+)
+def test_a_map_that_an_update_returns_may_say_what_it_found(previous, deleted, expected):
+    rows = in_turn(
+        op("put", 5, response={"rev": 1}),
+        op("put", 6, response={"rev": 2, "prev_kv": {"key": "k", "value": previous}}),
+        op("delete", response={"rev": 3, "deleted": deleted}),
+        op("delete", response={"rev": 3, "deleted": 0}),
+    )
+    assert outcome_of(rows) == expected
+
+
+@pytest.mark.parametrize(
+    ("write", "update", "lookup", "reason"),
+    [
+        (as_json_lines, "put", "get", {"exception": "KeyError"}),
+        (as_csv, "put", "get", {"err_msg": "no such key"}),
+        (as_edn, "write", "read", {"error": ["key-does-not-exist", "not found"]}),
+        (as_edn, "enqueue", "dequeue", {"error": "empty"}),
+    ],
+)
+def test_a_failed_event_may_report_that_there_was_no_value(write, update, lookup, reason):
+    def outcome(*operations, **options):
+        rows = [row | {"time": n} for n, row in enumerate(row for one in operations for row in one)]
+        return outcome_of(io.StringIO(write(rows)), **options)
+
+    invocation = {"process": 0, "type": "invoke", "f": lookup, "value": None}
+    missed = [invocation, invocation | {"type": "fail"} | reason]
+    stored, found = pair(0, update, 1, 0, 0), [invocation, invocation | {"type": "ok", "value": 1}]
+    assert [outcome(missed, stored, found), outcome(stored, missed, found)] == ["valid", "rejected"]
+    assert outcome(stored, missed, found, fields=["ignore=reasons"]) == "valid"
+
+
+@pytest.mark.parametrize(
+    ("operations", "expected"),
+    [
+        ([op("put", 1), op("delete", n=1), op("delete", n=0)], "valid"),
+        ([op("put", 1), op("delete", n=1), op("delete", n=1)], "rejected"),
+        ([op("put", 1), op("delete", found=False)], "invalid"),
+        ([op("put", 1, found=False), op("delete", found=False), op("get", found=False)], "valid"),
+        ([op("add", "a", inserted=True), op("add", "a", inserted=True)], "rejected"),
+        ([op("offer", 5, depth=1), op("offer", 6, depth=2), op("poll", result=5)], "valid"),
+        ([op("offer", 5, depth=1), op("offer", 6, depth=1), op("poll", result=5)], "rejected"),
+        ([op("put", 1, nx=True), op("put", 2, nx=True), op("get", 2)], "rejected"),
+        ([op("put", 1), op("cas", [7, 2], response={"swapped": False}), op("get", 1)], "valid"),
+        ([op("put", 1), op("cas", [1, 2], response={"swapped": False})], "invalid"),
+        ([op("put", 1), op("put", 2, response={"applied": False}), op("get", 2)], "rejected"),
+        ([op("incr", result={"count": 1}), op("incr", result={"count": 2})], "valid"),
+        ([op("incr", result={"count": 1}), op("incr", result={"count": 1})], "rejected"),
+        ([op("incr", 1, result=1), op("incr", 1, result=1)], "rejected"),
+        ([op("incr", 1, result=1)] * 4, "valid"),
+        ([op("get", result="MISS"), op("put", 1), op("get", result=1)], "rejected"),
+    ],
+)
+def test_what_an_update_reports_in_another_place_is_not_overlooked(operations, expected):
+    assert outcome_of(in_turn(*operations)) == expected
+
+
+def test_a_revision_that_goes_back_is_not_overlooked():
+    def rows(revision):
+        return in_turn(op("put", 1, revision=5), op("put", 2, revision=revision), op("get", 2, revision=9))
+
+    assert check(rows(6)).valid == "valid"
+    with pytest.raises(HistoryError, match="invalid with --model revision-register"):
+        check(rows(4))
+
+
+def test_a_take_whose_flag_is_false_may_have_found_the_queue_empty():
+    offer, missed, found = op("offer", 5, ok=True), op("poll", ok=False), op("poll", result=5, ok=True)
+    assert check(in_turn(missed, offer, found)).valid == "valid"
+    with pytest.raises(HistoryError, match="invalid with --field found=ok"):
+        check(in_turn(offer, missed, found))
+
+
+def test_the_only_value_of_an_increment_may_be_its_result():
+    def increments(*values):
+        return in_turn(*(op("incr", value) for value in values[:-1]), op("get", values[-1]))
+
+    with pytest.raises(HistoryError, match=r"valid with --field result=value .* --field argument=value"):
+        check(increments(1, 2, 3, 3))
+    assert check(increments(1, 2, 3, 3), fields=["result=value"]).valid == "valid"
+    assert check(increments(1, 2, 3, 3), fields=["argument=value"]).valid == "invalid"
+    assert [check(increments(1, 2, *rest)).valid for rest in ((3, 6), (2, 2))] == ["valid", "invalid"]
+
+
 @pytest.mark.parametrize(("seen", "expected"), [(5, "valid"), (6, "invalid")])
 def test_a_cas_may_return_a_flag_where_writes_return_revisions(seen, expected):
     writes = [op("put", n, result=100 + n) for n in (3, 4, 5)]
