@@ -268,6 +268,8 @@ def _early_sums(lines: Sequence[Op], initial: int) -> Iterator[EarlyRead]:
                 unexplained.setdefault(key, op)
         elif op.type == "invoke" and op.f not in READS and is_client(op):
             amount = op.value[-1] if isinstance(op.value, list | tuple) and op.value else op.value
-            bounds[key] += abs(amount) if type(amount) is int else 1
+            if not isinstance(amount, int | None):
+                return
+            bounds[key] += 1 if amount is None else abs(amount)
             if key in unexplained and unexplained[key].value <= initial + bounds[key]:
                 yield EarlyRead(unexplained.pop(key), op)

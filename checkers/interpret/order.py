@@ -269,11 +269,12 @@ class FileOrder:
         times, processes = take(keys, places), take(self._processes, places)
         restarted = take(self._split_processes(keys), places)
         is_steady = restarted == processes  # the times of no process go back
-        is_sorted = not is_split and self._is_grouped(keys, _SORTING_FIELDS)
+        has_whole_logs = is_grouped(times, restarted, -1)
+        is_sorted = not (is_split or (has_whole_logs and is_steady)) and self._is_grouped(
+            keys, _SORTING_FIELDS
+        )
         if is_rising(times, 0) or (is_sorted and not is_steady):
             return by_time
-        has_whole_logs = is_grouped(times, restarted, -1)
-        by_time = by_time._replace(is_joined=has_whole_logs or not is_sorted)
         are_machines = has_whole_logs and (is_steady or self._is_grouped(keys, ("node",)))
         if are_machines and ran_together(restarted, times):
             is_doubtful = self._timed and not _stands_in_blocks(processes)  # rule 8
@@ -284,7 +285,7 @@ class FileOrder:
             assumption = _times_assumed(subject, EITHER)
         else:
             return self._unmoved(*self._on_shared_log(by_time, subject, is_steady=is_steady))
-        return by_time._replace(assumptions=(assumption,))
+        return by_time._replace(assumptions=(assumption,), is_joined=not is_sorted)
 
     def _on_shared_log(self, by_time: Ordered, subject: str, *, is_steady: bool) -> Iterator[Assumption]:
         """Yield the assumptions behind the order of the lines of a log that several processes share (rule 6)."""
