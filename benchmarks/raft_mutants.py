@@ -52,9 +52,9 @@ from splitbrain.harness.campaign.loop import Campaign
 from splitbrain.harness.commands.sweep import SEEDS_DEFAULT
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.seeds import seed_range
+from splitbrain.harness.record.failure import CRASH
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Result, Task
-from splitbrain.harness.verdict.signature import CRASH
 from splitbrain.raft import core
 from splitbrain.raft.core import Options
 

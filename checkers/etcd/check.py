@@ -96,6 +96,7 @@ def _invalid(verdict: Verdict, violations: Sequence[Violation], history: History
         at=tuple(sorted({violation.at for violation in violations})),
         anomalies=dict(sorted(Counter(violation.name for violation in violations).items())),
         figure=shown[0].figure(),
+        reason=shown[0].sentence,
     )
 
 

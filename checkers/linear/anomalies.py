@@ -97,6 +97,20 @@ def anomalies_of(
     return _classify(first, excerpt.history, model, None)
 
 
+def classify_counterexample(
+    verdict: Verdict, history: History, model: Model, load_end_ns: int | None
+) -> list[Anomaly]:
+    """Classify the violation that the verdict's figure shows, by the operation in it that completed last."""
+    shown = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
+    if verdict.failing_index is not None:
+        shown = {verdict.failing_index}
+    completed = [one for one in history.operations if one.invoke_index in shown and one.ret is not None]
+    last = max(completed, key=lambda one: one.complete_index or 0, default=None)
+    if last is None or last.complete_index is None:
+        return []
+    return _classify({last.key: last.complete_index}, history, model, load_end_ns)
+
+
 def _classify(
     first: Mapping[Any, int], history: History, model: Model, load_end_ns: int | None
 ) -> list[Anomaly]:

@@ -1,7 +1,7 @@
 """Runs a user-defined checker: a function, or an object with a method `check`.
 
 It is passed directly, or named by an import spec (``--checker FILE.py:CLASS``). It gets a `History`, and returns either
-a `Verdict` or a list of messages, one for each violation.
+a `Verdict` or a list with an entry for each violation: a message, or a message and the operations that prove it.
 
 The result is ``unknown``, never a pass, if
     1. the checker returns anything else (the message says what to return);
@@ -18,7 +18,7 @@ from pathlib import Path
 from traceback import extract_tb
 from typing import Any
 
-from splitbrain.checkers.history import CheckerCall, CheckerCallError, History, HistoryError
+from splitbrain.checkers.history import CheckerCall, CheckerCallError, History, HistoryError, Op, Operation
 from splitbrain.checkers.plugins.own_code import OwnCodeError, made, short
 from splitbrain.checkers.verdict import Verdict
 
@@ -126,19 +126,39 @@ def line_of(error: BaseException, files: Container[str]) -> str:
     return f"line {lines[-1].lineno} of {Path(lines[-1].filename).name}" if lines else ""
 
 
+def _is_violation(entry: Any) -> bool:
+    match entry:
+        case str():
+            return True
+        case [str(), [*operations]]:
+            return all(isinstance(one, Operation | Op) for one in operations)
+    return False
+
+
+def _index_of(operation: Operation | Op) -> int:
+    return operation.index if isinstance(operation, Op) else operation.invoke_index
+
+
 def _verdict(answer: Any, name: str, operations: int) -> Verdict:
     if isinstance(answer, Verdict):
         return answer
-    if not isinstance(answer, list | tuple) or not all(isinstance(line, str) for line in answer):
+    if not isinstance(answer, list | tuple) or not all(map(_is_violation, answer)):
         cause = (
             f"the checker {name} returned {type(answer).__name__}; return a splitbrain.Verdict, or a list of "
             "messages, one for each violation"
         )
         return Verdict(valid="unknown", checker=name, cause=cause)
     if answer:
+        messages = [entry if isinstance(entry, str) else entry[0] for entry in answer[:EVIDENCE_LINES]]
+        proof = () if isinstance(answer[0], str) else tuple(map(_index_of, answer[0][1]))
         more = [f"and {len(answer) - EVIDENCE_LINES} more"] * (len(answer) > EVIDENCE_LINES)
         return Verdict(
-            valid="invalid", checker=name, operations=operations, evidence=(*answer[:EVIDENCE_LINES], *more)
+            valid="invalid",
+            checker=name,
+            operations=operations,
+            evidence=(*messages, *more),
+            proof=proof,
+            reason=messages[0],
         )
     if not operations:
         return Verdict(valid="unknown", checker=name, cause="the history has no operations")

@@ -67,12 +67,16 @@ class Anomaly:
         at: `Op.index` of the completion that reveals it.
         lines: a summary, followed by the details.
         figure: a drawing, if it is a cycle.
+        proof: `Op.index` of the invocations of the transactions involved.
+        summary: what is wrong, in one line; by default the first of `lines`.
     """
 
     name: str
     at: int
     lines: tuple[str, ...]
     figure: Figure | None = field(default=None, compare=False)
+    proof: tuple[int, ...] = field(default=(), compare=False)
+    summary: str = field(default="", compare=False)
 
 
 @dataclass(slots=True)
@@ -85,6 +89,11 @@ class Anomalies:
     def add(self, name: str, at: int, *lines: str) -> None:
         """Record an anomaly that has no figure."""
         self.note(Anomaly(name, at, lines))
+
+    def add_among(self, name: str, at: int, message: str, *transactions: Transaction) -> None:
+        """Record an anomaly that these transactions prove."""
+        proof = tuple(one.call.invoke.index for one in transactions)
+        self.note(Anomaly(name, at, (message, *map(shown, transactions)), proof=proof))
 
     def note(self, anomaly: Anomaly) -> None:
         """Count an anomaly, and keep it if its kind needs more examples."""

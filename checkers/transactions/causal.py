@@ -74,6 +74,7 @@ def with_causality(verdict: Verdict, history: History) -> Verdict:
             *described,
         )[:EVIDENCE_LINES],
         at=(max(order.transactions[node].call.complete.index for node in members),),
+        proof=tuple(order.transactions[node].call.invoke.index for node in members),
         anomalies={**verdict.anomalies, _ANOMALY: 1},
         anomaly_names=(_ANOMALY,),
         violated=(MODEL,),

@@ -443,8 +443,11 @@ class _Check:
             weakest, others = violated(self.findings.examples)
             at = sorted({anomaly.at for found in bad.values() for anomaly in found})
             lines, figure = _evidence(bad, self.findings.counts, weakest)
+            first = _simplest(min(bad.values(), key=lambda found: len(found[0].lines)))
             return Verdict(
                 valid="invalid",
+                proof=(*first.proof, first.at),
+                reason=first.summary or first.lines[0].rstrip(":"),
                 at=tuple(at),
                 evidence=lines,
                 violated=weakest,
@@ -519,7 +522,7 @@ def _evidence(
     lines = [f"anomalies found: {totals}; weakest consistency {models} violated: {', '.join(weakest)}"]
     shown_as: dict[tuple[str, ...], str] = {}
     for name, examples in sorted(bad.items(), key=lambda item: len(item[1][0].lines)):
-        example = min(examples, key=lambda anomaly: (len(anomaly.lines), anomaly.at))
+        example = _simplest(examples)
         example_lines = [f"{name}: {example.lines[0]}", *(f"  {line}" for line in example.lines[1:])]
         if example.lines in shown_as:
             example_lines = [
@@ -530,6 +533,10 @@ def _evidence(
             lines += example_lines[: EVIDENCE_LINES - len(lines)]
             figure = figure or example.figure
     return tuple(lines), figure
+
+
+def _simplest(examples: Sequence[Anomaly]) -> Anomaly:
+    return min(examples, key=lambda one: (len(one.lines), one.at))
 
 
 def _quoted(names: Sequence[str]) -> str:

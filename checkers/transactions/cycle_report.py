@@ -18,6 +18,7 @@ Reason = Callable[[Edge, str, str], str]
 
 _ARROWS = {REALTIME: "real time", PROCESS: "real time", WR: "saw", WW: "wrote over", RW: "missed"}
 _MEMBERS_MAX = 12
+_SUMMARY_EDGES_MAX = 3
 _OTHERS_MAX = 3
 
 
@@ -60,7 +61,19 @@ def cycle_anomaly(
             "the same way (not shown)"
         )
     at = max(transactions[index].call.complete.index for index in members)
-    return Anomaly(name, at, tuple(lines), _figure(name, main, names, transactions, reason))
+    invocations = tuple(transactions[index].call.invoke.index for index in members)
+    spans = {index: transactions[index].call.span for index in members}
+    summary = "; ".join(
+        _explain_edge(edge, spans, transactions, reason) for edge in main[:_SUMMARY_EDGES_MAX]
+    )
+    return Anomaly(
+        name,
+        at,
+        tuple(lines),
+        _figure(name, main, names, transactions, reason),
+        invocations,
+        f"these transactions form a cycle: {summary}{'; ...' * (len(main) > _SUMMARY_EDGES_MAX)}",
+    )
 
 
 def _rotated(cycle: Sequence[Edge]) -> Sequence[Edge]:

@@ -37,7 +37,7 @@ from typing import Any
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.calls import hashable
-from splitbrain.checkers.transactions import Anomalies, Transaction, show_value, shown
+from splitbrain.checkers.transactions import Anomalies, Transaction, show_value
 from splitbrain.checkers.transactions.check import check_transactions
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import WR, WW
@@ -159,7 +159,7 @@ class Lists:
             transaction, other = self.transactions[place], self.transactions[longest]
             at = max(transaction.call.complete.index, other.call.complete.index)
             message = f"no order of the appends to key {key} explains both reads"
-            self.findings.add("incompatible-order", at, message, shown(transaction), shown(other))
+            self.findings.add_among("incompatible-order", at, message, transaction, other)
 
     def _check_append_order(self, place: int) -> None:
         """Check that the longest list has a prefix of the transaction's appends, in their order."""
@@ -198,8 +198,8 @@ class Lists:
         message = (
             f"in a read of key {key}, {show_value(self.value(version))} appears {where}, although {reason}"
         )
-        self.findings.add(
-            "incompatible-order", longest.call.complete.index, message, shown(transaction), shown(longest)
+        self.findings.add_among(
+            "incompatible-order", longest.call.complete.index, message, transaction, longest
         )
 
     def check_keys(self) -> None:
@@ -224,8 +224,8 @@ class Lists:
     def _note(
         self, name: str, transaction: Transaction, message: str, other: Transaction | None = None
     ) -> None:
-        lines = [message, shown(transaction), *([shown(other)] if other is not None else [])]
-        self.findings.add(name, transaction.call.complete.index, *lines)
+        others = [] if other is None else [other]
+        self.findings.add_among(name, transaction.call.complete.index, message, transaction, *others)
 
     # -- writers of elements ------------------------------------------------------------------------------------
 

@@ -19,7 +19,7 @@ from typing import Any
 
 from splitbrain.checkers.compiled.passes import INITIAL, NO_WRITER, READ
 from splitbrain.checkers.history import History
-from splitbrain.checkers.transactions import Anomalies, Transaction, show_value, shown
+from splitbrain.checkers.transactions import Anomalies, Transaction, show_value
 from splitbrain.checkers.transactions.check import check_transactions
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import WR, WW
@@ -119,8 +119,8 @@ class Registers:
     def _note(
         self, name: str, transaction: Transaction, message: str, other: Transaction | None = None
     ) -> None:
-        lines = [message, shown(transaction), *([shown(other)] if other is not None else [])]
-        self.findings.add(name, transaction.call.complete.index, *lines)
+        others = [] if other is None else [other]
+        self.findings.add_among(name, transaction.call.complete.index, message, transaction, *others)
 
     def value(self, version: int) -> Any:
         """Return the value of a version."""

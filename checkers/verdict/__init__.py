@@ -100,6 +100,9 @@ class Verdict:
         failing_index: the `Op.index` of the invocation whose result makes the `figure` impossible, if one is known.
         confirmation: the result of an independent recheck by the graph checker; None if it did not run.
         core: for that recheck, and None after it: the counterexample's possible first states, and its operations.
+        proof: for ``invalid``, an `Op.index` (of either event) of each operation that proves the first anomaly in the
+            evidence. By default these are the operations of the `figure`.
+        reason: what is wrong with those operations, in one line. By default it is the summary of the `figure`.
     """
 
     valid: Validity
@@ -124,6 +127,8 @@ class Verdict:
     failing_index: int | None = field(default=None, repr=False, compare=False)
     confirmation: Confirmation | None = None
     core: tuple[Sequence[Any], Sequence[Any]] | None = field(default=None, repr=False, compare=False)
+    proof: tuple[int, ...] = field(default=(), repr=False, compare=False)
+    reason: str = field(default="", repr=False, compare=False)
 
     @property
     def has_disagreement(self) -> bool:
@@ -182,7 +187,7 @@ class Verdict:
             return self.checker
         if self.parts:
             return next((part.summary() for part in self.parts if part.valid == "invalid"), self.checker)
-        names = self._named_anomalies
+        names = self.named_anomalies
         more = ", ..." if len(names) > _ANOMALIES_SHOWN else ""
         found = f" ({', '.join(names[:_ANOMALIES_SHOWN])}{more})" if names else ""
         if self._is_isolation_violation:
@@ -194,7 +199,8 @@ class Verdict:
         return f"{self.checker} check failed{found}" if self._has_reason else self.checker
 
     @property
-    def _named_anomalies(self) -> tuple[str, ...]:
+    def named_anomalies(self) -> tuple[str, ...]:
+        """The anomalies that the headline names."""
         shown = (
             name
             for line in self.evidence
@@ -241,7 +247,7 @@ class Verdict:
         return f"{subject} with {means}: {operations}{keys}{checked}"
 
     def _lines(self) -> list[str]:
-        names = self._named_anomalies[:_ANOMALIES_SHOWN]
+        names = self.named_anomalies[:_ANOMALIES_SHOWN]
         out = [f"{self.valid}: {self._headline()}"]
         out += [f"  definition of {entry}" for entry in definitions(self.checker, names)]
         if self.parts:

@@ -150,7 +150,10 @@ class _CausalOrder:
             shown = "; ".join(self._describe(node) for node in cyclic[0][:4])
             at = max(self.calls[node].complete.index for node in cyclic[0])
             self._findings.add(
-                "cyclic-co", at, f"these operations causally precede each other, in a cycle: {shown}"
+                "cyclic-co",
+                at,
+                f"these operations causally precede each other, in a cycle: {shown}",
+                proof=(self.calls[node] for node in cyclic[0]),
             )
             return False
         self._clock = [{} for _ in self.calls]
@@ -196,7 +199,9 @@ class _CausalOrder:
                     f"returned the initial value of key {some([key])}, although {write} causally precedes it"
                 )
                 message = f"{self._describe(node)} {problem}"
-                self._findings.add("write-co-init-read", call.complete.index, message)
+                self._findings.add(
+                    "write-co-init-read", call.complete.index, message, proof=[self.calls[causes[0]]]
+                )
                 continue
             writer = self._writer.get((key, value), -1)
             overwriter = next(
@@ -212,7 +217,12 @@ class _CausalOrder:
                     f"{self._describe(node)} returned {some([value])} from key {some([key])}, but "
                     f"{self._describe(overwriter)} had overwritten that value, and causally precedes the read"
                 )
-                self._findings.add("write-co-read", call.complete.index, message)
+                self._findings.add(
+                    "write-co-read",
+                    call.complete.index,
+                    message,
+                    proof=[self.calls[writer], self.calls[overwriter]],
+                )
 
     def check_conflicts(self) -> None:
         """Report writes of one key that the reads put into contradictory orders."""
@@ -229,7 +239,10 @@ class _CausalOrder:
             at = max(self.calls[node].complete.index for node in cyclic[0])
             shown = "; ".join(self._describe(node) for node in writes[:4])
             self._findings.add(
-                "cyclic-cf", at, f"the reads imply contradictory orders for these writes: {shown}"
+                "cyclic-cf",
+                at,
+                f"the reads imply contradictory orders for these writes: {shown}",
+                proof=(self.calls[node] for node in cyclic[0]),
             )
 
     def _is_initial(self, value: Any) -> bool:

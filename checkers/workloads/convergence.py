@@ -93,7 +93,7 @@ def _check_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
         findings.count("duplicated", len(elements) - len(there))
         unexpected = [e for e in dict.fromkeys(elements) if begun.get(e, _NEVER) > ended]
         what = f"returned by {_describe_read(call)}, but not added before that read ended"
-        findings.several("unexpected", unexpected, key, call.complete.index, what)
+        findings.several("unexpected", unexpected, key, call.complete.index, what, updates=calls)
         for element in there:
             since = 0 if call.f == FINAL else ended  # all final reads observe the same final state
             first_seen[element] = min(since, first_seen.get(element, since))
@@ -107,13 +107,16 @@ def _check_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
                 if at < call.call and e in begun and e not in there and e not in acknowledged
             ]
             at = call.complete.index
-            findings.several("lost", lost, key, at, f"acknowledged, but missing from {_describe_read(call)}")
+            findings.several(
+                "lost", lost, key, at, f"acknowledged, but missing from {_describe_read(call)}", updates=calls
+            )
             findings.several(
                 "diverged",
                 diverged,
                 key,
                 at,
                 f"seen by another read, but missing from {_describe_read(call)}",
+                updates=calls,
             )
             checked += sum(at < call.call for at in acknowledged.values()) + len(diverged)
     return checked

@@ -143,6 +143,7 @@ def check_unique_ids(history: History) -> Verdict:
                 call.complete.index,
                 f"the ID {some([hashable(call.result)])} was returned both to operation {first.span} "
                 f"of process {first.process} and to operation {call.span} of process {call.process}",
+                proof=[first],
             )
     return findings.verdict(
         UNIQUE_IDS,

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 from typing import Any
 
-from splitbrain.checkers.history import is_transaction
+from splitbrain.checkers.history import Op, is_transaction
 from splitbrain.checkers.history.calls import Call, hashable, unknown_form
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.verdict import Verdict
@@ -39,27 +40,50 @@ class Findings:
         wrong: for each anomaly, the event index and message of each example.
         at: the indexes of the events that reveal anomalies.
         units: the plural noun for what each count measures, where it is not "cases".
+        proofs: for each anomaly, its first example, and the event indexes of the operations that prove it.
     """
 
     counts: dict[str, int] = field(default_factory=dict)
     wrong: dict[str, list[tuple[int, str]]] = field(default_factory=dict)
     at: list[int] = field(default_factory=list)
     units: dict[str, str] = field(default_factory=dict)
+    proofs: dict[str, tuple[tuple[int, str], tuple[int, ...]]] = field(default_factory=dict)
 
     def count(self, name: str, number: int) -> None:
         """Add to a count, without reporting an anomaly."""
         if number:
             self.counts[name] = self.counts.get(name, 0) + number
 
-    def add(self, name: str, at: int, sentence: str, *, wrong: bool = True) -> None:
-        """Count a finding that the event at index `at` reveals; with `wrong`, it is an anomaly."""
+    def add(
+        self, name: str, at: int, sentence: str, *, wrong: bool = True, proof: Iterable[Call | Op] = ()
+    ) -> None:
+        """Count a finding that the event at index `at` reveals; with `wrong`, it is an anomaly.
+
+        `proof` has the other operations that the event contradicts. It is iterated only for a first example.
+        """
         self.count(name, 1)
         if wrong:
             self.at.append(at)
             self.wrong.setdefault(name, []).append((at, sentence))
+            if name not in self.proofs or (at, sentence) < self.proofs[name][0]:
+                others = (one.invoke.index if isinstance(one, Call) else one.index for one in proof)
+                self.proofs[name] = (at, sentence), (*others, at)
 
-    def several(self, name: str, elements: Sequence[Hashable], key: Hashable, at: int, what: str) -> None:
-        """Report elements of one key that share an anomaly; `what` completes "the values were ..."."""
+    def several(
+        self,
+        name: str,
+        elements: Sequence[Hashable],
+        key: Hashable,
+        at: int,
+        what: str,
+        *,
+        updates: Iterable[Call] = (),
+        proof: Iterable[Call] = (),
+    ) -> None:
+        """Report elements of one key that share an anomaly; `what` completes "the values were ...".
+
+        Those of the `updates` that wrote the first element are part of the proof.
+        """
         if elements:
             self.count(name, len(elements) - 1)
             self.units[name] = "values"
@@ -67,7 +91,7 @@ class Findings:
             subject = f"value {some(elements)}{in_key} was"
             if len(elements) > 1:
                 subject = f"{len(elements)} values{in_key} ({some(elements)}) were"
-            self.add(name, at, f"{subject} {what}")
+            self.add(name, at, f"{subject} {what}", proof=chain(proof, updates_of(elements[0], updates)))
 
     def verdict(
         self, checker: str, operations: int, keys: int, cause: str, notes: Iterable[str] = ()
@@ -80,6 +104,7 @@ class Findings:
         ]
         harmless = {name: count for name, count in self.counts.items() if name not in self.wrong}
         counts = "; ".join(_describe_harmless(name, count) for name, count in harmless.items())
+        (_, summary), proof = next(iter(self.proofs.values()), ((0, ""), ()))
         return Verdict(
             valid="invalid" if lines else "unknown" if cause else "valid",
             checker=checker,
@@ -89,6 +114,8 @@ class Findings:
             evidence=tuple(lines[:EVIDENCE_LINES]),
             at=tuple(sorted(set(self.at))),
             anomalies={name: self.counts[name] for name in sorted(self.wrong)},
+            proof=proof,
+            reason=summary,
             notes=(*([counts] if counts else []), *notes),
         )
 
@@ -97,6 +124,11 @@ class Findings:
         if len(self.wrong[name]) == 1:
             return str(self.counts[name])
         return f"{self.counts[name]} {self.units.get(name, 'cases')} in total"
+
+
+def updates_of(element: Hashable, calls: Iterable[Call]) -> Iterator[Call]:
+    """Yield the operations that have this element as their argument."""
+    return (call for call in calls if call.argument is not None and hashable(call.argument) == element)
 
 
 def elements_read(call: Call) -> list[Any]:

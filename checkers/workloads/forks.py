@@ -69,7 +69,12 @@ def check_long_fork(history: History) -> Verdict:
                     f"the read {smaller.span} of process {smaller.process} saw {written}{first} but not {written}"
                     f"{second}, while the read {larger.span} of process {larger.process} saw the opposite"
                 )
-                findings.add("long-fork", max(smaller.complete.index, larger.complete.index), message)
+                findings.add(
+                    "long-fork",
+                    max(smaller.complete.index, larger.complete.index),
+                    message,
+                    proof=[smaller, larger],
+                )
     _report_unwritten(calls, findings)
     compared = any(len(reads) > 1 for reads in groups.values())
     cause = mixed if compared else "no group of keys was read twice: there is nothing to check"
@@ -142,7 +147,10 @@ def check_causal_reverse(history: History) -> Verdict:
             missing = [write for write in before if hashable(write.argument) not in seen]
             if missing:
                 findings.add(
-                    "missing-cause", call.complete.index, _causal_reverse_message(call, latest, missing)
+                    "missing-cause",
+                    call.complete.index,
+                    _causal_reverse_message(call, latest, missing),
+                    proof=[missing[0], latest],
                 )
     _report_unwritten(calls, findings)
     cause = "" if compared else "no read returned a written value: there is nothing to check"
@@ -177,7 +185,7 @@ def check_g2(history: History) -> Verdict:
                 f"two inserts for key {some([key])} succeeded, but at most one may: operations "
                 f"{other.span} and {call.span}"
             )
-            findings.add("G2", call.complete.index, message)
+            findings.add("G2", call.complete.index, message, proof=[other])
     cause = "" if first else "no insert succeeded: there is nothing to check"
     return findings.verdict(G2, len(calls), len({_insert_key(call) for call in calls}), cause)
 

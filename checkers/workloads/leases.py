@@ -82,7 +82,7 @@ def _check_key(calls: Sequence[Call], findings: Findings, ttl_ns: int) -> int:
                 f"the read {look.span} of process {look.process} still found the value {lease} after "
                 f"operation {drop_span} had released its lease"
             )
-            findings.add("alive-after-drop", look.complete.index, message)
+            findings.add("alive-after-drop", look.complete.index, message, proof=dropped.calls[:1])
     return checked
 
 
@@ -148,4 +148,4 @@ def _report_early_expiry(findings: Findings, hold: Call, look: Call, until_ns: i
         f"the read {look.span} of process {look.process} found key {where} gone, {left_ms:.0f} ms "
         f"before the lease from operation {hold.span} was due to expire"
     )
-    findings.add("expired-early", look.complete.index, message)
+    findings.add("expired-early", look.complete.index, message, proof=[hold])

@@ -91,7 +91,12 @@ def check_monotonic(history: History, *, order: str = "realtime", unique: bool =
         steps = [_reason(*pair) for pair in pairwise([*cycle, cycle[0]])]
         more = f"; and {len(steps) - _STEPS_SHOWN} more steps" if len(steps) > _STEPS_SHOWN else ""
         message = f"each operation must precede the next, in a cycle: {'; '.join(steps[:_STEPS_SHOWN])}{more}"
-        findings.add("nonmonotonic", max(observation.call.complete.index for observation in cycle), message)
+        findings.add(
+            "nonmonotonic",
+            max(observation.call.complete.index for observation in cycle),
+            message,
+            proof=(observation.call for observation in cycle),
+        )
     is_compared = any(
         sum(observations[n].values[name] is not None for n in nodes) and len(nodes) > 1
         for name, nodes in by_name.items()
@@ -165,6 +170,7 @@ def _order_by_value(
                 max(first.call.complete.index, second.call.complete.index),
                 f"operations {first.call.span} and {second.call.span} both raised {name} to "
                 f"{show(first.values[name])}; if that is allowed, pass --checker {NAME}:unique=false",
+                proof=[first.call, second.call],
             )
 
 

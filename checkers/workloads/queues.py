@@ -36,7 +36,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.checkers.workloads.findings import Findings, some
+from splitbrain.checkers.workloads.findings import Findings, some, updates_of
 
 QUEUE = "queue"
 TOTAL_QUEUE = "total-queue"
@@ -77,7 +77,9 @@ def check_queue(history: History, *, fifo: bool = False, redelivery: bool = Fals
                         f"element {some([element])} was dequeued{from_queue} more often than it was enqueued; "
                         f"the excess dequeue is operation {call.span}"
                     )
-                    findings.add("not-in-queue", call.complete.index, message)
+                    findings.add(
+                        "not-in-queue", call.complete.index, message, proof=updates_of(element, calls)
+                    )
         if fifo:
             _check_fifo_order(calls, findings)
     cause = "" if groups else "nothing was enqueued: there is nothing to check"
@@ -118,8 +120,13 @@ def _check_fifo_order(calls: Sequence[Call], findings: Findings) -> None:
                 f"element {some([other])} was enqueued before {some([element])}, but operation "
                 f"{taken.span} dequeued {some([element])} first"
             )
-            findings.add("order", taken.complete.index, message)
-    _check_empty_dequeues(dequeues, residences, findings)
+            findings.add(
+                "order",
+                taken.complete.index,
+                message,
+                proof=(enqueue for value, enqueue in enqueues if value in (other, element)),
+            )
+    _check_empty_dequeues(calls, residences, findings)
 
 
 def _earliest_removals(dequeues: Sequence[Call], number: int) -> Iterator[int]:
@@ -131,7 +138,7 @@ def _earliest_removals(dequeues: Sequence[Call], number: int) -> Iterator[int]:
 
 
 def _check_empty_dequeues(
-    dequeues: Sequence[Call], residences: Sequence[_Residence], findings: Findings
+    calls: Sequence[Call], residences: Sequence[_Residence], findings: Findings
 ) -> None:
     """Report empty dequeues during which the queue always held some element."""
     periods: list[tuple[int, int, list[Any]]] = []  # non-empty periods: start, end, elements
@@ -146,7 +153,7 @@ def _check_empty_dequeues(
         else:
             periods.append((entered, leaves, [element]))
     starts = [since for since, _, _ in periods]
-    for call in dequeues:
+    for call in calls:
         if call.f != "dequeue" or call.status != "ok" or call.result is not None:
             continue
         index = bisect_left(starts, call.call) - 1
@@ -156,7 +163,9 @@ def _check_empty_dequeues(
                 f"the dequeue {call.span} of process {call.process} found the queue empty, although "
                 f"throughout that operation the queue held at least one of these elements: {held}"
             )
-            findings.add("not-empty", call.complete.index, message)
+            findings.add(
+                "not-empty", call.complete.index, message, proof=updates_of(periods[index][2][0], calls)
+            )
 
 
 class _LatestLeaver:
@@ -208,7 +217,7 @@ def _check_total(key: Any, calls: Sequence[Call], findings: Findings, *, redeliv
         ("unexpected", "dequeued before being enqueued"),
         ("duplicated", "dequeued more often than enqueued"),
     ):
-        findings.several(name, list(dict.fromkeys(unmatched[name])), key, last, what)
+        findings.several(name, list(dict.fromkeys(unmatched[name])), key, last, what, updates=calls)
     findings.count("recovered", recovered)
     indeterminate = [call for call in calls if call.f in ("dequeue", "drain") and call.status == "info"]
     maybe_taken = Counter(element for call in indeterminate for element in _taken(call))
@@ -246,6 +255,7 @@ def _check_total(key: Any, calls: Sequence[Call], findings: Findings, *, redeliv
         key,
         last,
         f"{by} but never dequeued, although the queue was drained afterwards",
+        updates=enqueues,
     )
     return ""
 

@@ -63,12 +63,12 @@ def check_revisions(history: History, *, reads: str = "key") -> Verdict:
             message = (
                 f"{_describe(call)} created revision {revision}, and so did {_describe(created_by[revision])}"
             )
-            findings.add("repeated", call.complete.index, message)
+            findings.add("repeated", call.complete.index, message, proof=[created_by[revision]])
         elif before and revision < _revision(before) + changes:
             verb = "created" if changes else "saw"
             known = f"{_describe(before)} had already returned revision {_revision(before)}"
             message = f"{_describe(call)} {verb} revision {revision}, after {known}"
-            findings.add("backwards", call.complete.index, message)
+            findings.add("backwards", call.complete.index, message, proof=[before])
     cause = "" if with_revision else "no response has a revision: there is nothing to check"
     return findings.verdict(NAME, len(calls), len({hashable(call.key) for call in calls}), cause)
 

@@ -23,7 +23,7 @@ from typing import Any
 from splitbrain.checkers.history import CheckerCallError, History
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, elements_read, some
+from splitbrain.checkers.workloads.findings import Findings, elements_read, some, updates_of
 
 NAME = "session"
 GUARANTEES = ("read-your-writes", "monotonic-reads", "monotonic-writes", "writes-follow-reads")
@@ -59,8 +59,11 @@ def check_sessions(history: History, *, guarantees: str = "+".join(GUARANTEES)) 
     sessions.mark_prefixes()
     for call, seen in sessions.reads:
         sessions.check_order(call, seen)
-    for name, at, message in sessions.violations:
-        findings.add(name, at, message, wrong=name in wanted or name == UNEXPECTED)
+    for name, read, message, value in sessions.violations:
+        appends = updates_of(value, (call for call in calls if call.key == read.key))
+        findings.add(
+            name, read.complete.index, message, wrong=name in wanted or name == UNEXPECTED, proof=appends
+        )
     cause = "" if reads else "no read succeeded: there is nothing to check"
     return findings.verdict(NAME, len(calls), len({hashable(call.key) for call in calls}), cause)
 
@@ -77,7 +80,7 @@ class _Sessions:
     """The state of all sessions. `violations` collects (guarantee, event index, message)."""
 
     def __init__(self) -> None:
-        self.violations: list[tuple[str, int, str]] = []
+        self.violations: list[tuple[str, Call, str, Any]] = []  # with the missing or misplaced value
         self.reads: list[tuple[Call, _ReadList]] = []
         self._appended: dict[_SessionKey, list[Any]] = {}
         self._last: dict[_SessionKey, _ReadList] = {}
@@ -106,7 +109,10 @@ class _Sessions:
         missing = [value for value in self._appended.get(session, ()) if value not in present]
         if missing:
             self._note(
-                "read-your-writes", call, f"lacks {some(missing)}, which the same process had appended"
+                "read-your-writes",
+                call,
+                f"lacks {some(missing)}, which the same process had appended",
+                missing[0],
             )
         last = self._last.get(session, _ReadList())
         known = self._read.get(session, last)
@@ -117,7 +123,7 @@ class _Sessions:
                 f"{change} the same process had read "
                 f"(previous read: {_format_tail(last.values)}; now: {_format_tail(values)})"
             )
-            self._note("monotonic-reads", call, what)
+            self._note("monotonic-reads", call, what, next(iter(vanished), None))
         elif known is last:
             known = seen
         if known is not seen:
@@ -139,7 +145,7 @@ class _Sessions:
         key = hashable(call.key)
         unexpected = [value for value in seen.values if (key, value) not in self._before]
         if unexpected:
-            self._note(UNEXPECTED, call, f"contains {some(unexpected)}, which no client appended")
+            self._note(UNEXPECTED, call, f"contains {some(unexpected)}, which no client appended", None)
         positions: dict[Any, int] = {}
         for n, value in enumerate(seen.values):
             positions.setdefault(value, n)
@@ -157,12 +163,15 @@ class _Sessions:
         later, earlier = some([value]), some(missing)
         cause = f"the process that appended {later} had {verb} {earlier} first"
         self._note(
-            name, call, f"does not have {earlier} before {later}. That order is required, because {cause}"
+            name,
+            call,
+            f"does not have {earlier} before {later}. That order is required, because {cause}",
+            missing[0],
         )
 
-    def _note(self, name: str, call: Call, what: str) -> None:
+    def _note(self, name: str, call: Call, what: str, value: Any) -> None:
         message = f"the read {call.span} of key {some([hashable(call.key)])} by process {call.process} {what}"
-        self.violations.append((name, call.complete.index, message))
+        self.violations.append((name, call, message, value))
 
 
 def _format_tail(values: Sequence[Any]) -> str:

@@ -101,9 +101,11 @@ def _check_final_read(
     at = final.complete.index
     read = f"the last read {final.span} of process {final.process}"
     missing = f"acknowledged before {read} began, but missing from that read"
-    findings.several("lost", [e for e in acknowledged if e not in returned], key, at, missing)
+    findings.several("lost", [e for e in acknowledged if e not in returned], key, at, missing, updates=calls)
     unexpected = f"returned by {read}, but not added before that read ended"
-    findings.several("unexpected", [e for e in returned if e not in possible], key, at, unexpected)
+    findings.several(
+        "unexpected", [e for e in returned if e not in possible], key, at, unexpected, updates=calls
+    )
     twice = [e for e, count in returned.items() if count > 1]
     findings.several("duplicated", twice, key, at, f"returned more than once by {read}")
     if counts:
@@ -279,7 +281,11 @@ def _classify(key: Any, state: _SetState, findings: Findings, *, linearizable: b
                 + ("; no later read contains it" if lost else "")
             )
             findings.add(
-                "lost" if lost else "stale", missed.complete.index, message, wrong=lost or linearizable
+                "lost" if lost else "stale",
+                missed.complete.index,
+                message,
+                wrong=lost or linearizable,
+                proof=[record.known_by],
             )
 
 

@@ -102,7 +102,9 @@ def _known_changes(
                 f"operation {call.span}"
             )
             message = f"at revision {event.revision}, key {some([event.key])} has the value {both}"
-            findings.add("diverged", max(source.complete.index, call.complete.index), message)
+            findings.add(
+                "diverged", max(source.complete.index, call.complete.index), message, proof=[source, call]
+            )
     return {
         revision: {key: value for key, (value, _) in changes.items()}
         for revision, changes in by_revision.items()

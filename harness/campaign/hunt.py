@@ -20,11 +20,11 @@ from msgspec.structs import replace
 from splitbrain.harness import plan as plans
 from splitbrain.harness.campaign.loop import run_tasks
 from splitbrain.harness.config import Config
+from splitbrain.harness.record.failure import CRASH
 from splitbrain.harness.shrink.driver import Budget
 from splitbrain.harness.shrink.simulated import shrink
 from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.cluster import config_of
-from splitbrain.harness.verdict.signature import CRASH
 
 #: The checks that need more than the history.
 INTERNAL_CHECKS = frozenset({"invariants", "liveness", CRASH})

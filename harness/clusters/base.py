@@ -58,7 +58,7 @@ class Observations:
     log_matches: Sequence[LogMatch] | str | None = None
     disk_losses: Sequence[DiskLoss] = ()
     events: Sequence[NodeEvent] | None = None
-    log_times: dict[str, list[tuple[int, int]]] | None = None
+    log_times: dict[str, list[tuple[int, float]]] | None = None
     problems: Sequence[str] = ()
 
 

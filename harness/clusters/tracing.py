@@ -73,7 +73,9 @@ def probe(program: Path, options: Sequence[str], *, is_container: bool = False) 
             raise subprocess.TimeoutExpired(str(program), PROBE_TIMEOUT_S)
 
     true_time = SimpleNamespace(now_us=0)
-    traced = TracedProcess(program, SimClock(true_time), Streams(0).stream("probe"), _IdleSockets())
+    traced = TracedProcess(
+        program, SimClock(true_time), Streams(0).stream("probe"), Streams(0), _IdleSockets()
+    )
     with closing(traced.control):
         with traced.starting(options) as (wrapper, descriptor):
             process = subprocess.Popen(  # noqa: S603 - our own program
@@ -95,12 +97,14 @@ def probe(program: Path, options: Sequence[str], *, is_container: bool = False) 
 class TracedProcess:
     """The simulator's side of one traced program: a Maelstrom node, or a host of a virtual cluster.
 
+    The tracer's seed comes from `rng`, which is one of the `streams`. When those are reseeded, so is the tracer.
+
     Attributes:
         preemptions: how often a spinning thread was interrupted, at a point that the seed does not determine.
     """
 
     def __init__(
-        self, program: Path, clock: SimClock, rng: HasRandom, sockets: Sockets | None = None
+        self, program: Path, clock: SimClock, rng: HasRandom, streams: Streams, sockets: Sockets | None = None
     ) -> None:
         self.control = Control(sockets)
         self.preemptions = 0
@@ -108,6 +112,7 @@ class TracedProcess:
         self._settings = below(rng, 1 << 53), pick(rng, TIMER_LATENCIES_NS)
         self._wall_offset_ns = below(rng, WALL_OFFSET_NS_MAX)
         self._deadline_ns = NEVER_NS
+        self._rng, self._streams, self._root_seed = rng, streams, streams.seed
 
     @contextmanager
     def starting(
@@ -137,7 +142,10 @@ class TracedProcess:
         """Run the program at the present time; see `Control.step`."""
         monotonic_ns = (UPTIME_US + self._clock.mono_us()) * 1000
         offset_ns = self._clock.unix_ns() + self._wall_offset_ns - monotonic_ns
-        reply = self.control.step(monotonic_ns, offset_ns, on_wait, signal, released_tid, command)
+        seed = 0
+        if self._root_seed != self._streams.seed:
+            self._root_seed, seed = self._streams.seed, 1 + below(self._rng, 1 << 53)
+        reply = self.control.step(monotonic_ns, offset_ns, on_wait, signal, released_tid, command, seed=seed)
         if reply is not None:
             self._deadline_ns, self.preemptions = reply.deadline_ns, reply.preemptions
         return reply

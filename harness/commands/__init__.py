@@ -24,6 +24,7 @@ GROUPS: Mapping[str, Mapping[str, str]] = {
         "check": "check histories, including those of Jepsen, Elle and Porcupine",
         "replay": "repeat a stored run, or reproduce a saved failure",
         "shrink": "reduce a failing run to a minimal one, and print its timeline",
+        "bisect": "find the moment at which a failure became inevitable",
         "report": "write the HTML report of a run or a history",
         "plot": "plot the latency, throughput and faults of a run (SVG)",
     },

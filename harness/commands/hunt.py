@@ -21,7 +21,7 @@ from splitbrain.harness.campaign.hunt import Detection, HuntResult, Mutant
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.config import Config, seconds
 from splitbrain.harness.errors import EXIT_INVALID, EXIT_UNKNOWN, EXIT_VALID, ConfigError, unknown_name
-from splitbrain.harness.verdict.signature import CRASH
+from splitbrain.harness.record.failure import CRASH
 
 BUDGET, SHRINK = "60s", "10s"  # the defaults of --budget and --shrink
 LIVENESS = "LV"  # the code for liveness in a bug's `breaks`

@@ -25,7 +25,7 @@ from splitbrain.harness.clusters.maelstrom.journal import Journal
 from splitbrain.harness.clusters.maelstrom.network import DISTRIBUTIONS
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.recording import new_run
-from splitbrain.harness.commands.run import print_summary, run_with_progress
+from splitbrain.harness.commands.run import add_verbose_flag, print_summary, run_with_progress
 from splitbrain.harness.config import durations, flags
 from splitbrain.harness.config.flags import command_of
 from splitbrain.harness.config.own_code import MAELSTROM
@@ -164,6 +164,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
             "machine's clock. auto (default): virtual if this machine supports it"
         ),
     )
+    add_verbose_flag(parser)
     add("--log-stderr", action="store_true", help="show what nodes printed to standard error, after the run")
     add("--log-net-send", action="store_true", help="show messages as they are sent")
     add("--log-net-recv", action="store_true", help="show messages as they arrive")
@@ -218,7 +219,13 @@ def main(args: argparse.Namespace) -> int:
             execution = run_with_progress(plan, run_dir, console)
             if args.log_stderr:
                 _show_logs(execution.run_dir, console)
-            print_summary(_focus_on_protocol_error(execution), console, command_of(plan.config, seed))
+            print_summary(
+                _focus_on_protocol_error(execution),
+                console,
+                command_of(plan.config, seed),
+                is_verbose=args.verbose,
+                is_seed_random=config.seed is None,
+            )
             console.print(_efficiency_line(execution.results), highlight=False, soft_wrap=True)
         return summarize(execution)
 

@@ -1,6 +1,6 @@
 """`splitbrain replay`: run a stored run, a saved failure or a plan again.
 
-A deterministic run is compared with its recorded history. `harness.nightly.replay` decides on further tries.
+A deterministic run is compared with its recorded history. `harness.reproduce.replay` decides on further tries.
 """
 
 from __future__ import annotations
@@ -18,24 +18,25 @@ from splitbrain.checkers.formats import unpack
 from splitbrain.checkers.verdict.text import one_line, one_message
 from splitbrain.harness.commands.console import Console
 from splitbrain.harness.commands.recording import new_run
-from splitbrain.harness.commands.run import print_summary, run_with_progress
+from splitbrain.harness.commands.run import add_verbose_flag, print_summary, run_with_progress
 from splitbrain.harness.config import flags
 from splitbrain.harness.config.credentials import masking
 from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.config.validation import mistakes
 from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, JSON_VALID, ConfigError, SetupError
-from splitbrain.harness.nightly.replay import Replay
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import divergence, moments, version
 from splitbrain.harness.record.legacy import same_values
 from splitbrain.harness.record.results import Results, find_results
+from splitbrain.harness.reproduce.replay import Replay
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects.base import Subject
 from splitbrain.harness.subjects.cluster import ClusterSubject, summarize
 from splitbrain.harness.verdict.signature import describe
 
 TRIES_MAX = 100_000
+TRIES_SHOWN = 20  # of the quick tries of an exact run, each so many-th gets a line
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -72,6 +73,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "directory given in its plan.json)",
     )  # fmt: skip
     flags.add_flags(parser, [SETTINGS["system_options"], SETTINGS["image"]], {})
+    add_verbose_flag(parser)
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
@@ -100,7 +102,7 @@ def main(args: argparse.Namespace) -> int:
     )
     for mistake in mistakes(plan.config):
         _print(console, one_line(f"warning: {mistake}"))
-    results = find_results(original) if is_run and plan.config.cluster_kind.is_traced else None
+    results = find_results(original) if is_run and plan.config.repeatability == "checked" else None
     subject = ClusterSubject(None, results.history_sha256) if results and not plan.config.scenario else None
     identical: bool | None = None
     notes = ["--system-option has changed the system, so the history may differ"] * bool(args.system_options)
@@ -115,7 +117,7 @@ def main(args: argparse.Namespace) -> int:
         notes.extend(_virtual_notes(first, original, results, has_diverged=is_unexplained))
 
     execution = _run(replay, Path(args.store) if args.store else beside, console, subject, compare)
-    print_summary(execution, console)
+    print_summary(execution, console, is_verbose=args.verbose, is_replay=True)
     for line in notes:
         _print(console, f"replay: {one_message(line)}")
     is_same_version = recorded_by == version.current()
@@ -132,7 +134,7 @@ def main(args: argparse.Namespace) -> int:
         sys.stdout.write(json.dumps(summary) + "\n")
     # A scenario is the user's code, which may have changed since.
     is_unchanged = is_same_version and not plan.config.scenario and not args.system_options
-    if identical is False and plan.config.repeats_itself and is_unchanged:
+    if identical is False and plan.config.repeatability == "exact" and is_unchanged:
         return EXIT_INTERNAL
     return EXIT_CODES[replay.valid]
 
@@ -169,7 +171,11 @@ def _run(
         return execution
 
     for result in replay.run(execute):
-        if replay.tries_max > 1 and not replay.plan.config.repeats_itself:
+        if (
+            not (replay.tries == 1 and replay.reproduced)
+            and replay.tries_max > 1
+            and (replay.plan.config.repeatability != "exact" or replay.tries % TRIES_SHOWN == 0)
+        ):
             finding = describe(result.signature) if result.is_failure else result.signature
             outcome = ", ".join(filter(None, (result.valid, one_line(finding))))
             _print(console, f"try {replay.tries} of {replay.tries_max}: {outcome}")
@@ -215,7 +221,7 @@ def _compare(execution: Execution, recorded: bytes) -> tuple[bool, str]:
         sentence = (
             f"{extent}the history is {'byte for byte ' if is_same else ''}the same as in the original run"
         )
-    elif plan.config.repeats_itself or plan.config.cluster_kind.is_traced:
+    elif plan.config.repeatability != "statistical":
         sentence = divergence.difference(recorded, replayed)
     else:
         sentence = (

@@ -17,8 +17,10 @@ from splitbrain.harness.commands.progress import LiveProgress, PlainProgress
 from splitbrain.harness.commands.recording import new_run
 from splitbrain.harness.config import flags
 from splitbrain.harness.config.own_code import short
-from splitbrain.harness.errors import EXIT_CODES
+from splitbrain.harness.errors import EXIT_CODES, SetupError
 from splitbrain.harness.plan import Plan, timing_of
+from splitbrain.harness.record import files, store
+from splitbrain.harness.report import summary
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import settings, single_run, subject_of
 from splitbrain.harness.subjects.base import Subject
@@ -26,12 +28,14 @@ from splitbrain.harness.verdict import report
 from splitbrain.harness.verdict.signature import describe_and_quote
 
 STYLES = {"valid": "bold green", "invalid": "bold red", "unknown": "bold yellow"}
-_PRINT_ORDER = {"invalid": 0, "valid": 1, "unknown": 1}  # failures first; the other checks keep their order
+RERUN_CHARS_MAX = 110  # a longer command is left to report.txt
+REPLAY_LINES = 2  # that `replay` prints in addition to what `run` does
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the flags of all settings."""
     flags.add_run_flags(parser)
+    add_verbose_flag(parser)
     parser.add_argument(
         "--json", action="store_true", help="print one JSON object as the last line of standard output"
     )
@@ -39,27 +43,26 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def main(args: argparse.Namespace) -> int:
     """Load, plan, run, check, report."""
-    plan, again = plan_of(args)
+    plan, again, is_seed_random = plan_of(args)
     plan = single_run.prepare(plan)
     with new_run(Path(plan.config.store), plan) as run_dir:
         console = Console(stderr=args.json)
         console.print(_headline(plan), highlight=False, soft_wrap=True)
         execution = run_with_progress(plan, run_dir, console)
-        print_summary(execution, console, again)
+        print_summary(execution, console, again, is_verbose=args.verbose, is_seed_random=is_seed_random)
         if args.json:
-            summary = execution.results.summary()
-            summary["explanation"] = [
-                line for check in execution.checks for line in report.explanation(check)
-            ]
-            sys.stdout.write(json.dumps(summary) + "\n")
+            fields = execution.results.summary()
+            fields["explanation"] = [line for check in execution.checks for line in report.explanation(check)]
+            sys.stdout.write(json.dumps(fields) + "\n")
         return EXIT_CODES[execution.results.verdict]
 
 
-def plan_of(args: argparse.Namespace) -> tuple[Plan, str]:
-    """Draw the plan that the flags ask for, and return it with the command that draws it again."""
+def plan_of(args: argparse.Namespace) -> tuple[Plan, str, bool]:
+    """Draw the plan that the flags ask for. Also return the command that draws it again, and if its seed is random."""
     fault_plan = Path(args.fault_plan) if args.fault_plan is not None else None
-    plan = single_run.draw(*settings.load(args.config, flags.options_of(args)), fault_plan)
-    return plan, settings.rerun_command(plan.config, plan.seed, fault_plan)
+    config, explicit = settings.load(args.config, flags.options_of(args))
+    plan = single_run.draw(config, explicit, fault_plan)
+    return plan, settings.rerun_command(plan.config, plan.seed, fault_plan), config.seed is None
 
 
 def _headline(plan: Plan) -> str:
@@ -87,7 +90,7 @@ def _headline(plan: Plan) -> str:
 def run_with_progress(
     plan: Plan, run_dir: Path, console: Console, subject: Subject | None = None
 ) -> Execution:
-    """Execute with a live display on a terminal, with plain lines elsewhere, and draw what came of it."""
+    """Execute with a live display on a terminal, with plain lines elsewhere, and write the page."""
     with contextlib.ExitStack() as stack:
         progress = (
             stack.enter_context(LiveProgress(console, plan))
@@ -97,36 +100,60 @@ def run_with_progress(
         return (subject or subject_of(plan.config)).execute(plan, run_dir, progress)
 
 
-def print_summary(execution: Execution, console: Console, again: str = "") -> None:
-    """Print the verdict and its evidence, the command that repeats a failure, the run directory, and the seed last."""
-    result = execution.results
-    verdict = result.verdict
+def add_verbose_flag(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--verbose",
+        action="store_true",
+        help="print all evidence of a failure, instead of a one-screen report",
+    )
+
+
+def print_summary(
+    execution: Execution,
+    console: Console,
+    rerun_command: str = "",
+    *,
+    is_verbose: bool = False,
+    is_replay: bool = False,
+    is_seed_random: bool = False,
+) -> None:
+    """Print the evidence, the verdict, the run directory, the next commands for a failure, and the seed last."""
+    results, run_dir = execution.results, execution.results.run_dir
+    verdict, failure = results.verdict, results.failure
+    rerun = f"to rerun this seed: {rerun_command}" if verdict != "valid" and rerun_command else ""
+    if rerun:
+        with contextlib.suppress(SetupError):  # a full disk must not cost the verdict
+            store.save(execution.run_dir, files.REPORT, f"{execution.report}\n{rerun}\n")
+    if failure is None or is_verbose:
+        evidence = summary.full(execution)
+    else:
+        evidence = summary.short(execution, failure, summary.LINES_MAX - REPLAY_LINES * is_replay)
+        rerun *= len(rerun) <= RERUN_CHARS_MAX
+    _print(console, "", *evidence, "")
     times = (
         "{:.1f} s simulated in {:.1f} s"
         if execution.plan.config.cluster_kind.has_virtual_time
         else "ran for {:.1f} s, {:.1f} s in total"
     )
-    console.print()
-    checks = sorted(execution.checks, key=lambda check: _PRINT_ORDER[check.valid])
-    told = (line for check in checks for line in report.told_in_run(check, verdict))
-    for line in (*told, *report.proofs(result), *report.coverage(result, execution.checks)):
-        console.print(line, highlight=False, markup=False, soft_wrap=True)
-    console.print()
     console.print(
-        f"[{STYLES[verdict]}]{verdict.upper()}[/]  {result.ops} ops: {result.ok} ok, {result.fail} fail, "
-        f"{result.info} info (outcome unknown); {counted(result.faults, 'fault')}; "
-        + times.format(result.sim_seconds, result.wall_seconds),
+        f"[{STYLES[verdict]}]{verdict.upper()}[/]  {results.ops} ops: {results.ok} ok, {results.fail} fail, "
+        f"{results.info} info (outcome unknown); {counted(results.faults, 'fault')}; "
+        + times.format(results.sim_seconds, results.wall_seconds),
         highlight=False,
         soft_wrap=True,
     )
-    if verdict == "invalid" and result.signature:
-        console.print(
-            f"failure: {one_line(describe_and_quote(result.signature))}",
-            highlight=False,
-            markup=False,
-            soft_wrap=True,
+    if verdict == "invalid" and results.signature:
+        _print(
+            console, f"failure: {one_line(describe_and_quote(results.signature, is_brief=not is_verbose))}"
         )
-    if verdict != "valid" and again:
-        console.print(f"to rerun this seed: {again}", highlight=False, markup=False, soft_wrap=True)
-    console.print(f"stored in {one_line(result.run_dir)}", highlight=False, markup=False, soft_wrap=True)
-    console.print(f"this run used random [bold]seed {result.seed}[/]", highlight=False)
+    _print(console, *filter(None, [rerun]), f"stored in {one_line(run_dir)}")
+    if failure is not None:
+        _print(console, one_line(f"  read more: {Path(run_dir) / files.PAGE}, or {files.REPORT} beside it"))
+        commands = ("shrink",) if is_replay else ("replay", "shrink")
+        _print(console, *(one_line(f"  {name} it: {files.command(name, run_dir)}") for name in commands))
+    console.print(f"this run used {'random ' * is_seed_random}[bold]seed {results.seed}[/]", highlight=False)
+
+
+def _print(console: Console, *lines: str) -> None:
+    for line in lines:
+        console.print(line, highlight=False, markup=False, soft_wrap=True)

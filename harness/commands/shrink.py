@@ -8,8 +8,6 @@ import json
 import sys
 from pathlib import Path
 
-from msgspec.structs import replace
-
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness import plan as plans
@@ -33,7 +31,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add("run_dir", type=Path, metavar="RUN_DIR", help="directory of a failing run or of a saved failure")
     add(
-        "--budget-s", type=durations.in_seconds, metavar="TIME",
+        "--budget", "--budget-s", dest="budget_s", type=durations.in_seconds, metavar="TIME",
         help=f"how long to search for a smaller run (default {SHRINK_S:g}s; {SHRINK_MAELSTROM_S:g}s for "
         f"Maelstrom nodes, {SHRINK_REAL_S:g}s on real nodes)",
     )  # fmt: skip
@@ -70,7 +68,7 @@ def main(args: argparse.Namespace) -> int:
         cause = "the search was interrupted" if reduction.is_interrupted else "timing varies on real nodes"
         display.print(
             f"the failure did not recur in {counted(reduction.search.attempts, 'run')}: {cause}. Raise "
-            f"--tries and --budget-s, or read the original evidence in {run_dir / files.REPORT}"
+            f"--tries and --budget, or read the original evidence in {run_dir / files.REPORT}"
         )
         return EXIT_CODES["unknown"]
     with contextlib.ExitStack() as stack:
@@ -95,9 +93,7 @@ def _read_plan(run_dir: Path) -> Plan:
             f"the directory {str(run_dir)!r} does not exist; give the directory of a stored run"
         )
     links.require_contained(run_dir)
-    plan = plans.read(run_dir / store.PLAN, allow_code=True)
-    # For a test that drove a cluster, the operations that it made are shrunk.
-    return plan if plan.config.is_scenario else replace(plan, config=replace(plan.config, scenario=None))
+    return plans.read(run_dir / store.PLAN, allow_code=True)
 
 
 class _Display:
@@ -126,11 +122,11 @@ class _Display:
         end = (
             "nothing more can be removed"
             if search.is_complete
-            else "the time budget ran out (raise --budget-s to search longer)"
+            else "the time budget ran out (raise --budget to search longer)"
         )
         if search.is_interrupted:
             end = "the search was interrupted. The smallest run so far is kept, and can be shrunk further"
-        if reduction.execution is not None and not original.config.cluster_kind.is_traced:
+        if reduction.execution is not None and original.config.repeatability == "statistical":
             end += f". The shrunk run reproduced the failure on try {search.tries} of at most {max_tries}"
         before, after = counted(len(original.faults), "fault"), counted(len(reduction.plan.faults), "fault")
         if not original.config.is_scenario:
@@ -145,7 +141,7 @@ class _Display:
             self.print(one_line(line))
         self.print(f"stored in {one_line(str(execution.run_dir))}")
         self.print(f"to replay the stored run: {files.command('replay', execution.run_dir)}")
-        self.print(f"the original run used random seed {original.seed}")
+        self.print(f"the original run used seed {original.seed}")
 
 
 def _summary(reduction: Reduction, execution: Execution) -> dict[str, object]:

@@ -18,6 +18,7 @@ from splitbrain.nemesis.old_order import accepts_old_order
 DEFAULT_FAULTS = ("partition", "latency", "kill", "pause")
 APPLICATION_FAULTS = (*DEFAULT_FAULTS, "stop", "lost-response")
 Depth: TypeAlias = Literal["fast", "whole"]
+Repeatability = Literal["exact", "checked", "statistical"]
 
 
 class ScenarioConfig(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -208,9 +209,21 @@ class Config(msgspec.Struct, metaclass=_ConfigMeta, frozen=True, dict=True, forb
         return self.image is not None or bool(self.compose_file)
 
     @property
+    def repeatability(self) -> Repeatability:
+        """Whether a second run of a plan has the same history.
+
+        It is `exact` if that is guaranteed, `checked` if it nearly always holds and a failure is run twice to see, and
+        `statistical` on real time.
+        """
+        if self.system.startswith(MAELSTROM):
+            return "statistical" if self.workload_options.get("clock") == "real" else "checked"
+        kind = self.cluster_kind
+        return "exact" if kind.is_deterministic else "checked" if kind.is_traced else "statistical"
+
+    @property
     def repeats_itself(self) -> bool:
-        """Whether the run is deterministic: true in the simulator, unless the nodes are external Maelstrom programs."""
-        return self.cluster_kind.is_deterministic and not self.system.startswith(MAELSTROM)
+        """Whether `repeatability` is `exact`."""
+        return self.repeatability == "exact"
 
 
 def changed_settings(config: Config) -> dict[str, Any]:

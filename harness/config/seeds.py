@@ -5,9 +5,9 @@ Rules
        numbers on every machine, in every process, and under every PYTHONHASHSEED.
     2. Streams are independent: drawing more from one never shifts another. So a plan can be edited, by removing an
        operation or adding a fault, without changing every other choice.
-    3. During a run the simulator draws from `Dice`, whose numbers depend on the virtual time rather than on the number
-       of earlier draws. Removing one message therefore leaves the delays and losses of the others unchanged, which
-       makes failing runs shrinkable.
+    3. During a run the simulator draws from `TimedRandom`, whose numbers depend on the virtual time rather than on the
+       number of earlier draws. Removing one message therefore leaves the delays and losses of the others unchanged,
+       which makes failing runs shrinkable.
     4. Only a stream's `random()` is used, because Python guarantees only that sequence across versions. The helpers
        below build everything else on it.
 
@@ -20,13 +20,17 @@ False
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import os
 import random
 import re
 import struct
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Protocol, TypeVar
+from weakref import WeakKeyDictionary
+
+import msgspec
 
 from splitbrain.harness.errors import ConfigError
 
@@ -69,7 +73,7 @@ _TAIL_2 = _lanes(0, _TAIL)
 _unpack_4 = struct.Struct("<" + "Q8x" * 4).unpack
 
 
-class Dice:
+class TimedRandom:
     """A generator whose numbers are hashes of a key, the virtual time, and the count of draws at that time.
 
     The hash is that of SplitMix64 (Steele, Lea, Flood: Fast splittable pseudorandom number generators, 2014). `random`
@@ -77,14 +81,18 @@ class Dice:
     which takes Python hardly longer than one.
     """
 
-    __slots__ = ("_at_us", "_clock", "_drawn", "_key", "_keys_2", "_keys_4")
+    __slots__ = ("__weakref__", "_at_us", "_clock", "_drawn", "_key", "_keys_2", "_keys_4")
 
     def __init__(self, key: int, clock: HasTime) -> None:
-        keys = [key + number * _STEP for number in (1, 2, 3, 4)]
-        self._key, self._keys_2, self._keys_4 = keys[0], _lanes(*keys[:2]), _lanes(*keys)
+        self.seed(key)
         self._clock = clock
         self._at_us = -1
         self._drawn = 0  # the number of draws at the time `_at_us`
+
+    def seed(self, key: int) -> None:
+        """Replace the key."""
+        keys = [key + number * _STEP for number in (1, 2, 3, 4)]
+        self._key, self._keys_2, self._keys_4 = keys[0], _lanes(*keys[:2]), _lanes(*keys)
 
     def random(self) -> float:
         """Return the next number in [0, 1)."""
@@ -151,19 +159,41 @@ class Dice:
         return _unpack_4((x ^ x >> 31).to_bytes(64, "little"))
 
 
+class Reseed(msgspec.Struct, frozen=True):
+    """From the microsecond `at_us` of a run on, all random choices come from this root seed."""
+
+    at_us: int
+    seed: int
+
+
 class Streams:
     """The named random streams of one root seed."""
 
     def __init__(self, seed: int) -> None:
         self.seed = seed
+        self._names: WeakKeyDictionary[random.Random | TimedRandom, str] = WeakKeyDictionary()
 
     def stream(self, name: str) -> random.Random:
         """Return a new generator at the start of the named stream."""
-        return random.Random(int.from_bytes(self._digest(name)[:16], "big"))
+        generator = random.Random(int.from_bytes(self._digest(name)[:16], "big"))
+        self._names[generator] = name
+        return generator
 
-    def dice(self, name: str, clock: HasTime) -> Dice:
+    def timed_stream(self, name: str, clock: HasTime) -> TimedRandom:
         """Return the named time-based generator for a virtual clock."""
-        return Dice(int.from_bytes(self._digest(name)[:8], "big"), clock)
+        generator = TimedRandom(int.from_bytes(self._digest(name)[:8], "big"), clock)
+        self._names[generator] = name
+        return generator
+
+    def schedule(self, reseed: Reseed | None, post: Callable[[int, Callable[[], None]], object]) -> None:
+        """Reseed all generators later; `post` runs a function after so many microseconds."""
+        if reseed is not None:
+            post(reseed.at_us, functools.partial(self._reseed, reseed.seed))
+
+    def _reseed(self, seed: int) -> None:
+        self.seed = seed
+        for generator, name in list(self._names.items()):
+            generator.seed(int.from_bytes(self._digest(name)[:8], "big"))
 
     def _digest(self, name: str) -> bytes:
         return hashlib.sha256(f"splitbrain:{self.seed}:{name}".encode()).digest()

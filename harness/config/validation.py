@@ -138,7 +138,7 @@ def mistakes(config: Config) -> Iterator[ConfigError]:
             setting="hosts",
         )
     for name in ("shuffled_wakeups", "random_commands"):
-        if getattr(config, name) and not (config.repeats_itself and config.depth == "fast"):
+        if getattr(config, name) and not (config.repeatability == "exact" and config.depth == "fast"):
             yield ConfigError(
                 f"{name} is set, but only the simulator with --depth fast supports it; remove the setting",
                 setting=name,

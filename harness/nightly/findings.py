@@ -13,9 +13,9 @@ from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.requirements import Requirements
 from splitbrain.harness.errors import Valid
-from splitbrain.harness.nightly.corpus import Saved
-from splitbrain.harness.nightly.evidence import CONFIDENCE, Evidence
 from splitbrain.harness.nightly.settings import Suite
+from splitbrain.harness.reproduce.corpus import Saved
+from splitbrain.harness.reproduce.evidence import CONFIDENCE, Evidence
 from splitbrain.harness.subjects.base import Result, reason_in
 
 PROBLEMS_MAX = 100
@@ -75,7 +75,7 @@ class Finding:
     def needed(self) -> int:
         """How many clean trials make it fixed."""
         return self.evidence.needed(
-            is_deterministic=self.saved is None or self.saved.plan.config.repeats_itself
+            is_deterministic=self.saved is None or self.saved.plan.config.repeatability == "exact"
         )
 
     @property

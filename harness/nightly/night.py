@@ -24,14 +24,15 @@ from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.loop import run_tasks
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import SetupError, SplitbrainError
-from splitbrain.harness.nightly import corpus, real_cluster, schedule, trials
-from splitbrain.harness.nightly.corpus import Failure
+from splitbrain.harness.nightly import real_cluster, schedule
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
 from splitbrain.harness.nightly.recheck import Recheck
 from splitbrain.harness.nightly.settings import Settings, Suite
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
 from splitbrain.harness.record.version import checkout_commit
+from splitbrain.harness.reproduce import corpus, trials
+from splitbrain.harness.reproduce.corpus import FailureRecord
 from splitbrain.harness.subjects import subject_of
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task
 from splitbrain.harness.subjects.fitting import fitted
@@ -90,6 +91,7 @@ class _NightRunner:
         self._save = save
         self._suites = {suite.name: suite for suite in settings.suites}
         self._rechecks: list[Recheck] = []
+        self._recheck_runs = 0
         self._unshrunk: list[Recheck] = []
         self._started_s = time.monotonic()
         self._saved_s = self._logged_s = 0.0
@@ -173,6 +175,8 @@ class _NightRunner:
                 jobs = [
                     (one, task) for one in group for task in trials.exact_tasks(one.saved)[turn : turn + 1]
                 ]
+                if turn == 0:
+                    self._log(f"rechecking {counted(len(group), 'saved failure')}")
                 self._recheck(jobs, group, is_trial=False)
 
     def _run_trials(self, rechecks: Sequence[Recheck], until_s: float) -> None:
@@ -201,6 +205,7 @@ class _NightRunner:
         self, jobs: Iterable[tuple[Recheck, Task]], group: Sequence[Recheck], *, is_trial: bool
     ) -> None:
         for recheck, task, result in self._run(jobs, is_parallel=_is_parallel(group[0].saved.plan.config)):
+            self._recheck_runs += 1
             was_failing = recheck.finding.state in FAILING
             if not recheck.add(task, result, is_trial=is_trial):
                 if result.run_dir is not None and (recheck.other is None or recheck.other[1] is not result):
@@ -219,7 +224,7 @@ class _NightRunner:
         if finding not in self._night.findings:  # another shard rechecks it
             self._night.findings.append(finding)
         is_new_plan = task.plan != trials.task_of(recheck.saved.plan).plan
-        if is_new_plan or not (recheck.saved.story or task.config.repeats_itself):
+        if is_new_plan or not (recheck.saved.story or task.config.repeatability == "exact"):
             with self._writing():
                 finding.saved = corpus.update(
                     recheck.saved, *_reproduction(self._suites[finding.suite], task, result)
@@ -291,7 +296,7 @@ class _NightRunner:
             suite, f"{suite} seed {result.seed}", result.signature, "new", night.day, 1, result.evidence,
             result.run_dir, seconds=result.wall_seconds, command=result.command, is_crash=result.valid != "invalid",
         )  # fmt: skip
-        failure = Failure(
+        failure = FailureRecord(
             suite=suite, signature=result.signature, since=night.day, found_by=splitbrain.__version__,
             commit=night.commit, server_version=result.server_version, version=corpus.VERSION,
             programs=result.programs,
@@ -364,7 +369,7 @@ class _NightRunner:
         failing = [
             one
             for one in self._rechecks
-            if one.finding.state in FAILING and one.saved.plan.config.repeats_itself
+            if one.finding.state in FAILING and one.saved.plan.config.repeatability == "exact"
         ]
         jobs = ((recheck, trials.task_of(recheck.saved.plan)) for recheck in failing)
         for recheck, task, result in self._run(jobs, is_parallel=True, keep=True) if failing else ():
@@ -394,7 +399,7 @@ class _NightRunner:
         def tasks() -> Iterator[Task]:
             for label, (owner, task) in zip(map(str, itertools.count()), jobs, strict=False):
                 in_flight[label] = owner, task
-                yield replace(task, suite=label, keep=keep or not task.config.repeats_itself)
+                yield replace(task, suite=label, keep=keep or task.config.repeatability != "exact")
 
         if self._night.has_disagreement:
             return
@@ -421,7 +426,10 @@ class _NightRunner:
         if night.seconds - self._logged_s >= max(PROGRESS_EVERY_S, self._settings.budget_s * PROGRESS_SHARE):
             self._logged_s = night.seconds
             runs = sum(campaign.tally.seeds for campaign in night.campaigns)
-            self._log(f"{counted(runs, 'new seed')} tested in {night.seconds:.0f} s")
+            rechecks = f"{counted(self._recheck_runs, 'run')} of saved failures and " * bool(
+                self._recheck_runs
+            )
+            self._log(f"{rechecks}{counted(runs, 'new seed')} tested in {night.seconds:.0f} s")
 
     def _write_evidence(self) -> None:
         for recheck in self._rechecks:
@@ -439,7 +447,7 @@ class _NightRunner:
 
 
 def _is_parallel(config: Config) -> bool:
-    return config.repeats_itself or config.cluster_kind.is_traced
+    return config.repeatability != "statistical"
 
 
 def _by_kind(rechecks: Sequence[Recheck]) -> list[list[Recheck]]:

@@ -25,8 +25,8 @@ import msgspec
 
 from splitbrain.checkers.verdict.text import one_line
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.nightly.corpus import STILL_FAILS, Failure
 from splitbrain.harness.record.files import FAILURE
+from splitbrain.harness.reproduce.corpus import STILL_FAILS, FailureRecord
 
 REMOTE = "origin"
 SUBJECT = "Update the saved failures"
@@ -52,7 +52,9 @@ class _SideBranch(NamedTuple):
     waiting: frozenset[str] = frozenset()
 
 
-def _is_overruled(start: Failure | None, ours: Failure | None, theirs: Failure | None) -> bool:
+def _is_overruled(
+    start: FailureRecord | None, ours: FailureRecord | None, theirs: FailureRecord | None
+) -> bool:
     """Whether another job has seen a failure since this job started, and this job's record would hide that."""
     if theirs is None or not theirs.was_seen_since(start):
         return False
@@ -158,13 +160,13 @@ class Repository:
         depth = len(Path(self._prefix).parts) + 1
         return frozenset("/".join(name.split("/")[:depth]) for name in names if name)
 
-    def _failure_in(self, tree: str, folder: str, start: str) -> Failure | None:
+    def _failure_in(self, tree: str, folder: str, start: str) -> FailureRecord | None:
         """Return a failure as a tree has it; None if it is missing or damaged there."""
         if not self._has(tree, f"{folder}/{FAILURE}"):
             return None
         try:
             failure = msgspec.json.decode(
-                self._git("cat-file", "blob", f"{tree}:{folder}/{FAILURE}"), type=Failure
+                self._git("cat-file", "blob", f"{tree}:{folder}/{FAILURE}"), type=FailureRecord
             )
         except (ValueError, msgspec.DecodeError, RecursionError):
             return None

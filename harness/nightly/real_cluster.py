@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.harness.nightly import trials
-from splitbrain.harness.nightly.corpus import Failure, Saved
 from splitbrain.harness.record.performed import performed
+from splitbrain.harness.reproduce import trials
+from splitbrain.harness.reproduce.corpus import FailureRecord, Saved
 from splitbrain.harness.subjects.base import Result, Task
 
 TRIES_MAX = 5
@@ -29,7 +29,7 @@ def task_of(saved: Saved, run_dir: str | None) -> Task:
     return trials.task_of(trials.moved(plan, cluster_for(saved)))
 
 
-def is_settled(failure: Failure, results: Sequence[Result]) -> bool:
+def is_settled(failure: FailureRecord, results: Sequence[Result]) -> bool:
     """Return whether no further try is needed."""
     return len(results) >= TRIES_MAX or any(one.broken or failure.signature_in(one) for one in results)
 

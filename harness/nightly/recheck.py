@@ -1,8 +1,8 @@
 """The recheck of one saved failure during a night: which run comes next, and what the results mean.
 
-The saved plans run first, then trials (`harness.nightly.trials`) until the failure shows or the evidence is sufficient
-(`harness.nightly.evidence`). While it shows, further trials measure its rate. Whether it is fixed is decided only at
-the end of the night, because a fresh seed may still show it.
+The saved plans run first, then trials until the failure shows or the evidence is sufficient (see `harness.reproduce`).
+While it shows, further trials measure its rate. Whether it is fixed is decided only at the end of the night,
+because a fresh seed may still show it.
 """
 
 from __future__ import annotations
@@ -12,10 +12,11 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from splitbrain.harness.nightly import real_cluster, trials
-from splitbrain.harness.nightly.corpus import VERSION, Failure, Saved
-from splitbrain.harness.nightly.evidence import Evidence
+from splitbrain.harness.nightly import real_cluster
 from splitbrain.harness.nightly.findings import FAILING, Finding
+from splitbrain.harness.reproduce import trials
+from splitbrain.harness.reproduce.corpus import VERSION, FailureRecord, Saved
+from splitbrain.harness.reproduce.evidence import Evidence
 from splitbrain.harness.subjects.base import Result, Task
 
 #: The rate is measured until the failure has shown so often: in the simulator, and on real nodes.
@@ -40,7 +41,7 @@ class Recheck:
         self.other: tuple[Task, Result] | None = None
         self.written = self.failure
         self._fresh = fresh
-        self._is_deterministic = self.saved.plan.config.repeats_itself
+        self._is_deterministic = self.saved.plan.config.repeatability == "exact"
         self._in_flight = 0
         self._useless = 0
         self._measured_s = 0.0
@@ -52,7 +53,7 @@ class Recheck:
         return self.finding.saved
 
     @property
-    def failure(self) -> Failure:
+    def failure(self) -> FailureRecord:
         """The current content of `failure.json`, written or not."""
         return self.saved.failure
 
@@ -84,7 +85,7 @@ class Recheck:
         finding.server_version = result.server_version or finding.server_version
         self._measured_s += result.wall_seconds if is_trial and finding.state in FAILING else 0.0
         # On real nodes the saved plans are trials too; those of a fixed failure are only a regression test.
-        is_repetition = self._is_deterministic or task.config.cluster_kind.is_traced
+        is_repetition = task.config.repeatability != "statistical"
         counts = (is_trial or not is_repetition) and self.failure.state == "open"
         is_old_plan = not is_trial and self.failure.version < VERSION and result.is_failure
         if signature := self.failure.signature_in(result) or (result.signature if is_old_plan else None):

@@ -28,7 +28,6 @@ from xml.etree import ElementTree as ET
 
 import msgspec
 
-from splitbrain.checkers.linear.explain import TABLE_HEADINGS
 from splitbrain.checkers.verdict.text import one_line, printable, shell_command
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.paths import from_here
@@ -39,7 +38,7 @@ from splitbrain.harness.verdict.signature import describe
 
 SUMMARY, JUNIT, VALUES, NIGHTS = "summary.md", "junit.xml", "nightly.json", "nights"
 NIGHTS_MAX = 1_000
-STORY_LINES = 20
+STORY_LINES = 30
 WHY_LINES = 20
 LINE_CHARS = 300
 LISTED_MAX = 200  # findings of one state
@@ -51,11 +50,6 @@ _STATES = {
     "unclear": "Saved failures without a verdict", "fixed": "Fixed since the last nightly run",
     "passes": "Fixed earlier, and still passing",
 }  # fmt: skip
-#: Of a timeline; the second of each is in saved failures of earlier releases.
-_EVIDENCE_HEADINGS = ("Failed checks:", "Where it went wrong")
-_EXPLANATION_HEADINGS = ("Explanation:", "Why no correct system")
-_REASONS = (*TABLE_HEADINGS, "no order is possible for:", "because")
-_EVENT = re.compile(r"^\s*-?[\d.]+\s+(client|FAULT)\b|becomes leader|went wrong$|<== violation$")
 _NO_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 
@@ -212,19 +206,14 @@ def _next(finding: Finding) -> Iterator[tuple[str, str]]:
 
 
 def in_short(story: Sequence[str]) -> list[str]:
-    """What clients saw, the faults and the leaders, and why that is impossible; the rest is in the file."""
+    """Return the start of a timeline, which goes from cause to symptom, and its end, which has the explanation."""
     if len(story) <= STORY_LINES:
         return list(story)
-    end = next((place for place, line in enumerate(story) if line.startswith(_EVIDENCE_HEADINGS)), len(story))
-    reason = next((place for place, line in enumerate(story) if line.startswith(_EXPLANATION_HEADINGS)), None)
-    why = [line for line in story[(end if reason is None else reason) + 1 :] if line.strip()]
-    begin = next((place for place, line in enumerate(why) if line.strip() in _REASONS), 0)
-    why = why[begin : begin + STORY_LINES // 2]
-    events = [line for line in story[1:end] if _EVENT.search(line)] or list(story[1:end])
+    head = STORY_LINES * 3 // 5
     return [
-        story[0],
-        *events[-(STORY_LINES - 2 - len(why)) :],
-        *why,
+        *story[:head],
+        "...",
+        *story[head + 2 - STORY_LINES :],
         f"(an excerpt; {STORY} has all {len(story)} lines)",
     ]
 

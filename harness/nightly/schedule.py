@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.nightly.findings import SuiteCampaign
 from splitbrain.harness.nightly.settings import Suite
-from splitbrain.harness.nightly.trials import SEED_MAX
 from splitbrain.harness.plan import timing_of
+from splitbrain.harness.reproduce.trials import SEED_MAX
 from splitbrain.harness.subjects.base import Task
 
 SHORT_S = 5.0

@@ -78,7 +78,7 @@ class Suite(msgspec.Struct, frozen=True):
     @property
     def is_simulated(self) -> bool:
         """Whether its runs are deterministic."""
-        return self.config.repeats_itself
+        return self.config.repeatability == "exact"
 
     @property
     def stream_name(self) -> str:
@@ -97,7 +97,7 @@ class Suite(msgspec.Struct, frozen=True):
             for name, row in SETTINGS.items()
             if row.owner != "test" and not row.path
         }
-        if saved.repeats_itself:  # elsewhere, seeds draw no options
+        if saved.repeatability == "exact":  # elsewhere, seeds draw no options
             drawn = {
                 name: value for name, value in saved.system_options.items() if name not in plan.suite_options
             }

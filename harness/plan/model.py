@@ -23,7 +23,7 @@ from splitbrain.harness import systems, workloads
 from splitbrain.harness.config import Config, located, paths, validate
 from splitbrain.harness.config.credentials.settings import concealed
 from splitbrain.harness.config.own_code import MAELSTROM
-from splitbrain.harness.config.seeds import Streams, fresh_seed
+from splitbrain.harness.config.seeds import Reseed, Streams, fresh_seed
 from splitbrain.harness.config.validation import require_runnable
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan import documents, liveness, maelstrom
@@ -65,6 +65,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
         debugged_node: the node that is handed to a debugger at that time, or None.
         suite_options: in a saved failure, the names of the system options that its suite set; the seed drew the rest.
         is_application: whether the system was taken for an application, with roles that depend on each other.
+        reseed: on virtual time, the moment from which the run draws other random numbers, or None.
     """
 
     version: int
@@ -84,6 +85,7 @@ class Plan(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_field
     suite_options: tuple[str, ...] = ()
     is_application: bool = False
     debugged_node: str | None = None
+    reseed: Reseed | None = None
 
 
 class _StoredSettings(msgspec.Struct):

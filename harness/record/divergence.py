@@ -72,6 +72,11 @@ def before(history: bytes, time_s: float) -> bytes:
     return b"".join(lines)
 
 
+def event_times_ns(history: bytes) -> list[int]:
+    """Return the time of each event of a whole history."""
+    return [msgspec.json.decode(line).get("time_ns", 0) for line in history.splitlines()]
+
+
 def has_diverged(run_dir: Path) -> bool:
     """Return whether a second run of this one's plan is known to have had another history."""
     results = find_results(run_dir)

@@ -9,6 +9,8 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from splitbrain.harness.record.failure import Failure
+
 EVENTS_MAX = 200_000
 NEMESIS = "FAULT"  # the source of the nemesis's events
 
@@ -26,7 +28,7 @@ class Kind(enum.Enum):
     ELECTION = enum.auto()
     EXIT = enum.auto()
     NOTABLE = enum.auto()
-    CLUE = enum.auto()  # it mentions what the failure names
+    CLUE = enum.auto()  # it is part of the proof, or mentions what the failure names
 
 
 class Event(NamedTuple):
@@ -62,8 +64,10 @@ class Trace(msgspec.Struct, omit_defaults=True):
         messages: the last ones before the failure.
         wrong_s: the time of the failure, if the results lack it.
         checks: the checks with their figures, if the results lack those.
+        failure: likewise.
     """
 
     messages: list[Message] = []
     wrong_s: float | None = None
     checks: dict[str, dict[str, Any]] = {}
+    failure: Failure | None = None

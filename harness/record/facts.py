@@ -183,7 +183,7 @@ class RunRecord:
     positions: dict[int, int] = field(default_factory=dict)
     disk_losses: Sequence[DiskLoss] = ()
     assumed_settle_s: float = 0.0
-    log_times: dict[str, list[tuple[int, int]]] | None = None  # on real nodes; see `node_logs`
+    log_times: dict[str, list[tuple[int, float]]] | None = None  # on real nodes; see `node_logs`
 
     @property
     def crashes(self) -> list[str]:

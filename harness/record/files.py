@@ -27,6 +27,7 @@ MESSAGES = "messages.jsonl"  # of nodes that speak Maelstrom's protocol: all of 
 EVENTS = "nodes/events.jsonl"  # what the nodes said that they did
 PERFORMED = "performed.json"  # of real nodes: which planned operation each invocation was
 LOG_TIMES = "log-times.json"  # of real nodes: when the lines of their logs appeared
+BISECTION = "bisect.json"  # when the failure became inevitable
 STORY = "story.txt"
 FAULTS = "faults.json"  # of a scenario: its faults alone, for --fault-plan
 FAILURE = "failure.json"  # of a saved failure, which has a plan and is no run

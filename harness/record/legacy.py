@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -19,6 +19,7 @@ from splitbrain.checkers.formats.unpack import open_lines
 from splitbrain.checkers.history import Op
 from splitbrain.checkers.verdict.words import BEFORE
 from splitbrain.harness.record import files
+from splitbrain.harness.record.failure import CRASH, INVARIANT, NODE_CHECKS, Failure
 from splitbrain.harness.record.fault_events import FaultJournal
 from splitbrain.harness.record.results import Results, StoredFault
 from splitbrain.harness.systems.invariants import INVARIANTS, InvariantViolation
@@ -57,6 +58,38 @@ def violation_in(message: str) -> InvariantViolation:
     sentence, _, before = message.partition(BEFORE)
     name, _, event = sentence.partition(":" if ":" in sentence else ",")
     return InvariantViolation(name, event.strip(), preceding=tuple(filter(None, before.split("; "))))
+
+
+def anomaly_in(details: Mapping[str, Any]) -> str:
+    """Return the anomaly with which a checker's stored evidence begins, or "". `anomalies` also counts allowed ones.
+
+    >>> anomaly_in({"anomalies": {"lost": 2}, "evidence": ["lost (2): 4, 9"]})
+    'lost'
+    """
+    names = (
+        str(name)
+        for line in details.get("evidence", ())
+        for name in details.get("anomalies", ())
+        if line.startswith((f"{name}: ", f"{name} ("))
+    )
+    return next(names, "")
+
+
+def node_failures(results: Results, ops: Sequence[Op]) -> list[Failure]:
+    """Return the failures inside the nodes, which up to 0.4.0 were not stored. By default they are at the end."""
+    if not ops:
+        return []
+    end = ops[-1]
+    time_ns = round(results.wrong_s * 1e9) + 1_000 if results.wrong_s else end.time_ns
+    failures = []
+    for name, check in results.checks.items():
+        what = next((INVARIANT + one.invariant for one in check.violations()), name)
+        if name in NODE_CHECKS and check.valid is False:
+            at_ns = end.time_ns if name == "recovery" else time_ns
+            failures.append(Failure(None, end.index, at_ns, what, check.anomaly, name))
+    if (harness := results.checks.get("harness")) and harness.anomaly:
+        failures.append(Failure(None, end.index, time_ns, CRASH, harness.anomaly, "harness"))
+    return failures
 
 
 def _fault_texts(run_dir: Path) -> dict[str, str]:

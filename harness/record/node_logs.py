@@ -1,6 +1,7 @@
 """The log lines of real nodes on the clock of their run.
 
-Servers write times in many formats, and faults shift their clocks. So a line has the time at which the harness saw it.
+Servers write times in many formats, and faults shift their clocks. So a line has the time at which the harness saw it:
+on a virtual cluster the moment at which it was written, and elsewhere the next poll.
 The times are stored by line number, which survives the masking of secrets. Lines from the startup have time 0.
 """
 
@@ -20,12 +21,12 @@ from splitbrain.harness.record import files
 from splitbrain.harness.record.log_limit import GAP
 
 #: For each node, ascending pairs of a number of lines and the millisecond at which its log had that many.
-LogTimes = dict[str, list[tuple[int, int]]]
+LogTimes = dict[str, list[tuple[int, float]]]
 
 TIMES_BYTES_MAX = 64 << 20
 LINE_BYTES_MAX = 64 << 10
 LINE_CHARS = 400
-AFTER_WEIGHT = 10  # causes precede a failure, so a later line counts as this many times more distant
+AFTER_WEIGHT = 3  # causes precede an event, so a later line counts as this many times more distant
 _COLOURS = re.compile(r"\x1b\[[0-9;]*m")
 
 
@@ -53,7 +54,7 @@ def read(run_dir: Path) -> Iterator[LogLine]:
                 yield from _lines(log, node, steps)
 
 
-def _lines(log: Path, node: str, steps: Sequence[tuple[int, int]]) -> Iterator[LogLine]:
+def _lines(log: Path, node: str, steps: Sequence[tuple[int, float]]) -> Iterator[LogLine]:
     number, step = 1, 0
     with open_lines(log) as file:
         while raw := file.readline(LINE_BYTES_MAX):
@@ -64,12 +65,15 @@ def _lines(log: Path, node: str, steps: Sequence[tuple[int, int]]) -> Iterator[L
             number = int(gap[1]) if (gap := GAP.fullmatch(raw)) else number + raw.endswith(b"\n")
 
 
-def nearest(lines: Iterable[LogLine], at_s: float, count: int) -> list[LogLine]:
-    """Return the lines that are closest to a moment, in order of time."""
+def nearest(lines: Iterable[LogLine], moments_s: Sequence[float], count: int) -> list[LogLine]:
+    """Return the lines that are closest to any of these moments, in order of time."""
 
     def distance(line: LogLine) -> tuple[float, int]:
-        if line.at_s < at_s:
-            return at_s - line.at_s, -line.number
-        return AFTER_WEIGHT * (line.at_s - at_s), line.number
+        return min(
+            (at_s - line.at_s, -line.number)
+            if line.at_s < at_s
+            else (AFTER_WEIGHT * (line.at_s - at_s), line.number)
+            for at_s in moments_s
+        )
 
     return sorted(heapq.nsmallest(count, lines, key=distance))

@@ -17,6 +17,7 @@ from splitbrain.checkers.history import History, HistoryError
 from splitbrain.checkers.interpret.files import read_history
 from splitbrain.harness.errors import VALID_OF_JSON, ConfigError, Valid
 from splitbrain.harness.record import files, links
+from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.systems.invariants import InvariantViolation
 
 if TYPE_CHECKING:
@@ -126,6 +127,7 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
         signature: None if an early release stored the run; see `harness.verdict.stored`.
         details: the field `checks`, with all figures of each check.
         wrong_s: unset if an early release stored the run.
+        failures: those of all checks, with that of the signature first; unset up to release 0.4.0.
     """
 
     valid: bool | Literal["unknown"]
@@ -153,11 +155,17 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
     fault_events: tuple[StoredFault, ...] = ()
     facts: dict[str, Any] = {}
     wrong_s: float | UnsetType | None = UNSET
+    failures: tuple[Failure, ...] | UnsetType = UNSET
 
     @property
     def verdict(self) -> Valid:
         """The field `valid` as a word."""
         return VALID_OF_JSON[self.valid]
+
+    @property
+    def failure(self) -> Failure | None:
+        """The failure that the signature names."""
+        return self.failures[0] if self.failures else None
 
     @cached_property
     def checks(self) -> dict[str, StoredCheck]:

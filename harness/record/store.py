@@ -13,6 +13,7 @@ STORE/20260102T030405-raft-register-seed7/
     report.html     all of it as a page that works offline
     trace.json      the messages around the failure (of a simulated run that failed)
     story.txt       the timeline of a shrunk run, or of a scenario
+    bisect.json     when the failure became inevitable (after `splitbrain bisect`)
     faults.json     the faults of a scenario, for --fault-plan
     messages.jsonl  all messages, of nodes that speak Maelstrom's protocol
     nodes/          what the nodes said that they did (events.jsonl), and on real clusters their logs and data

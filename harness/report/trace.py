@@ -22,14 +22,15 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.record import files, store
 from splitbrain.harness.record.events import Message, Trace
-from splitbrain.harness.record.legacy import same_line
+from splitbrain.harness.record.failure import Failure
+from splitbrain.harness.record.legacy import node_failures, same_line
 from splitbrain.harness.record.recorder import MemoryRecorder
 from splitbrain.harness.record.results import Results
-from splitbrain.harness.report.timeline.observer import MESSAGES_MAX, ClusterObserver, truncate
+from splitbrain.harness.report.timeline.observer import MESSAGES_MAX, ClusterObserver
+from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.harness.run import runner
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.verdict import judge, report
-from splitbrain.harness.verdict.effect import spans_of
 
 SECONDS_MAX = 20.0  # for the second run
 AFTER_NS = 2_000_000  # the run continues so long after the failure
@@ -64,7 +65,7 @@ def trace(plan: Plan, history: Path, wrong_s: float | None, seconds: float = SEC
 
     `wrong_s` is the time of the failure. If no client saw it, it is None, and a broken invariant ends the run.
     """
-    if not plan.config.repeats_itself:
+    if plan.config.repeatability != "exact":
         return Trace()
     try:
         components = resolve(plan.config)
@@ -78,7 +79,8 @@ def trace(plan: Plan, history: Path, wrong_s: float | None, seconds: float = SEC
         observer.attach(cluster)
         recorder = _UpTo(cluster.now_ns, until_ns, seconds, cluster.interrupt)
         runner.run(plan, cluster, components, recorder, QuietProgress())
-        recorder.until_ns = min(until_ns, cluster.violated_ns() or until_ns)
+        if wrong_s is None:
+            recorder.until_ns = cluster.violated_ns() or until_ns
         if recorder.too_slow or not recorder.is_prefix_of(history):
             return Trace()
     except CodeNotAllowedError:
@@ -107,25 +109,30 @@ def recorded(run_dir: Path, wrong_s: float | None) -> list[Message]:
 
 def save(run_dir: Path, plan: Plan, result: Results) -> None:
     """Write trace.json for a failing run, or for one that recorded its messages."""
-    wrong_s = None if result.wrong_s is msgspec.UNSET else result.wrong_s
+    _write(run_dir, _messages(run_dir, plan, result.failure))
+
+
+def _messages(run_dir: Path, plan: Plan, failure: Failure | None) -> Trace:
+    wrong_s = None if failure is None else failure.time_ns / 1e9
     if stored(run_dir / files.MESSAGES).exists():
-        _write(run_dir, Trace(recorded(run_dir, wrong_s)))
-    elif wrong_s is not None:
-        _write(run_dir, trace(plan, run_dir / files.HISTORY, wrong_s))
+        return Trace(recorded(run_dir, wrong_s))
+    return Trace() if wrong_s is None else trace(plan, run_dir / files.HISTORY, wrong_s)
 
 
 def save_again(run_dir: Path, plan: Plan, result: Results) -> None:
-    """Write trace.json for a stored run of any version; an old one is checked again to get its figures."""
+    """Write trace.json for a stored run of any version; an old one is checked again to get its failure and figures."""
     if result.valid is not False:
         return
-    if result.wrong_s is not msgspec.UNSET:
+    if result.failures is not msgspec.UNSET:
         save(run_dir, plan, result)
         return
     ops = read_history(stored(run_dir / files.HISTORY)).lines
     checks = [check for check in judge.check_workload(ops, resolve(plan.config)) if check.valid == "invalid"]
-    wrong_s = report.wrong_s(ops, spans_of(ops), checks, None)
-    found = trace(plan, run_dir / files.HISTORY, wrong_s)
-    found.wrong_s = found.wrong_s if wrong_s is None else wrong_s
+    failure = next(filter(None, (check.failure for check in checks)), None)
+    if failure is None and result.wrong_s:
+        failure = next(iter(node_failures(result, ops)), None)
+    found = _messages(run_dir, plan, failure) if failure else trace(plan, run_dir / files.HISTORY, None)
+    found.failure = failure
     found.checks = {check.name: report.stored_check(check) for check in checks}
     _write(run_dir, found)
 

@@ -20,6 +20,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any
 
 from splitbrain.checkers.history import Op
+from splitbrain.harness.config.seeds import Reseed
 from splitbrain.harness.errors import ConfigError, InternalError, Interrupted, SplitbrainError, Valid
 from splitbrain.harness.process.interrupts import interruptible
 from splitbrain.harness.record.facts import RunRecord
@@ -128,7 +129,7 @@ def run(  # noqa: PLR0913 - a released signature
     scenario: Scenario, seed: int, *, kinds: Sequence[str] = (), limit_s: float | None = None,
     arg: str | None = None, events: FaultPlan | None = None, watcher: ScenarioObserver | None = None,
     lateness: DelaySchedule | None = None, require_effect: bool = True, require_each: bool = False,
-    crash_model: str = "strict",
+    crash_model: str = "strict", reseed: Reseed | None = None,
 ) -> ScenarioResult:  # fmt: skip
     """Run and check one seed of a scenario.
 
@@ -145,6 +146,7 @@ def run(  # noqa: PLR0913 - a released signature
         require_each: whether it is unknown if any kind was injected without effect. A test may end before a kind is
             due.
         crash_model: `strict` or `ordered`, as in `--crash-model`.
+        reseed: a time from which the run draws other random numbers.
 
     Raises:
         NotSimulated: a program used a feature that the simulator does not support.
@@ -165,6 +167,7 @@ def run(  # noqa: PLR0913 - a released signature
     timeout_s = TEST_LIMIT_FACTOR * max(limit_s or LIMIT_S, length_s or 0.0)
     for _ in range(ATTEMPTS_MAX):
         world = World(seed, inline_executor=False, crash_model=crash_model)
+        world.streams.schedule(reseed, world.loop.post)
         if lateness is not None:
             world.loop.use_delays(lateness)
         faults = ScenarioFaults(

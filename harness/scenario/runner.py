@@ -16,6 +16,7 @@ from pathlib import Path
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config import Config, ScenarioConfig
 from splitbrain.harness.config.credentials.references import resolve
+from splitbrain.harness.config.seeds import Reseed
 from splitbrain.harness.scenario.context import Scenario
 from splitbrain.harness.scenario.execute import ScenarioResult, run
 from splitbrain.harness.scenario.faults import FaultPlan
@@ -44,6 +45,7 @@ class ScenarioRunner:
         events: FaultPlan | None = None,
         watcher: ScenarioObserver | None = None,
         delays: DelaySchedule | None = None,
+        reseed: Reseed | None = None,
     ) -> ScenarioResult:
         """Run one seed; the programs' output is shown unless a watcher captures it."""
         settings = self.settings
@@ -63,6 +65,7 @@ class ScenarioRunner:
             events=events,
             watcher=watcher,
             lateness=delays,
+            reseed=reseed,
             crash_model=self.config.crash_model,
             require_effect=bool(self.config.require_effect),
             require_each=bool(self.config.require_effect),

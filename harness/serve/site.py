@@ -16,8 +16,8 @@ from splitbrain.harness.archive import listing
 from splitbrain.harness.archive.listing import Row
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.nightly import reports
-from splitbrain.harness.nightly.corpus import Failure
 from splitbrain.harness.record import files, links
+from splitbrain.harness.reproduce.corpus import FailureRecord
 
 DEFAULTS = ("store", "nightly", "failures")
 STORY_BYTES = 100_000
@@ -94,7 +94,7 @@ class Group(msgspec.Struct):
 
     signature: str
     runs: list[Run]
-    saved: list[tuple[str, Failure, str]]
+    saved: list[tuple[str, FailureRecord, str]]
 
     @property
     def last(self) -> str:
@@ -103,7 +103,7 @@ class Group(msgspec.Struct):
 
 
 _read_night = msgspec.json.Decoder(Night).decode
-_read_failure = msgspec.json.Decoder(Failure).decode
+_read_failure = msgspec.json.Decoder(FailureRecord).decode
 
 
 class Site:
@@ -154,7 +154,7 @@ class Site:
             files.is_under_way(folder) for folder in self.folders if (folder / reports.VALUES).is_file()
         )
 
-    def saved(self) -> Iterator[tuple[str, Failure, str]]:
+    def saved(self) -> Iterator[tuple[str, FailureRecord, str]]:
         """Yield the name, metadata and timeline of each saved failure."""
         for folder in self.folders:
             for file in sorted(folder.glob(f"*/{files.FAILURE}")):

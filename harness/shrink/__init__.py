@@ -3,8 +3,9 @@
     driver         the search that all kinds share: budget, candidates already run, the best case so far
     simulated      the passes for a plan in the simulator
     real_nodes     the passes for a plan on real nodes; those for a scenario are in `harness.shrink.scenario`
+    faults_only    the pass for a test that drives a cluster
     attempt        runs a plan in memory and locates its violations
 
-Candidates come from `ddmin` and `edits` (systematic), from `fault_window`, `burst`, `mutations` and `leader_churn`
-(random), from `counterexample` (the checker's evidence) and from `numbers` (Hypothesis).
+Candidates come from delta debugging and `edits` (systematic), from `fault_window`, `burst`, `mutations` and
+`leader_churn` (random), from `counterexample` (the checker's evidence) and from `numbers` (Hypothesis).
 """

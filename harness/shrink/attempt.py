@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 
 from splitbrain.checkers import Op
@@ -14,23 +14,23 @@ from splitbrain.harness.clusters.sim.messages import SimCluster
 from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan, check_operations
 from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.record.failure import CRASH, INVARIANT, Failure
 from splitbrain.harness.record.recorder import MemoryRecorder
-from splitbrain.harness.run.in_memory import MemoryRun, run_in_memory
+from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.sim.messages.host import Observer, SimHost
-from splitbrain.harness.verdict.findings import NodeCrashed
-from splitbrain.harness.verdict.linearizable import judge_run
-from splitbrain.harness.verdict.signature import CRASH
-from splitbrain.harness.verdict.violations import (
+from splitbrain.harness.verdict.failures import (
     CONFIGURATIONS_MAX,
-    INVARIANT,
-    LIVENESS,
     STORED_CONFIGURATIONS_MAX,
-    Violation,
+    failures_of,
     find_violations,
     violations_of,
 )
+from splitbrain.harness.verdict.judge import check_beside_workload
+from splitbrain.harness.verdict.linearizable import judge_run
 from splitbrain.harness.workloads import checkers_of
 from splitbrain.nemesis.node_exits import unexcused
+
+Violation = Failure  # its name up to release 0.4.0
 
 __all__ = ["Attempt", "MemoryRecorder", "Violation", "attempt", "find_violations", "violations_of"]
 
@@ -48,12 +48,12 @@ class Attempt:
     """
 
     ops: Sequence[Op] = ()
-    violations: tuple[Violation, ...] = ()
+    violations: tuple[Failure, ...] = ()
     record: RunRecord | None = field(default=None, repr=False)
     error: str | None = None
     deaths: tuple[str, ...] = ()
 
-    def with_only(self, target: Violation) -> Attempt | None:
+    def with_only(self, target: Failure) -> Attempt | None:
         """Return this attempt with only the violations of the target's kind, or None if there is none."""
         same = tuple(filter(target.is_like, self.violations))
         return replace(self, violations=same) if same else None
@@ -64,7 +64,7 @@ def attempt(plan: Plan, *, wanted: str = "", prepare: Callable[[Cluster], None] 
 
     Args:
         plan: the plan to run.
-        wanted: the `Violation.what` of the violation to look for. If it is an invariant or a crash, the run stops at
+        wanted: the `Failure.what` of the violation to look for. If it is an invariant or a crash, the run stops at
             the first violated invariant or the first crash, respectively.
         prepare: a function that is called with the cluster before it starts.
 
@@ -101,60 +101,30 @@ def try_candidate(
 
 
 def _run(plan: Plan, wanted: str, prepare: Callable[[Cluster], None] | None, configurations: int) -> Attempt:
-    crash = _FirstCrash(ends_run=wanted == CRASH)
-
     def attach(cluster: Cluster) -> None:
         if prepare is not None:
             prepare(cluster)
         if wanted.startswith(INVARIANT):
             cluster.end_when_violated()
-        crash.attach(cluster)
+        if wanted == CRASH and type(cluster) is SimCluster:
+            for host in cluster.hosts.values():
+                host.observer = functools.partial(_end_at_crash, cluster, host, host.observer)
 
     run = run_in_memory(plan, prepare=attach)
     ops = run.recorder.ops
     visible = () if run.record.interrupted else violations_of(ops, plan.config, configurations=configurations)
-    violations = (*visible, *_internal_violations(run, crash.at_ns))
+    violations = (
+        *visible,
+        *failures_of(check_beside_workload(ops, run.components, run.record), ops, run.record),
+    )
     return Attempt(ops, violations, run.record, deaths=tuple(unexcused(run.cluster.exits())))
 
 
-class _FirstCrash:
-    """Records when the first node of a simulated cluster crashes."""
-
-    def __init__(self, *, ends_run: bool) -> None:
-        self.at_ns: int | None = None
-        self._ends_run = ends_run
-
-    def attach(self, cluster: Cluster) -> None:
-        """Observe all hosts, in addition to their current observers."""
-        if type(cluster) is SimCluster:
-            for host in cluster.hosts.values():
-                host.observer = functools.partial(self._on_event, cluster, host, host.observer)
-
-    def _on_event(
-        self, cluster: SimCluster, host: SimHost, previous: Observer | None, event: str, **fields: object
-    ) -> None:
-        if previous is not None:
-            previous(event, **fields)
-        if event == "killed" and host.panics and self.at_ns is None:
-            self.at_ns = cluster.now_ns()
-            if self._ends_run:
-                cluster.loop.interrupt()
-
-
-def _internal_violations(run: MemoryRun, crash_ns: int | None) -> Iterator[Violation]:
-    """Yield the violations that the history does not show."""
-    ops, record = run.recorder.ops, run.record
-    end_ns = ops[-1].time_ns if ops else 0
-
-    def located(at_ns: int | None, what: str, anomaly: str = "") -> Violation:
-        at_ns = end_ns if at_ns is None else at_ns
-        return Violation(
-            None, next((op.index for op in ops if op.time_ns > at_ns), len(ops)), at_ns, what, anomaly
-        )
-
-    for violation in record.violations or ():
-        yield located(record.violated_ns, INVARIANT + violation.invariant)
-    if ops and record.liveness is not None and record.liveness.stuck:
-        yield Violation(None, ops[-1].index, end_ns, LIVENESS)
-    if crashes := [one for one in run.cluster.exits() if one.excuse is None]:
-        yield located(crash_ns, CRASH, NodeCrashed.of(crashes[0]).anomaly())
+def _end_at_crash(
+    cluster: SimCluster, host: SimHost, previous: Observer | None, event: str, **fields: object
+) -> None:
+    """Observe a host in addition to its previous observer, and end the run when it crashes."""
+    if previous is not None:
+        previous(event, **fields)
+    if event == "killed" and host.panics:
+        cluster.loop.interrupt()

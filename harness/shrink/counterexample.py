@@ -28,10 +28,10 @@ from splitbrain.checkers.history import paired_places
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.results import Results
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.verdict.linearizable import check_model
-from splitbrain.harness.verdict.violations import Violation
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
 REACH_BACK_MS = 20_000  # how long a fault may be over before the first operation that matters
@@ -46,7 +46,7 @@ def candidates(
     plan: Plan,
     lines: Sequence[Op],
     result: Results | None,
-    violation: Violation,
+    violation: Failure,
     positions: Mapping[int, int] | None = None,
 ) -> Iterator[tuple[str, Plan]]:
     """Yield much smaller plans with their descriptions, the smallest first; see `planned_by_index`."""
@@ -116,7 +116,7 @@ def _windows(small: Plan, of_keys: Plan, result: Results | None) -> Iterator[tup
     yield "keep the counterexample's keys and faults", _from(of_keys, start_ms, result)
 
 
-def _for_node_failure(plan: Plan, violation: Violation) -> Iterator[tuple[str, Plan]]:
+def _for_node_failure(plan: Plan, violation: Failure) -> Iterator[tuple[str, Plan]]:
     """Yield plans with one fault of each kind in turn, then with all. Such a failure rarely needs many operations."""
     end_ms = violation.time_ns // 1_000_000
     faults = tuple(event for event in plan.faults if event.start_ms <= end_ms)
@@ -136,7 +136,7 @@ def _thinned(plan: Plan) -> Plan:
     return replace(plan, ops=tuple(op for op in ops if id(op) in ends), final=plan.final[:1])
 
 
-def _around(plan: Plan, wrong: PlannedOp, violation: Violation) -> Plan:
+def _around(plan: Plan, wrong: PlannedOp, violation: Failure) -> Plan:
     """Turn each cas but the wrong one into a write, repeat the wrong operation, and end the plan soon after."""
     others = edits.writes_for_cas(edits.keep_ops(plan, lambda op: op is not wrong))
     if len(others.ops) == len(
@@ -201,7 +201,7 @@ def _acknowledged(lines: Sequence[Op], end: int) -> list[int]:
 
 
 def _contradicting_on_key(
-    plan: Plan, lines: Sequence[Op], result: Results | None, violation: Violation
+    plan: Plan, lines: Sequence[Op], result: Results | None, violation: Failure
 ) -> list[int]:
     """Return the invocations of a counterexample for this violation; the stored one may be for another key."""
     stored, model = contradicting(result), resolve(plan.config).model
@@ -261,14 +261,14 @@ def contradicting(result: Results | None) -> list[int]:
     return [box["index"] for figure in figures for box in figure.get("boxes", ())]
 
 
-def _invocation_of(lines: Sequence[Op], violation: Violation) -> list[int]:
+def _invocation_of(lines: Sequence[Op], violation: Failure) -> list[int]:
     end = min(violation.index, len(lines) - 1)
     process = lines[end].process if lines else None
     at = next((at for at in range(end, -1, -1) if _is_call(lines[at], process)), None)
     return [] if at is None else [lines[at].index]
 
 
-def _missing_add(lines: Sequence[Op], violation: Violation) -> list[int]:
+def _missing_add(lines: Sequence[Op], violation: Failure) -> list[int]:
     """Find the first acknowledged add whose element is missing from the failing read."""
     read = lines[violation.index] if violation.index < len(lines) else None
     if read is None or read.type != "ok" or not isinstance(read.value, list | tuple):
@@ -286,7 +286,7 @@ def _missing_add(lines: Sequence[Op], violation: Violation) -> list[int]:
     return []
 
 
-def _first_miss(lines: Sequence[Op], violation: Violation, add: int) -> Violation:
+def _first_miss(lines: Sequence[Op], violation: Failure, add: int) -> Failure:
     """Move a violation back to the read from which on an element is missing; a checker names the last such read."""
     first = last = lines[violation.index]
     ends = {at: end for at, end in paired_places(History(lines[: last.index])) if end is not None}
@@ -321,7 +321,7 @@ def _busy(plan: Plan, workers: Collection[int]) -> set[int]:
     return {op.worker for op in plan.ops} & set(workers)
 
 
-def _with_faults_near(plan: Plan, first_us: int, violation: Violation) -> Plan:
+def _with_faults_near(plan: Plan, first_us: int, violation: Failure) -> Plan:
     """Keep the faults that were active between shortly before the first operation and the violation."""
     from_ms, to_ms = first_us // 1000 - REACH_BACK_MS, violation.time_ns // 1_000_000
     faults = tuple(event for event in plan.faults if event.stop_ms >= from_ms and event.start_ms <= to_ms)

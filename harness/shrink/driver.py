@@ -28,7 +28,7 @@ from typing import Generic, NamedTuple, TypeVar
 
 import msgspec
 
-from splitbrain.harness.shrink.ddmin import ddmin
+from splitbrain.harness.verdict.ddmin import ddmin
 
 Case = TypeVar("Case")
 Run = TypeVar("Run")

@@ -24,8 +24,8 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.plan.search import CLIENT_SETTINGS
 from splitbrain.harness.record.facts import FaultRecord
+from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.performed import final_of_used_keys
-from splitbrain.harness.verdict.violations import Violation
 from splitbrain.harness.workloads import checkers_of
 from splitbrain.nemesis.plan.faults import (
     Corrupt,
@@ -121,7 +121,7 @@ def _liveness_at_the_end(plan: Plan) -> Plan:
     return replace(plan, liveness=replace(plan.liveness, outside=outside))
 
 
-def cut_off_end(plan: Plan, history: Sequence[Op], violation: Violation) -> Plan:
+def cut_off_end(plan: Plan, history: Sequence[Op], violation: Failure) -> Plan:
     """Remove all steps after the violation. The earlier ones draw the same numbers, so the violation stays."""
     end_ns = violation.time_ns
     if plan.liveness is not None:

@@ -19,8 +19,8 @@ from msgspec.structs import replace
 from splitbrain.harness.config.seeds import below, between, pick
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.shrink import edits
-from splitbrain.harness.verdict.violations import Violation
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
 FAULTS_MAX = 5
@@ -36,7 +36,7 @@ JITTERS_MS = (0.0, 1.0, 4.0, 15.0, 60.0)
 RECOVERIES_S = (0.0, 0.3, 0.6, 1.2)
 
 
-def fault_window(plan: Plan, violations: Sequence[Violation], rng: random.Random) -> Plan:
+def fault_window(plan: Plan, violations: Sequence[Failure], rng: random.Random) -> Plan:
     """Draw a plan from a window of this one."""
     violation = violations[min(below(rng, 3), below(rng, len(violations)))] if violations else None
     faults = _consecutive_faults(plan, violation, rng)
@@ -53,14 +53,12 @@ def fault_window(plan: Plan, violations: Sequence[Violation], rng: random.Random
     return part
 
 
-def _end_ms(plan: Plan, violation: Violation | None) -> int:
+def _end_ms(plan: Plan, violation: Failure | None) -> int:
     limit_ms = edits.limit_ms(plan)
     return min(limit_ms, violation.time_ns // 1_000_000) if violation is not None else limit_ms
 
 
-def _consecutive_faults(
-    plan: Plan, violation: Violation | None, rng: random.Random
-) -> tuple[FaultEvent, ...]:
+def _consecutive_faults(plan: Plan, violation: Failure | None, rng: random.Random) -> tuple[FaultEvent, ...]:
     end_ms = _end_ms(plan, violation)
     before = [event for event in plan.faults if event.start_ms <= end_ms]
     if not before:
@@ -74,7 +72,7 @@ def _consecutive_faults(
 
 
 def _operations(
-    plan: Plan, violation: Violation | None, span_ms: tuple[int, int], rng: random.Random
+    plan: Plan, violation: Failure | None, span_ms: tuple[int, int], rng: random.Random
 ) -> tuple[PlannedOp, ...]:
     """Take operations of a few keys from the window; if it has too few, move nearby ones into it."""
     start_us, stop_us = span_ms[0] * 1000, span_ms[1] * 1000

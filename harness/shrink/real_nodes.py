@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Self
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from splitbrain.checkers import Op, read_history
@@ -22,19 +23,15 @@ from splitbrain.checkers.judge.catalogue import CHECKERS
 from splitbrain.harness.config.seeds import MAX_SEED
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import store
+from splitbrain.harness.record.failure import Failure
+from splitbrain.harness.record.legacy import node_failures
 from splitbrain.harness.record.performed import read_performance
 from splitbrain.harness.record.results import Results
 from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink import counterexample, edits
 from splitbrain.harness.shrink.driver import Budget, Shrinker, Step
-from splitbrain.harness.verdict.signature import CRASH
-from splitbrain.harness.verdict.violations import (
-    NODE_CHECKS,
-    STORED_CONFIGURATIONS_MAX,
-    Violation,
-    violations_of,
-)
+from splitbrain.harness.verdict.failures import STORED_CONFIGURATIONS_MAX, violations_of
 
 SLACK_FACTOR, SLACK_MS = 1.25, 1_000  # the next run may reach the violation later
 WINDOWS_MS = (4_000, 8_000, 16_000, 32_000)
@@ -53,19 +50,20 @@ class FailingRun:
 
     ops: Sequence[Op] = field(repr=False)
     results: Results | None = field(repr=False)
-    violation: Violation
+    violation: Failure
     execution: Execution | None = None
     positions: Mapping[int, int] = field(default_factory=dict, repr=False)
 
     @classmethod
     def find(
-        cls, plan: Plan, ops: Sequence[Op], results: Results | None, like: Violation | None = None
+        cls, plan: Plan, ops: Sequence[Op], results: Results | None, like: Failure | None = None
     ) -> Self | None:
         """Return the run with a violation of its first kind, or of the same kind as `like`, if it has one."""
         violations = [*violations_of(ops, plan.config, configurations=STORED_CONFIGURATIONS_MAX)]
-        if results and (crash := results.details.get("harness", {}).get("anomaly")) and ops:
-            violations.append(Violation(None, ops[-1].index, ops[-1].time_ns, CRASH, crash))
-        violations += _of_nodes(ops, results)
+        if results is not None:
+            stored = node_failures(results, ops) if results.failures is UNSET else results.failures
+            violations += [one for one in stored if one.key is None or 0 <= one.index < len(ops)]
+            like = like or results.failure
         first = next((one for one in violations if like is None or one.is_like(like)), None)
         if first is None:
             return None
@@ -74,20 +72,6 @@ class FailingRun:
             empty = (one for one in violations if one.is_like(first) and ops[one.index].value in (None, []))
             first = next(empty, first)
         return cls(ops, results, first)
-
-
-def _of_nodes(ops: Sequence[Op], results: Results | None) -> list[Violation]:
-    """Return the failures that are not in the history. One of unknown time counts as happening at its end."""
-    if results is None or not ops:
-        return []
-    failed_ns = round(results.wrong_s * 1e9) + 1_000 if results.wrong_s else ops[-1].time_ns
-    return [
-        Violation(
-            None, ops[-1].index, ops[-1].time_ns if name == "recovery" else failed_ns, name, check.anomaly
-        )
-        for name, check in results.checks.items()
-        if name in NODE_CHECKS and check.valid is False
-    ]
 
 
 def _is_large_gain(candidate: Plan, best: Plan) -> bool:
@@ -155,7 +139,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
 
     def _reseeded(self, candidate: Plan) -> Plan:
         """On a virtual cluster a candidate would pass again, so each later round has a seed of its own."""
-        if not candidate.config.cluster_kind.is_traced:
+        if candidate.config.repeatability == "statistical":
             return candidate
         seed = (self._first_seed + self._round - 1) % MAX_SEED
         return replace(candidate, seed=seed, config=replace(candidate.config, seed=seed))
@@ -164,7 +148,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         """Repeat the passes in each round until none of them succeeds."""
         for round_number in range(1, self._rounds + 1):
             self._round = round_number
-            self.tries_allowed = 1 if self.best.config.cluster_kind.is_traced else round_number
+            self.tries_allowed = round_number if self.best.config.repeatability == "statistical" else 1
             while self._all_passes():
                 pass
         return self.best_run.execution is not None

@@ -32,6 +32,7 @@ from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.operations import PlannedOp
 from splitbrain.harness.plan.search import nondefault_settings
+from splitbrain.harness.record.failure import LIVENESS, Failure
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink.attempt import Attempt, try_candidate
 from splitbrain.harness.shrink.burst import burst
@@ -39,12 +40,7 @@ from splitbrain.harness.shrink.driver import Budget, BudgetSpent, Shrinker, Shru
 from splitbrain.harness.shrink.fault_window import fault_window
 from splitbrain.harness.shrink.leader_churn import fewer_turns, turns_of
 from splitbrain.harness.shrink.mutations import mutate
-from splitbrain.harness.verdict.violations import (
-    LIVENESS,
-    STORED_CONFIGURATIONS_MAX,
-    Violation,
-    violations_of,
-)
+from splitbrain.harness.verdict.failures import STORED_CONFIGURATIONS_MAX, violations_of
 from splitbrain.nemesis.draws import shuffled
 
 ROUNDS_MAX = 100
@@ -117,12 +113,12 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         report: Callable[[Step[Plan]], None] | None = None,
         *,
         origin: Plan,
-        target: Violation | None = None,
+        target: Failure | None = None,
     ) -> None:
         super().__init__(plan, budget, report)
         self._origin = origin
         self._target = target
-        self._original_violations: tuple[Violation, ...] = ()
+        self._original_violations: tuple[Failure, ...] = ()
         self._misses = 0
 
     def reproduce(self, candidate: Plan) -> Attempt | None:

@@ -12,12 +12,15 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.config.credentials.masking import mask
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.errors import Valid
+from splitbrain.harness.record.failure import CRASH, Failure
 from splitbrain.harness.verdict.checks import Check, merged
 from splitbrain.harness.verdict.exercise import Exercise
-from splitbrain.harness.verdict.signature import CRASH, Signature, by_relevance, normalize, signature
+from splitbrain.harness.verdict.signature import Signature, by_relevance, normalize, signature
 
 if TYPE_CHECKING:
+    from splitbrain.checkers import Op
     from splitbrain.harness.plan import Plan
+    from splitbrain.harness.record.facts import RunRecord
     from splitbrain.harness.run.execute import Execution
     from splitbrain.harness.run.progress import Progress
     from splitbrain.harness.shrink.driver import Shrunk, Step
@@ -161,6 +164,20 @@ class Reduction(NamedTuple):
         return self.search.is_interrupted
 
 
+class Rerun(NamedTuple):
+    """The outcome of a run that is not stored: its failures, and its history without the header."""
+
+    failures: Sequence[Failure]
+    history: bytes
+
+    @classmethod
+    def of(cls, checks: Sequence[Check], ops: Sequence[Op], record: RunRecord) -> Rerun:
+        from splitbrain.checkers import encode_op  # noqa: PLC0415 - a passing scenario needs no checkers
+        from splitbrain.harness.verdict.failures import failures_of  # noqa: PLC0415 - likewise
+
+        return cls(failures_of(checks, ops, record), b"".join(map(encode_op, ops)))
+
+
 class Subject(Protocol):
     """A thing under test."""
 
@@ -176,6 +193,9 @@ class Subject(Protocol):
     def execute(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
         """Run and check a plan, and fill its run directory, page included."""
 
+    def rerun(self, plan: Plan) -> Rerun:
+        """Run and check a plan, and store nothing."""
+
     def timeline(self, plan: Plan) -> str:
         """Run a deterministic plan that fails, and describe what happens."""
 
@@ -189,18 +209,14 @@ def result_of(seed: int, checks: Sequence[Check], system: str) -> Result:
     if verdict == "valid":
         return Result(seed, verdict)
     failing = by_relevance(checks)
-    has_crash = any(check.name == "harness" and "anomaly" in check.details for check in checks)
+    has_crash = any(check.name == "harness" and check.shows_bug for check in checks)
     return Result(
         seed,
         verdict,
         signature=signature(checks, system),
         evidence=tuple(line for check in failing for line in check.lines[: EVIDENCE_LINES[check.valid]]),
         broken=(*(short(check.name) for check in checks if check.valid == "invalid"), *[CRASH] * has_crash),
-        other_signatures=tuple(
-            signature([check], system)
-            for check in failing[1:]
-            if check.valid == "invalid" or "anomaly" in check.details
-        ),
+        other_signatures=tuple(signature([check], system) for check in failing[1:] if check.shows_bug),
         checks={short(check.name): check.valid for check in checks},
     )
 

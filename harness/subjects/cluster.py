@@ -30,11 +30,12 @@ from splitbrain.harness.plan.search import varied
 from splitbrain.harness.plan.swarm import swarmed
 from splitbrain.harness.process.interrupts import UNINTERRUPTED
 from splitbrain.harness.record import store
+from splitbrain.harness.record.divergence import history_bytes
 from splitbrain.harness.report.artifacts import present
 from splitbrain.harness.run.execute import Execution, execute, online_check
 from splitbrain.harness.run.in_memory import run_in_memory
 from splitbrain.harness.run.progress import Announcer, Progress, QuietProgress
-from splitbrain.harness.subjects.base import Reduction, Result, StoredRun, Task, effects_of, result_of
+from splitbrain.harness.subjects.base import Reduction, Rerun, Result, StoredRun, Task, effects_of, result_of
 from splitbrain.harness.subjects.coverage import Observer
 from splitbrain.harness.subjects.settings import rerun_command
 from splitbrain.harness.verdict import exercise
@@ -65,7 +66,7 @@ class ClusterSubject:
     def run(self, task: Task) -> Result:
         """Run and check one seed; if `Task.keep` is set, store a failure."""
         plan = self.draw(task)
-        is_in_memory = plan.config.repeats_itself and plan.config.scenario is None
+        is_in_memory = plan.config.repeatability == "exact" and plan.config.scenario is None
         result = _run_simulated(plan, task) if is_in_memory else self._run_stored(plan, keep=task.keep)
         if result.valid == "valid" or task.plan is not None:
             return result
@@ -89,9 +90,29 @@ class ClusterSubject:
 
         return shrinking.shrink(plan, seconds, stored)
 
+    def rerun(self, plan: Plan) -> Rerun:
+        """Run a plan, and store nothing."""
+        if plan.config.repeatability == "exact" and plan.config.scenario is None:
+            run = run_in_memory(plan)
+            if run.record.interrupted:
+                raise KeyboardInterrupt
+            return Rerun.of(run.checks(), run.recorder.ops, run.record)
+        from splitbrain.harness.clusters.real.host import scratch  # noqa: PLC0415 - only for a failure
+
+        with scratch.passing("rerun") as directory:
+            execution = self._record(plan, store.create(Path(directory), plan), QuietProgress())
+            if execution.results.interrupted:  # the run has consumed the signal
+                raise KeyboardInterrupt
+            return Rerun(
+                execution.results.failures or (), history_bytes(execution.run_dir).partition(b"\n")[2]
+            )
+
     def check_exactness(self, plan: Plan, execution: Execution, progress: Progress) -> Execution:
-        """Run a failure of a virtual cluster again, and store whether it repeated. A generator runs only once."""
-        if not plan.config.cluster_kind.is_traced or self._generator is not None:
+        """Run a failure of traced programs again, and store whether it repeated. A generator runs only once."""
+        is_real_time = (
+            execution.results.facts.get("clock") == "real"
+        )  # this machine cannot trace Maelstrom nodes
+        if plan.config.repeatability != "checked" or is_real_time or self._generator is not None:
             return execution
         if execution.results.interrupted or not summarize(execution).is_failure:
             return execution
@@ -100,7 +121,7 @@ class ClusterSubject:
         def run_again(run_dir: Path) -> Execution:
             if isinstance(progress, Announcer):
                 progress.announce("the run has failed; running it again, to check that it replays exactly")
-            return copy.copy(self)._record(plan, run_dir, QuietProgress())  # noqa: SLF001 - keeps this run's state
+            return copy.copy(self)._record(plan, run_dir, progress)  # noqa: SLF001 - keeps this run's state
 
         return exactness.check(execution, run_again, self._original_sha256)
 

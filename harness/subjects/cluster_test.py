@@ -19,17 +19,21 @@ from splitbrain.harness.clusters.base import Cluster
 from splitbrain.harness.config.requirements import for_campaign
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.plan import Plan
+from splitbrain.harness.record import store
+from splitbrain.harness.record.results import find_results
 from splitbrain.harness.run.by_test import Ask
 from splitbrain.harness.run.execute import Execution, execute
-from splitbrain.harness.run.progress import Progress
+from splitbrain.harness.run.progress import Progress, QuietProgress
 from splitbrain.harness.scenario.checks import check_test
 from splitbrain.harness.scenario.context import eventually
-from splitbrain.harness.subjects.base import Reduction, StoredRun, Task
+from splitbrain.harness.shrink.driver import Budget
+from splitbrain.harness.subjects.base import SHRINK_REAL_S, SHRINK_S, Reduction, StoredRun, Task
 from splitbrain.harness.subjects.cluster import ClusterSubject
 from splitbrain.harness.subjects.settings import load_test
 from splitbrain.harness.systems.contract import Refused
 from splitbrain.harness.verdict.checks import Check
 
+TEST_CHECK = "test"
 TEST_LIMIT_FACTOR = 20.0  # how much longer than the faults a test may take
 
 Test = Callable[["Running"], Coroutine[Any, Any, Any]]
@@ -123,9 +127,30 @@ class ClusterTestSubject(ClusterSubject):
             return task.plan
         return replace(plans.draw(for_campaign(task.config), task.seed), ops=(), final=())
 
-    def shrink(self, plan: Plan, seconds: float | None, stored: StoredRun | None = None) -> Reduction | None:  # noqa: ARG002 - of the protocol
-        """Return None: the test decides what happens, not the plan."""
-        return None
+    def shrink(self, plan: Plan, seconds: float | None, stored: StoredRun | None = None) -> Reduction | None:
+        """Shrink the operations that the test made; if the test itself failed, rerun it with fewer faults."""
+        if stored is None:
+            return None
+        results = find_results(stored.run_dir)
+        if results is not None and results.details.get(TEST_CHECK, {}).get("valid") is not False:
+            return super().shrink(replace(plan, config=replace(plan.config, scenario=None)), seconds, stored)
+        from splitbrain.harness.shrink.faults_only import FaultShrinker  # noqa: PLC0415 - only for a failure
+        from splitbrain.harness.subjects.shrinking import stored_timeline  # noqa: PLC0415 - likewise
+
+        is_real_time = plan.config.repeatability == "statistical"
+        budget = Budget(seconds or (SHRINK_S if plan.config.cluster_kind.is_simulated else SHRINK_REAL_S))
+        shrunk = FaultShrinker(
+            plan,
+            budget,
+            stored.report,
+            run=lambda candidate, run_dir: self._record(candidate, run_dir, QuietProgress()),
+            directory=stored.store,
+            tries=stored.tries if is_real_time else 1,
+        ).shrink()
+        if shrunk.run is None:
+            return Reduction(plan, "", shrunk) if is_real_time or shrunk.is_interrupted else None
+        store.link_newest(stored.store, shrunk.run.run_dir.name)
+        return Reduction(shrunk.case, stored_timeline(shrunk.run), shrunk, shrunk.run)
 
     def _record(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:
         conductor = _Conductor(plan, self._test)

@@ -28,13 +28,14 @@ from splitbrain.harness.scenario.runner import ScenarioRunner
 from splitbrain.harness.subjects.base import (
     SHRINK_S,
     Reduction,
+    Rerun,
     Result,
     StoredRun,
     Task,
     effects_of,
     result_of,
 )
-from splitbrain.harness.subjects.scenario_failure import Failure, explain
+from splitbrain.harness.subjects.scenario_failure import ExplainedRun, explain
 from splitbrain.harness.subjects.settings import load_test
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.exercise import Exercise
@@ -128,6 +129,12 @@ class ScenarioSubject:
         ran = self.simulate(plan.config, plan.seed, _events_of(plan))
         return write(plan.config, self.explain(plan.config, ran), run_dir)
 
+    def rerun(self, plan: Plan) -> Rerun:
+        """Run and check a plan, and store nothing."""
+        runner = ScenarioRunner(self.function, plan.config)
+        ran = runner.run(plan.seed, _events_of(plan), ScenarioObserver(), reseed=plan.reseed)
+        return Rerun.of(ran.checks, ran.ops, ran.record)
+
     def timeline(self, plan: Plan) -> str:
         """Run a plan, and describe what happens."""
         return self.explain(plan.config, self.simulate(plan.config, plan.seed, _events_of(plan))).text()
@@ -153,11 +160,11 @@ class ScenarioSubject:
             return runner.search(seed, events, self.on_order)
         return runner.run(seed, events, ScenarioObserver() if is_quiet else None)
 
-    def explain(self, config: Config, ran: ScenarioResult, *, shrink_s: float = 0.0) -> Failure:
+    def explain(self, config: Config, ran: ScenarioResult, *, shrink_s: float = 0.0) -> ExplainedRun:
         """Shrink the faults of a run for so much CPU time, and record its timeline."""
         return explain(ScenarioRunner(self.function, config), ran, watch=self.watch, shrink_s=shrink_s)
 
-    def store(self, config: Config, failure: Failure) -> Path:
+    def store(self, config: Config, failure: ExplainedRun) -> Path:
         """Write a new run directory for a failure.
 
         Raises:

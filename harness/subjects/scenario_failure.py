@@ -26,7 +26,7 @@ OTHER_SEEDS = 3
 
 
 @dataclass(frozen=True, slots=True)
-class Failure:
+class ExplainedRun:
     """An explained run.
 
     Attributes:
@@ -60,7 +60,7 @@ class Failure:
 
 def explain(
     runner: ScenarioRunner, failed: ScenarioResult, *, watch: Sequence[str] = (), shrink_s: float = SHRINK_S
-) -> Failure:
+) -> ExplainedRun:
     """Explain a run.
 
     Args:
@@ -70,7 +70,7 @@ def explain(
         shrink_s: CPU time to look for fewer faults.
     """
     if any(check.name in ("search", "determinism") for check in failed.checks):  # no single run shows these
-        return Failure(failed, (), (), "")
+        return ExplainedRun(failed, (), (), "")
     runner = _with(runner, late=failed.late, require_effect=runner.config.require_effect)
 
     def rerun(events: FaultPlan, watcher: ScenarioObserver | None = None) -> ScenarioResult:
@@ -78,7 +78,7 @@ def explain(
 
     if (divergence := difference(failed, rerun(failed.events))) is not None:
         note = f"{divergence}; {NONDETERMINISTIC}"
-        return Failure(failed, failure_location(failed).lines, (), note)
+        return ExplainedRun(failed, failure_location(failed).lines, (), note)
     shrinker = FaultShrinker(failed, rerun, shrink_s)
     search, smallest = shrinker.shrink(), shrinker.best_run
     if search.is_interrupted:
@@ -103,7 +103,7 @@ def explain(
     if watched.valid == "invalid" and not runner.config.faults and not failed.events and not failed.late:
         note = _timing_note(runner, failed.seed)
     timeline = render(events_of(watched, watcher, diverges_at), ROWS_MAX)
-    return Failure(watched, failure_location(watched).lines, tuple(timeline), note, search)
+    return ExplainedRun(watched, failure_location(watched).lines, tuple(timeline), note, search)
 
 
 def _timing_note(runner: ScenarioRunner, seed: int) -> str:

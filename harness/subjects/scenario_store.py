@@ -17,7 +17,7 @@ from splitbrain.harness.run.execute import Execution, seal
 from splitbrain.harness.scenario import ScenarioResult
 from splitbrain.harness.sim.kernel.network import NetworkParams
 from splitbrain.harness.sim.messages.disk import DiskParams
-from splitbrain.harness.subjects.scenario_failure import Failure
+from splitbrain.harness.subjects.scenario_failure import ExplainedRun
 from splitbrain.nemesis.plan import schedule
 
 DIGEST_CHARS = 8
@@ -37,7 +37,7 @@ def plan_of(config: Config, seed: int, ran: ScenarioResult | None = None) -> Pla
     return Plan(plans.PLAN_VERSION, seed, config, nodes, NetworkParams(), DiskParams(), faults, (), ())
 
 
-def create(config: Config, failure: Failure) -> Execution:
+def create(config: Config, failure: ExplainedRun) -> Execution:
     """Store a run in the configuration's store. A test that fails in the same way again adds no directory."""
     plan = plan_of(config, failure.ran.seed, failure.ran)
     content = plans.encode(plan) + f"{failure.ran.trace}{failure.ran.ops}{failure.ran.lines}".encode(
@@ -49,7 +49,7 @@ def create(config: Config, failure: Failure) -> Execution:
     return write(config, failure, run_dir)
 
 
-def write(config: Config, failure: Failure, run_dir: Path) -> Execution:
+def write(config: Config, failure: ExplainedRun, run_dir: Path) -> Execution:
     """Fill a run directory.
 
     Raises:

@@ -15,12 +15,13 @@ from splitbrain.harness.config.own_code import MAELSTROM
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.components import resolve
 from splitbrain.harness.record import files, store
+from splitbrain.harness.record.failure import INVARIANT, Failure
 from splitbrain.harness.record.performed import performed, read_performance
 from splitbrain.harness.record.results import find_results
+from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.cluster import ClusterTimeline
 from splitbrain.harness.report.timeline.observer import ClusterObserver, logged_events, recorded_events
-from splitbrain.harness.run.execute import execute
-from splitbrain.harness.run.in_memory import run_in_memory
+from splitbrain.harness.run.execute import Execution, execute
 from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.shrink import simulated
 from splitbrain.harness.shrink.attempt import try_candidate
@@ -32,12 +33,9 @@ from splitbrain.harness.subjects.base import (
     SHRINK_REAL_S,
     SHRINK_S,
     Reduction,
-    Result,
     StoredRun,
-    result_of,
 )
 from splitbrain.harness.verdict import judge, report
-from splitbrain.harness.verdict.violations import INVARIANT
 
 #: Maelstrom nodes on real time have timers, and count as real nodes, if their run took this fraction of simulated time.
 REAL_TIME_SHARE = 0.5
@@ -69,19 +67,36 @@ def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduc
     return _on_real_nodes(plan, seconds, stored, original)
 
 
-def timeline(plan: Plan, wanted: str = "") -> str:
-    """Run a plan in the simulator, and return the timeline of its first violation, or of the `wanted` kind."""
-    observer = ClusterObserver(logs=wanted.startswith(INVARIANT))
+def timeline(plan: Plan, wanted: Failure | None = None) -> str:
+    """Run a plan in the simulator, and return the timeline of its first failure, or of one like `wanted`."""
+    observer = ClusterObserver(logs=wanted is not None and wanted.what.startswith(INVARIANT))
     run = try_candidate(plan, prepare=observer.attach)
-    violations = sorted(run.violations, key=lambda violation: violation.what != wanted)
-    if not wanted and violations and violations[0].what.startswith(INVARIANT):
-        return timeline(plan, violations[0].what)
     checks = judge.check_workload(run.ops, resolve(plan.config))
+    proved = [check.failure for check in checks if check.failure is not None]
+    failures = sorted(
+        (*proved, *run.violations), key=lambda failure: not (wanted and failure.is_like(wanted))
+    )
+    if wanted is None and failures and failures[0].what.startswith(INVARIANT):
+        return timeline(plan, failures[0])
     evidence = [line for check in checks if check.valid == "invalid" for line in check.lines]
     invariants, liveness = (run.record.violations or (), run.record.liveness) if run.record else ((), None)
     return ClusterTimeline(
-        plan, run.ops, violations, observer.events(), evidence, invariants, run.deaths, liveness
+        plan, run.ops, failures, observer.events(), evidence, invariants, run.deaths, liveness
     ).text()
+
+
+def stored_timeline(execution: Execution, wanted: Failure | None = None) -> str:
+    """Return the timeline of a stored run's first failure, or of one like `wanted`, with the nodes' logs."""
+    run_dir, plan = execution.run_dir, execution.plan
+    failure = min(execution.results.failures or (), key=lambda one: not (wanted and one.is_like(wanted)))
+    evidence = [line for check in execution.checks if check.shows_bug for line in report.check_lines(check)]
+    moments_ns = [event.time_ns for event in excerpt.read(run_dir, failure).events]
+    events = [
+        *recorded_events(run_dir, with_messages=not plan.config.cluster_kind.is_traced),
+        *logged_events(run_dir, moments_ns),
+    ]
+    ops = read_history(run_dir / files.HISTORY).lines
+    return ClusterTimeline(plan, ops, [failure], events, evidence).text()
 
 
 def _in_simulator(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduction | None:
@@ -94,13 +109,7 @@ def _in_simulator(plan: Plan, seconds: float | None, stored: StoredRun | None) -
     )
     if shrunk is None or shrunk.run is None:
         return None
-    smallest = shrunk.case
-    if plan.config.repeats_itself:  # an attempt omits some checks, so confirm the signature
-        signature = _result(plan).signature
-        smallest = next(
-            (case for case in reversed(shrunk.cases) if signature in _result(case).signatures), plan
-        )
-    return Reduction(smallest, timeline(smallest, shrunk.run.violations[0].what), shrunk)
+    return Reduction(shrunk.case, timeline(shrunk.case, shrunk.run.violations[0]), shrunk)
 
 
 def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, original: FailingRun) -> Reduction:
@@ -118,16 +127,7 @@ def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, origina
     run = shrinker.best_run
     if run.execution is None:
         return Reduction(plan, "", shrunk)
-    failed = [
-        check for check in run.execution.checks if check.valid == "invalid" or "anomaly" in check.details
-    ]
-    evidence = [line for check in failed for line in report.told(check)]
-    run_dir = run.execution.run_dir
-    events = [
-        *recorded_events(run_dir, with_messages=not plan.config.cluster_kind.is_traced),
-        *logged_events(run_dir, run.violation.time_ns),
-    ]
-    story = ClusterTimeline(shrunk.case, run.ops, [run.violation], events, evidence).text()
+    story = stored_timeline(run.execution, run.violation)
     execution = run.execution
     if plan.config.cluster_kind.is_traced and not shrunk.is_interrupted:
         execution = exactness.check(execution, lambda other: execute(shrunk.case, other, QuietProgress()))
@@ -155,7 +155,3 @@ def _in_temporary_store(plan: Plan, seconds: float | None) -> Reduction | None:
         left_s = seconds and max(seconds - execution.results.wall_seconds, 1.0)
         reduction = shrink(plan, left_s, StoredRun(execution.run_dir, Path(directory), 1, lambda _step: None))
     return reduction._replace(execution=None) if reduction is not None and reduction.search.cases else None
-
-
-def _result(plan: Plan) -> Result:
-    return result_of(plan.seed, run_in_memory(plan).checks(), plan.config.system)

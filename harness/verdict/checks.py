@@ -1,4 +1,4 @@
-"""What a check comes to. Alone here, since a list of stored runs needs it, and none of what checks need."""
+"""`Check`, the result of one check. It imports no checker, so that a list of stored runs loads quickly."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from splitbrain.harness.errors import Valid
+from splitbrain.harness.record.failure import Failure
 
 
 class Finding(Protocol):
@@ -26,6 +27,8 @@ class Check:
     Attributes:
         details: figures for `results.json`; for a checker of histories, its whole verdict.
         findings: the reasons as values; the first gives the failure signature.
+        failure: for an invalid check of the history, the failure that its evidence shows.
+        hints: signs that the test, and not the system, may be at fault.
     """
 
     name: str
@@ -33,12 +36,19 @@ class Check:
     lines: tuple[str, ...] = ()
     details: dict[str, Any] = field(default_factory=dict)
     findings: tuple[Finding, ...] = ()
+    failure: Failure | None = None
+    hints: tuple[str, ...] = ()
 
     @classmethod
     def of(cls, name: str, valid: Valid, findings: Sequence[Finding], **details: Any) -> Check:
         """Create a check whose lines are those of its findings."""
         lines = tuple(line for finding in findings for line in finding.lines())
         return cls(name, valid, lines, details, tuple(findings))
+
+    @property
+    def shows_bug(self) -> bool:
+        """Whether the check is invalid, or is unknown because a node crashed."""
+        return self.valid == "invalid" or (self.valid == "unknown" and "anomaly" in self.details)
 
     @property
     def is_disagreement(self) -> bool:

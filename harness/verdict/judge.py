@@ -35,7 +35,8 @@ from splitbrain.checkers import (
 )
 from splitbrain.checkers.judge.catalogue import CheckerCall
 from splitbrain.checkers.linear.commit_log import CHECKER, LoggedRequest
-from splitbrain.checkers.verdict import ConfirmationScope
+from splitbrain.checkers.plugins.user_checker import is_own
+from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 from splitbrain.harness.config import Config
 from splitbrain.harness.config.requirements import Requirements, fault_kinds
 from splitbrain.harness.errors import Valid
@@ -50,7 +51,8 @@ from splitbrain.harness.verdict.disk import check_disk
 from splitbrain.harness.verdict.effect import Span
 from splitbrain.harness.verdict.exercise_figures import exercise_of, untested
 from splitbrain.harness.verdict.findings import FaultWithoutEffect, IncompleteLog, NoProgress, ReplicasDiffer
-from splitbrain.harness.verdict.linearizable import check_model, crashed, details, judge_run
+from splitbrain.harness.verdict.linearizable import check_model, checker_failure, crashed, details, judge_run
+from splitbrain.harness.verdict.proofs import find_proof
 from splitbrain.harness.verdict.recovery import check_recovery
 from splitbrain.harness.verdict.run_checks import (
     PROBLEMS_SHOWN,
@@ -104,6 +106,16 @@ def check_run(
     return tuple(checks) if record.early_stop is None else _of_stopped_run(checks, record.early_stop)
 
 
+def check_beside_workload(ops: Sequence[Op], components: Components, record: RunRecord) -> tuple[Check, ...]:
+    """Run the checks that can show a bug in the simulator, except for those of the workload."""
+    return (
+        *check_invariants(record),
+        check_harness(record),
+        *check_log(ops, components, record),
+        *([] if record.liveness is None else [check_liveness(record.liveness)]),
+    )
+
+
 def _of_stopped_run(checks: Sequence[Check], stop: EarlyStop) -> tuple[Check, ...]:
     """Add the check `stopped`. A run that found a violation has tested enough, however little of its plan ran."""
     stopped = f"the load was stopped after {stop.at_ms / 1000:.1f} s"
@@ -136,12 +148,19 @@ def check_workload(
 
 
 def check_with(ops: Sequence[Op], call: CheckerCall, *, confirm: ConfirmationScope = "none") -> Check:
-    """What one checker of the catalogue says."""
+    """Check the history with one checker, built in or user-defined."""
     try:
         verdict, _ = judge_run(ops, call, confirm=confirm)
     except Exception as error:  # noqa: BLE001 - whatever a checker dies of, the answer is unknown
         return crashed(call.name, error)
-    return Check(call.name, verdict.valid, tuple(verdict.lines()), details(verdict))
+    if is_own(call.name) and verdict.reason and not verdict.proof:
+        verdict = replace(verdict, proof=find_proof(ops, call, verdict.reason))
+    return _check_of(ops, call.name, verdict)
+
+
+def _check_of(ops: Sequence[Op], name: str, verdict: Verdict) -> Check:
+    failure = checker_failure(ops, name, verdict) if verdict.valid == "invalid" and ops else None
+    return Check(name, verdict.valid, tuple(verdict.lines()), details(verdict), failure=failure)
 
 
 def log_of(record: RunRecord) -> tuple[LoggedRequest, ...] | str:
@@ -166,7 +185,7 @@ def check_log(
         verdict, _ = judge_run(ops, model, confirm=confirm, log=log)
     except Exception as error:  # noqa: BLE001 - whatever a checker dies of, the answer is unknown
         return (crashed(CHECKER, error),)
-    return (Check(CHECKER, verdict.valid, tuple(verdict.lines()), details(verdict)),)
+    return (_check_of(ops, CHECKER, verdict),)
 
 
 def check_online(recorder: Recorder, config: Config) -> tuple[Check, ...]:

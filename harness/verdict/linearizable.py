@@ -10,27 +10,38 @@ from typing import Any
 import msgspec
 
 from splitbrain.checkers import Budget, History, HistoryError, Model, Op, Verdict
-from splitbrain.checkers.history import AmbiguousHistoryError, CheckerCall
+from splitbrain.checkers.history import AmbiguousHistoryError, CheckerCall, paired_places
 from splitbrain.checkers.judge.decision import judge
 from splitbrain.checkers.judge.judgement import NOTHING_ANSWERED
 from splitbrain.checkers.judge.targets import Detail
-from splitbrain.checkers.linear.anomalies import CONFIGURATIONS_MAX, find_anomalies, with_names
+from splitbrain.checkers.linear.anomalies import (
+    CONFIGURATIONS_MAX,
+    Anomaly,
+    classify_counterexample,
+    find_anomalies,
+    with_names,
+)
 from splitbrain.checkers.linear.commit_log import LoggedRequest
 from splitbrain.checkers.verdict import ConfirmationScope
 from splitbrain.checkers.verdict.drawing import abridged
+from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.signature import anomaly_of
 
 CLASSIFIED_KEYS_MAX = 100
 
 
 def details(verdict: Verdict) -> dict[str, Any]:
-    """As JSON, with the counterexample's picture, which the page of a run draws."""
+    """Return a verdict as JSON, with the figure that the page draws and the anomaly that the signature names."""
     drawn = {} if verdict.figure is None else {"figure": msgspec.to_builtins(abridged(verdict.figure))}
-    return verdict.to_json() | drawn
+    named = [
+        name for name in verdict.named_anomalies if name in verdict.anomalies and verdict.valid == "invalid"
+    ]
+    return verdict.to_json() | drawn | ({"anomaly": named[0]} if named else {})
 
 
 def crashed(name: str, error: Exception) -> Check:
-    """A checker died."""
+    """Return the check for a checker that raised; call it in the handler."""
     trace = traceback.format_exc(limit=-3).splitlines()
     return Check(name, "unknown", (f"the checker crashed: {error!r}", *trace))
 
@@ -71,7 +82,7 @@ def check_model(
     """Check that the history is linearizable, and name the anomaly if it is not; see `find_anomalies`.
 
     Raises:
-        HistoryError: it is none of this model's, and was recorded by a user's own test.
+        HistoryError: the history does not fit the model, and `of_user` says that a user's test recorded it.
     """
     try:
         verdict, history = judge_run(ops, model, confirm=confirm)
@@ -87,12 +98,124 @@ def check_model(
         return Check("linearizable", verdict.valid, tuple(verdict.lines()), details(verdict))
     from splitbrain.checkers.judge.hints import hints  # noqa: PLC0415 - slow to load
 
-    verdict = replace(verdict, notes=(*verdict.notes, *hints(History.of(ops), None)))
-    keys = verdict.failing_keys[:CLASSIFIED_KEYS_MAX] if verdict.keys > 1 else None
-    anomalies = find_anomalies(
-        history or ops, model, configurations=CONFIGURATIONS_MAX, load_end_ns=load_end_ns, keys=keys
+    suspicions = tuple(hints(History.of(ops), None))
+    verdict = replace(verdict, notes=(*verdict.notes, *suspicions))
+    failures, anomalies = model_failures(
+        ops, history or History.of(ops), model, verdict, CONFIGURATIONS_MAX, load_end_ns
     )
-    named = {"anomaly": anomalies[0].name} if anomalies else {}
+    if not failures:
+        failure = replace(checker_failure(ops, "linearizable", verdict), what=model.name)
+        return Check("linearizable", "invalid", tuple(verdict.lines()), details(verdict), failure=failure)
+    verdict = _with_evidence_for(failures[0], verdict, ops, model, confirm)
+    proved = checker_failure(ops, "linearizable", verdict)
+    failure = replace(
+        failures[0], operations=proved.operations, cause_ns=proved.cause_ns, reason=proved.reason
+    )
+    lines = tuple(with_names(verdict, anomalies).lines())
     return Check(
-        "linearizable", "invalid", tuple(with_names(verdict, anomalies).lines()), details(verdict) | named
+        "linearizable",
+        verdict.valid,
+        lines,
+        details(verdict) | {"anomaly": failure.anomaly},
+        failure=failure,
+        hints=suspicions,
     )
+
+
+def model_failures(
+    ops: Sequence[Op],
+    history: History,
+    model: Model,
+    verdict: Verdict,
+    configurations: int,
+    load_end_ns: int | None,
+) -> tuple[tuple[Failure, ...], list[Anomaly]]:
+    """Return the first violation of each key that has the most severe anomaly, and the anomalies of all keys.
+
+    The judge's fast algorithms do not find the first violation of a key, so the suspect keys are searched. If that
+    takes too many configurations, the counterexample is classified instead.
+    """
+    if verdict.valid == "valid":
+        return (), []
+    keys = (*verdict.failing_keys, *verdict.unknown_keys)[:CLASSIFIED_KEYS_MAX] if verdict.keys > 1 else None
+    anomalies = find_anomalies(
+        history, model, configurations=configurations, load_end_ns=load_end_ns, keys=keys
+    )
+    if not anomalies and verdict.valid == "invalid":
+        if verdict.figure is None:
+            verdict, _ = judge_run(ops, model, budget=Budget(configurations=configurations))
+        anomalies = classify_counterexample(verdict, history, model, load_end_ns)
+    failures = tuple(
+        Failure(
+            None if one.key is None else ops[one.index].key,
+            one.index,
+            ops[one.index].time_ns,
+            model.name,
+            one.name,
+            "linearizable",
+        )
+        for one in anomalies
+        if one.name == anomalies[0].name
+    )
+    return failures, anomalies
+
+
+def _with_evidence_for(
+    failure: Failure, verdict: Verdict, ops: Sequence[Op], model: Model, confirm: ConfirmationScope
+) -> Verdict:
+    """Return the verdict with a counterexample for this failure; the judge's may be a later one, or of another key."""
+    boxes = verdict.figure.boxes if verdict.figure else ()
+    if _invocation(ops, failure.index) in (box.index for box in boxes):
+        return verdict
+    places = sorted(
+        place
+        for start, end in paired_places(History.of(ops))
+        if start < failure.index and (failure.key is None or ops[start].key == ops[failure.index].key)
+        for place in (start, end)
+        if place is not None
+    )
+    part, _ = judge_run(
+        [ops[place] for place in places], model, confirm="none" if confirm == "none" else "counterexample"
+    )
+    if part.valid != "invalid":
+        return part if part.has_disagreement else verdict
+    return replace(verdict, evidence=part.evidence, figure=part.figure)
+
+
+def checker_failure(ops: Sequence[Op], name: str, verdict: Verdict) -> Failure:
+    """Return the failure that an invalid verdict shows. If it names no operation, it is at the end of the history."""
+    boxes = verdict.figure.boxes if verdict.figure else ()
+    named = (*verdict.proof,) or (*(box.index for box in boxes),) or verdict.at[:1]
+    operations = sorted({_invocation(ops, index) for index in named if 0 <= index < len(ops)})
+    ends = [ops[_completion(ops, index)] for index in operations]
+    symptom = max(ends, key=lambda op: (op.index in verdict.at, op.type != "info", op.index), default=ops[-1])
+    reasons = (
+        verdict.reason,
+        verdict.figure.summary if verdict.figure else "",
+        *verdict.evidence,
+        verdict.cause,
+    )
+    return Failure(
+        key=symptom.key if ends else None,
+        index=symptom.index,
+        time_ns=symptom.time_ns,
+        what=name,
+        anomaly=anomaly_of(Check(name, "invalid", tuple(verdict.lines()[:1]), details(verdict))),
+        check=name,
+        operations=tuple(operations),
+        cause_ns=ops[operations[0]].time_ns if operations else None,
+        reason=next(filter(None, reasons), ""),
+    )
+
+
+def _invocation(ops: Sequence[Op], index: int) -> int:
+    """Return the index of the invocation that belongs to this event."""
+    process = ops[index].process
+    return next(
+        (at for at in range(index, -1, -1) if (ops[at].process, ops[at].type) == (process, "invoke")), index
+    )
+
+
+def _completion(ops: Sequence[Op], index: int) -> int:
+    """Return the index of this invocation's completion, or its own if there is none."""
+    return next((at for at in range(index + 1, len(ops)) if ops[at].process == ops[index].process), index)

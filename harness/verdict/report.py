@@ -9,7 +9,6 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.checkers import Op
 from splitbrain.checkers.verdict.text import one_message
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config import paths
@@ -24,7 +23,8 @@ from splitbrain.harness.record.results import Results, StoredFault
 from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.verdict import exercise
 from splitbrain.harness.verdict.checks import Check, merged
-from splitbrain.harness.verdict.effect import NEVER_NS, Overlaps, Span, spans_of, stored_fault
+from splitbrain.harness.verdict.effect import Overlaps, Span, spans_of, stored_fault
+from splitbrain.harness.verdict.failures import failures_of
 from splitbrain.harness.verdict.signature import anomaly_of, describe_and_quote, signature
 from splitbrain.nemesis.plan.descriptions import (
     describe_events,
@@ -58,6 +58,7 @@ def results(
     """Gather the verdict and the figures of a run."""
     spans = spans_of(recorder.ops)
     overlaps = Overlaps(spans)
+    failures = failures_of(checks, recorder.ops, record)
     return Results(
         valid=JSON_VALID[merged(checks)],
         seed=plan.seed,
@@ -83,7 +84,8 @@ def results(
         details={check.name: stored_check(check) for check in checks},
         fault_events=tuple(stored_fault(fault, overlaps) for fault in record.faults),
         facts=record.facts,
-        wrong_s=wrong_s(recorder.ops, spans, checks, record.violated_ns),
+        wrong_s=min((round(failure.time_ns / 1e9, 6) for failure in failures), default=None),
+        failures=failures,
     )
 
 
@@ -102,22 +104,6 @@ def stored_check(check: Check) -> dict[str, Any]:
     }
 
 
-def wrong_s(
-    ops: Sequence[Op], spans: Sequence[Span], checks: Sequence[Check], violated_ns: int | None
-) -> float | None:
-    """When a run first went wrong, as far as checks tell: by an answer, or by an invariant that nodes broke."""
-    found = [] if violated_ns is None else [violated_ns]
-    ends = {span.place: span.completed_ns for span in spans}
-    for check in checks:
-        if check.valid == "invalid":
-            found += [ops[at].time_ns for at in check.details.get("at", ())[:1]]
-            shown = [
-                ends.get(box["index"], NEVER_NS) for box in check.details.get("figure", {}).get("boxes", ())
-            ]
-            found += [max(known)] if (known := [end_ns for end_ns in shown if end_ns < NEVER_NS]) else []
-    return round(min(found) / 1e9, 6) if found else None
-
-
 def _by_f(recorder: Recorder) -> dict[str, dict[str, int]]:
     table: dict[str, dict[str, int]] = {}
     for (f, type_), count in sorted(recorder.outcomes.items()):
@@ -134,12 +120,12 @@ def _latency(spans: Sequence[Span]) -> dict[str, float]:
     }
 
 
-def told(check: Check) -> list[str]:
-    """What a check says, beginning with its verdict.
+def check_lines(check: Check) -> list[str]:
+    """Return the lines of a check, beginning with its verdict.
 
-    >>> told(Check("liveness", "invalid", ("no progress", "healthy: n1, n2")))
+    >>> check_lines(Check("liveness", "invalid", ("no progress", "healthy: n1, n2")))
     ['invalid: no progress', '  healthy: n1, n2']
-    >>> told(Check("faults", "valid", ("fault loss had no effect",)))
+    >>> check_lines(Check("faults", "valid", ("fault loss had no effect",)))
     ['note: fault loss had no effect']
     """
     lines = [disarmed(one_message(line)) for line in explanation(check)]
@@ -150,15 +136,15 @@ def told(check: Check) -> list[str]:
     return [f"{check.valid}: {lines[0]}", *(f"  {line}" for line in lines[1:])]
 
 
-def told_in_run(check: Check, verdict: Valid) -> list[str]:
-    """Like `told`, but in an invalid run a check with another verdict is set apart from the run's verdict.
+def lines_in_run(check: Check, verdict: Valid) -> list[str]:
+    """Like `check_lines`, but in an invalid run a check with another verdict is set apart from the run's verdict.
 
-    >>> told_in_run(Check("counter", "valid", ("valid: counter check passed, 5 operations",)), "invalid")
+    >>> lines_in_run(Check("counter", "valid", ("valid: counter check passed, 5 operations",)), "invalid")
     ['a separate check: counter check passed, 5 operations']
-    >>> told_in_run(Check("counter", "valid", ("valid: counter check passed, 5 operations",)), "valid")
+    >>> lines_in_run(Check("counter", "valid", ("valid: counter check passed, 5 operations",)), "valid")
     ['valid: counter check passed, 5 operations']
     """
-    lines, prefix = told(check), f"{check.valid}: "
+    lines, prefix = check_lines(check), f"{check.valid}: "
     if verdict == "invalid" != check.valid and lines and lines[0].startswith(prefix):
         outcome = "" if check.valid == "valid" else f' ("{check.name}") was inconclusive'
         lines[0] = f"a separate check{outcome}: {lines[0].removeprefix(prefix)}"
@@ -266,7 +252,7 @@ def explanation(check: Check) -> list[str]:
 
 
 def text(result: Results, checks: Sequence[Check]) -> str:
-    """The report for people."""
+    """Return the content of report.txt."""
     lines = [f"verdict: {result.verdict.upper()}", ""]
     if result.valid is False and result.signature:
         lines.insert(1, f"failure: {describe_and_quote(result.signature)}")
@@ -283,7 +269,7 @@ def text(result: Results, checks: Sequence[Check]) -> str:
     lines += [
         "",
         f"to replay the stored run: {files.command('replay', result.run_dir)}",
-        f"this run used random seed {result.seed}",
+        f"this run used seed {result.seed}",
     ]
     return "\n".join(map(one_message, lines))
 

@@ -19,14 +19,11 @@ from typing import NamedTuple
 
 from splitbrain.checkers.verdict.words import meaning
 from splitbrain.harness.config.own_code import short
+from splitbrain.harness.record.failure import UNCLASSIFIED
 from splitbrain.harness.systems.invariants import INVARIANTS
 from splitbrain.harness.verdict.checks import Check
 
 ANOMALY_CHARS = 160
-#: Beside the names of failed checks: a node ended by itself.
-CRASH = "a node died"
-#: Of a linearizability violation that could not be classified within the bound of the search.
-UNCLASSIFIED = "not linearizable"
 
 _OUTCOMES = {"linearizable": UNCLASSIFIED, "invariants": "violated invariant"}
 _FOLDERS = re.compile(r"(?<![\w/])(?:[A-Za-z]:\\|~?/)(?:[^\s/\\'\"]+[/\\])+")
@@ -42,6 +39,17 @@ class Signature(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.check}: {self.anomaly[:ANOMALY_CHARS]} ({self.system})"
+
+    @classmethod
+    def parse(cls, text: str) -> Signature:
+        """Read the stored form.
+
+        >>> Signature.parse("harness: crash: KeyError(#) in apply (kv)")
+        Signature(check='harness', anomaly='crash: KeyError(#) in apply', system='kv')
+        """
+        check, _, rest = text.partition(": ")
+        anomaly, _, system = rest.rpartition(" (")
+        return cls(check, anomaly or rest, system.removesuffix(")"))
 
 
 def signature(checks: Sequence[Check], system: str) -> str:
@@ -76,7 +84,7 @@ def describe(text: str) -> str:
     return outcome if anomaly == outcome else f"{outcome} ({anomaly})"
 
 
-def describe_and_quote(text: str) -> str:
+def describe_and_quote(text: str, *, is_brief: bool = False) -> str:
     """Describe a failure, and quote its signature for users who search for it or accept it.
 
     >>> for part in describe_and_quote("watch: gap (raft)").split("; "):
@@ -84,6 +92,8 @@ def describe_and_quote(text: str) -> str:
     watch check failed (gap: a watch missed changes)
     signature: "watch: gap (raft)" (failures are grouped by check, anomaly and system)
     """
+    if is_brief:
+        return f'{describe(text)}; signature: "{text}"'
     numbers = "# is any number; " if "#" in text else ""
     return (
         f'{describe(text)}; signature: "{text}" ({numbers}failures are grouped by check, anomaly and system)'
@@ -93,15 +103,13 @@ def describe_and_quote(text: str) -> str:
 def by_relevance(checks: Sequence[Check]) -> list[Check]:
     """Return the checks that are not valid: the invalid ones, then a crash, which causes other unknowns, then those."""
     failing = [check for check in checks if check.valid != "valid"]
-    return sorted(
-        failing, key=lambda check: 0 if check.valid == "invalid" else 1 if "anomaly" in check.details else 2
-    )
+    return sorted(failing, key=lambda check: (check.valid != "invalid", not check.shows_bug))
 
 
 def anomaly_of(check: Check) -> str:
     """Name what a check that is not valid has found.
 
-    >>> anomaly_of(Check("set", "invalid", (), {"anomalies": {"lost": 2}, "evidence": ["lost (2): 4, 9"]}))
+    >>> anomaly_of(Check("set", "invalid", (), {"anomaly": "lost"}))
     'lost'
     """
     if check.findings:
@@ -110,12 +118,6 @@ def anomaly_of(check: Check) -> str:
     if "anomaly" in details:
         return str(details["anomaly"])
     evidence: Sequence[str] = details.get("evidence", ())
-    for (
-        line
-    ) in evidence:  # `anomalies` also counts those that are allowed; the evidence shows only the others
-        for name in details.get("anomalies", ()):
-            if line.startswith((f"{name}: ", f"{name} (")):
-                return str(name)
     if check.valid == "invalid" and details.get("model"):
         return UNCLASSIFIED
     return normalize(next(filter(None, (details.get("cause"), *evidence, *check.lines)), check.valid))

@@ -10,7 +10,7 @@ from splitbrain.checkers import model_by_name, read_history
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
 from splitbrain.harness.record import files
-from splitbrain.harness.record.legacy import violation_in
+from splitbrain.harness.record.legacy import anomaly_in, violation_in
 from splitbrain.harness.record.results import read_results
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.linearizable import check_model
@@ -30,6 +30,9 @@ def signature_of(run_dir: Path) -> str:
         name: Check(name, check.verdict, check.lines, results.details[name])
         for name, check in results.checks.items()
     }
+    for check in checks.values():
+        if check.valid == "invalid" and (anomaly := anomaly_in(check.details)):
+            check.details["anomaly"] = anomaly
     if (invariants := checks.get("invariants")) is not None and invariants.lines:
         invariants.details["anomaly"] = normalize(violation_in(invariants.lines[0]).invariant)
     linearizable = checks.get("linearizable")

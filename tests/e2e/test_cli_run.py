@@ -63,7 +63,7 @@ def test_the_seed_is_printed_first_and_last(cli, tmp_path):
     assert code == 0
     lines = out.strip().splitlines()
     assert lines[0].startswith("seed 11")
-    assert lines[-1] == "this run used random seed 11"
+    assert lines[-1] == "this run used seed 11"
 
 
 @pytest.mark.parametrize("faults", [["none"], ["partition"], ["kill", "pause"], ["latency"]])

@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 import splitbrain
-from splitbrain.harness.nightly import evidence, recheck
+from splitbrain.harness.nightly import recheck
+from splitbrain.harness.reproduce import evidence
 from tests.e2e.test_ci_jobs import project  # noqa: F401 - a fixture
 
 BROKEN, FIXED = (f"async def broken(sim):\n    assert {holds}\n" for holds in ("False", "1"))

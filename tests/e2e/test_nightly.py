@@ -11,11 +11,12 @@ import pytest
 from splitbrain.checkers.plugins import own_code
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
-from splitbrain.harness.nightly import corpus, evidence, recheck, reports, settings, trials
 from splitbrain.harness.nightly import night as nights
+from splitbrain.harness.nightly import recheck, reports, settings
 from splitbrain.harness.nightly.findings import GIVEN_UP_AFTER, Finding, Night, SuiteCampaign
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.record.files import taken
+from splitbrain.harness.reproduce import corpus, evidence, trials
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Result, Task, result_of
 from splitbrain.harness.verdict.checks import Check
@@ -72,7 +73,8 @@ def test_a_bug_is_new_then_known_then_fixed_then_back(night, tmp_path, monkeypat
     assert "<== violation" in (folder / "story.txt").read_text()
     assert "## New failures" in page
     told = page.partition("```text\n")[2].partition("```")[0]
-    assert len(told.splitlines()) <= 20
+    assert len(told.splitlines()) <= 31
+    told = " ".join(told.split())
     assert all(part in told for part in ("is cut off from", "<== violation", "A read must see every write"))
 
     monkeypatch.setattr(nights, "SHRINK_S_MAX", 0.1)  # only states matter from here on
@@ -94,7 +96,9 @@ def without_clients(folder, **config):
     plan = msgspec.structs.replace(plans.draw(asked, 1), ops=(), final=())
     found = run_task(Task(plan.config, plan.seed, keep=False, plan=plan))
     assert (found.valid, found.ops) == ("invalid", 0)
-    failure = corpus.Failure(suite="registers", signature=found.signature, since="2026-01-02", found_by="0.1")
+    failure = corpus.FailureRecord(
+        suite="registers", signature=found.signature, since="2026-01-02", found_by="0.1"
+    )
     return corpus.save(folder, failure, plan, "an old story")
 
 

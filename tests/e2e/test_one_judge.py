@@ -12,8 +12,8 @@ from splitbrain.checkers.check import call_of
 from splitbrain.checkers.plugins.own_code import module_from_file
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.harness.run.prefix_checker import check_prefix
+from splitbrain.harness.verdict.failures import find_violations
 from splitbrain.harness.verdict.linearizable import judge_run
-from splitbrain.harness.verdict.violations import find_violations
 
 SCENARIO = """
 async def test_it(sim):

@@ -14,11 +14,11 @@ import splitbrain
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config, load
 from splitbrain.harness.config.table import SETTINGS
-from splitbrain.harness.nightly import corpus
 from splitbrain.harness.nightly.settings import Suite
 from splitbrain.harness.record import store
+from splitbrain.harness.reproduce import corpus
 
-FAILURE = corpus.Failure(suite="s", signature="x", since="", found_by="")
+FAILURE = corpus.FailureRecord(suite="s", signature="x", since="", found_by="")
 #: Settings that go together; each `{}` is a file or directory of the project.
 SHAPES = [
     {"cluster": "local", "system": "{}:Db", "workload": "{}:Load", "binaries": "{}", "upgrade_to": "{}"},

@@ -95,8 +95,8 @@ def test_a_failing_seed_is_told_kept_and_run_first(tmp_path):
     assert "assert found == word\nE       AssertionError: assert b'nothing' == b'7'" in said, (
         "pytest's own words"
     )
-    assert re.search(r"FAULT      inject: .* killed", said)
-    assert "n1         prints: listening" in said
+    assert re.search(r"FAULT +inject: .* killed", said)
+    assert "n1          prints: listening" in said
     assert "enough for this failure" in said
     assert re.search(r"invalid: not linearizable \([a-z, ]+\) with model etcd-register", said)
     kept = dict(reversed(line.split(" ", 1)) for line in read(tmp_path) if not line.startswith("#"))

@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -88,7 +89,7 @@ def test_no_output_is_a_workflow_command(line):
 
 
 def test_kept_files_get_names_that_an_artifact_may_have(tmp_path):
-    with finished_afterwards(tmp_path, None):
+    with finished_afterwards(tmp_path, SimpleNamespace(log_matches=list)):
         (tmp_path / "nodes/a:1").mkdir(parents=True)
         for name in ("b?", "b%3F"):
             (tmp_path / "nodes/a:1" / name).write_text(name)

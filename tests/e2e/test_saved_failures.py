@@ -18,7 +18,7 @@ from splitbrain.harness.config import Config, ScenarioConfig
 from splitbrain.harness.config.flags import command_of
 from splitbrain.harness.nightly import night as nights
 from splitbrain.harness.nightly import recheck
-from splitbrain.harness.nightly.evidence import Evidence
+from splitbrain.harness.reproduce.evidence import Evidence
 from splitbrain.harness.run.roles import Roles
 from splitbrain.nemesis.live.nemesis import Nemesis
 from splitbrain.nemesis.plan.faults import Kill

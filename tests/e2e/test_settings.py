@@ -108,7 +108,7 @@ def test_for_any_settings_the_rerun_command_draws_the_same_plan(count):
             continue
         accepted += 1
         command = settings.rerun_command(plan.config, plan.seed, fault_plan)
-        again, printed = run.plan_of(parse(command))
+        again, printed, _ = run.plan_of(parse(command))
         assert again.config == plan.config, command
         assert (again, printed) == (plan, command)
     assert accepted > count / 2
@@ -133,7 +133,7 @@ def test_python_keeps_an_explicit_setting_that_equals_its_default():
 
 def test_a_flag_keeps_the_checkers_of_the_file_and_can_turn_off_a_switch():
     Path("a.toml").write_text('checkers = ["revisions"]\nliveness = true\nrate_hz = 1')
-    plan, _ = run.plan_of(parse("splitbrain run --config a.toml --checker answered --no-liveness"))
+    plan, _, _ = run.plan_of(parse("splitbrain run --config a.toml --checker answered --no-liveness"))
     assert (plan.config.checkers, plan.liveness) == (("revisions", "answered"), None)
 
 
@@ -202,7 +202,7 @@ def test_a_file_takes_the_names_of_flags_and_durations_with_units():
     }  # fmt: skip
     Path("a.toml").write_text("".join(f"{name} = {json.dumps(value)}\n" for name, value in given.items()))
     words = " ".join(f"--{name.replace('_', '-')} {value}" for name, value in given.items())
-    plan, _ = run.plan_of(parse("splitbrain run --seed 1 --config a.toml"))
+    plan, _, _ = run.plan_of(parse("splitbrain run --seed 1 --config a.toml"))
     assert plan == run.plan_of(parse(f"splitbrain run --seed 1 {words}"))[0]
     assert (plan.config.op_timeout_ms, resolve(plan.config).settings["ttl_ms"]) == (2000, 2000)
     assert splitbrain.draw_plan(Config(time_limit_s="500ms")).config.time_limit_s == 0.5

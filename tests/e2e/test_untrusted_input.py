@@ -64,7 +64,12 @@ def forge(stored_run, target, header, results=(), **settings):
     plan, stored = (json.loads((run / name).read_text()) for name in ("plan.json", "results.json"))
     plan["config"] |= {"store": str(run.parent), **settings}
     (run / "plan.json").write_text(json.dumps(plan))
-    for name in ("history_sha256", "wrong_s", "signature"):  # as an old run, which is checked again
+    for name in (
+        "history_sha256",
+        "wrong_s",
+        "signature",
+        "failures",
+    ):  # as an old run, which is checked again
         del stored[name]
     (run / "results.json").write_text(json.dumps(stored | dict(results)))
     return run

@@ -7,9 +7,10 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness.config import Config
-from splitbrain.harness.nightly import real_cluster, replay
-from splitbrain.harness.nightly.corpus import VERSION, Failure, Saved
+from splitbrain.harness.nightly import real_cluster
 from splitbrain.harness.plan import draw
+from splitbrain.harness.reproduce import replay
+from splitbrain.harness.reproduce.corpus import VERSION, FailureRecord, Saved
 from splitbrain.harness.subjects.base import Result
 from tests.support import defective_store
 
@@ -59,7 +60,7 @@ def test_a_simulated_run_may_differ_with_another_option(cli, tmp_path):
 
 
 def test_tries_without_a_verdict_say_nothing_about_a_failure():
-    failure = Failure(suite="s", signature="logs: x (db)", since="", found_by="", version=VERSION)
+    failure = FailureRecord(suite="s", signature="logs: x (db)", since="", found_by="", version=VERSION)
     unknown, valid = Result(seed=1, valid="unknown"), Result(seed=1, valid="valid")
     saved = Saved(Path(), failure, draw(Config(cluster="virtual", time_limit_s=1), 1))
     assert real_cluster.conclusion(saved, [unknown]) == ""

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from splitbrain.harness import plan as plans
-from splitbrain.harness.nightly import corpus
+from splitbrain.harness.reproduce import corpus
 from tests.support.hosts import output_in_image
 from tests.support.image_archives import accounts, entry, programs, write_archive
 
@@ -132,7 +132,7 @@ def test_a_saved_failure_replays_as_another_user_in_another_directory(run, proje
     )
     assert run(site="write(state)").returncode == 1
     results = json.loads(stored(project, "results.json"))
-    failure = corpus.Failure(
+    failure = corpus.FailureRecord(
         suite="s", signature=results["signature"], since="", found_by="", version=corpus.VERSION
     )
     saved = corpus.save(

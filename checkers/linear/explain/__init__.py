@@ -34,7 +34,7 @@ from typing import Any, cast
 
 from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.history import READS, Operation
-from splitbrain.checkers.history.values import TRUE, show
+from splitbrain.checkers.history.values import TRUE, Words, show
 from splitbrain.checkers.linear.explain.clashing_writes import clashing
 from splitbrain.checkers.linear.explain.weakening import between, first_impossible, give_up
 from splitbrain.checkers.linear.problem import (
@@ -187,6 +187,7 @@ def explain(
     originals = {operation.invoke_index: operation for operation in operations}
     firm = [originals[o.invoke_index] for o in core if o.ret is not None]
     others = _that_write_what_they_saw(firm, core, operations, failing, model)
+    others += [write for write in _last_write(window, operations, model) if write not in (*firm, *others)]
     shown = sorted([*firm, *others], key=lambda operation: operation.call)
     headline = [_headline(len(operations), failing, model, key), *_start(window, shown, model)]
     why = _reasons(window, core, shown, model)
@@ -396,7 +397,12 @@ def failed_search(operations: Sequence[Operation], model: Model) -> Outcome | No
 def _window(
     problem: Problem, levels: Levels, outcome: Outcome, model: Model, impossible: _Impossible
 ) -> _Window:
-    """The shortest window, or the whole history up to the failing completion."""
+    """Return the shortest window, or else the whole history up to the failing completion.
+
+    The search merges the values that no operation read into one state, which tells a reader nothing. A window that
+    starts from it is the last resort.
+    """
+    last_resort = None
     last = problem.ret[levels.rets[outcome.level]]
     for size in _WINDOWS if outcome.level >= _SHORT_LEVELS else ():
         level = outcome.level - size
@@ -406,8 +412,11 @@ def _window(
         start = levels.rets[level - 1]
         operations = between(problem.operations, problem.ret[start], last, model)
         if impossible(operations, states):
-            return _Window(problem.operations[start], states, operations)
-    return _Window(None, (model.initial(),), between(problem.operations, -1, last, model))
+            window = _Window(problem.operations[start], states, operations)
+            if not any(isinstance(state, Words) for state in states):
+                return window
+            last_resort = last_resort or window
+    return last_resort or _Window(None, (model.initial(),), between(problem.operations, -1, last, model))
 
 
 def _minimal(window: _Window, model: Model, impossible: _Impossible) -> list[Operation]:
@@ -461,6 +470,21 @@ def _that_write_what_they_saw(
         if effect_of(model, operation) is not Effect.PURE:
             (within if operation.invoke_index in inside else earlier).append(operation)
     return within + earlier[-_EARLIER_SHOWN:]
+
+
+def _last_write(window: _Window, operations: Sequence[Operation], model: Model) -> list[Operation]:
+    """Return the last write of a register that completed before the window, which replaced all earlier values."""
+    if window.after is None or window.after.ret is None or not isinstance(model, Register):
+        return []
+    start = window.after.ret
+    return [
+        operation
+        for operation in operations
+        if operation.status == "ok"
+        and operation.ret is not None
+        and operation.ret <= start
+        and effect_of(model, operation) is not Effect.PURE
+    ][-1:]
 
 
 def _headline(count: int, failing: Operation, model: Model, key: Hashable) -> str:

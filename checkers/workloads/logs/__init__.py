@@ -43,9 +43,10 @@ Rules
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Hashable, Mapping, Sequence
 
 from splitbrain.checkers.history import History
+from splitbrain.checkers.history.calls import Call
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.checkers.workloads.findings import Findings, some
@@ -82,7 +83,8 @@ def check_log(history: History, *, whole: bool = False) -> Verdict:
     _check_commits(log_index, findings)
     unread = _check_final_polls(log_index, findings) if whole else ""
     if not findings.wrong and (cycle := find_cycle(log_index, between)) is not None:
-        findings.add(*cycle)
+        name, calls, message = cycle
+        findings.add(name, max(call.complete.index for call in calls), message, proof=calls)
     cause = (
         ""
         if log_index.has_evidence
@@ -113,7 +115,10 @@ def _check_messages(log_index: MessageIndex, findings: Findings) -> None:
                 )
             elif sender.call.status == "fail":
                 findings.add(
-                    "aborted-read", at, f"{what}, but the operation that sent it, {sender.call.span}, failed"
+                    "aborted-read",
+                    at,
+                    f"{what}, but the operation that sent it, {sender.call.span}, failed",
+                    proof=[sender.call],
                 )
 
 
@@ -133,13 +138,19 @@ def _check_offsets(log_index: MessageIndex, findings: Findings) -> None:
                     "inconsistent-offsets",
                     at,
                     f"offset {offset} of key {key} holds different messages: {described}",
+                    proof=(sighting.op.call for sighting in messages.values()),
                 )
             for message, sighting in messages.items():
                 before = first.setdefault(message, offset)
                 if before != offset:
                     at = max(sighting.op.call.complete.index, log[before][message].op.call.complete.index)
                     where = f"{log[before][message]} at offset {before}, and {sighting} at offset {offset}"
-                    findings.add("duplicate", at, f"message {some([message])} of key {key} was {where}")
+                    findings.add(
+                        "duplicate",
+                        at,
+                        f"message {some([message])} of key {key} was {where}",
+                        proof=[log[before][message].op.call, sighting.op.call],
+                    )
 
 
 def _check_lost_writes(
@@ -174,7 +185,7 @@ def _check_lost_writes(
                 "its messages was polled"
             )
         at = max(sender.call.complete.index, end[1].call.complete.index)
-        findings.add("lost-write", at, sentence)
+        findings.add("lost-write", at, sentence, proof=[sender.call, end[1].call])
     findings.count("unseen", unseen)
 
 
@@ -192,7 +203,14 @@ def _check_commits(log_index: MessageIndex, findings: Findings) -> None:
                 if _is_unread(log_index, key, message, op)
             ]
             what = f"never polled, but skipped by the committed offset ({op} saw committed offset {end})"
-            findings.several("commit-ahead", skipped, key, op.call.complete.index, what)
+            findings.several(
+                "commit-ahead",
+                skipped,
+                key,
+                op.call.complete.index,
+                what,
+                proof=_senders(log_index, key, skipped),
+            )
 
 
 def _is_unread(log_index: MessageIndex, key: str, message: object, assignment: LogOperation) -> bool:
@@ -233,7 +251,14 @@ def _check_final_polls(log_index: MessageIndex, findings: Findings) -> str:
                     if since < op.call.call and (key, message) not in seen
                 ]
                 what = f"acknowledged, but missing when {op} polled the whole log"
-                findings.several("unseen", missing, key, op.call.complete.index, what)
+                findings.several(
+                    "unseen",
+                    missing,
+                    key,
+                    op.call.complete.index,
+                    what,
+                    proof=_senders(log_index, key, missing),
+                )
     unread = sorted(known.keys() - read)
     return (
         (
@@ -243,3 +268,12 @@ def _check_final_polls(log_index: MessageIndex, findings: Findings) -> str:
         if unread
         else ""
     )
+
+
+def _senders(log_index: MessageIndex, key: str, messages: Sequence[Hashable]) -> list[Call]:
+    """Return the operation that sent the first of these messages, if there is one."""
+    return [
+        log_index.senders[key, message].call
+        for message in messages[:1]
+        if (key, message) in log_index.senders
+    ]

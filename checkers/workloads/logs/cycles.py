@@ -19,6 +19,7 @@ import itertools
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from splitbrain.checkers.history.calls import Call
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.checkers.workloads.logs.messages import MessageIndex
 from splitbrain.checkers.workloads.logs.operations import LogOperation, Polled
@@ -113,16 +114,16 @@ class _Graph:
 
 def find_cycle(
     log_index: MessageIndex, between: Mapping[tuple[str, object], OffsetBounds]
-) -> tuple[str, int, str] | None:
-    """Return the anomaly's name, the index at which it shows, and a message; None if there is no cycle."""
+) -> tuple[str, list[Call], str] | None:
+    """Return the anomaly's name, the operations of the cycle, and a message; None if there is no cycle."""
     order = _Graph(log_index, between)
     try:
         graphlib.TopologicalSorter(dict(enumerate(order.before))).prepare()
     except graphlib.CycleError as error:
         events = [order.events[node] for node in _shortest(order.before, error.args[1][1:])]
-        at = max(event.op.call.complete.index for event in events if event.op is not None)
+        calls = [event.op.call for event in events if event.op is not None]
         lost = any(event.kind == "send" and event.offset is None for event in events)
-        return "lost-write" if lost else "G1c", at, _explain(events)
+        return "lost-write" if lost else "G1c", calls, _explain(events)
     return None
 
 

@@ -112,7 +112,11 @@ def _follow_poll(
                     f"{_jump(offsets, before, number)}"
                 )
                 findings.add(
-                    prefix + name, op.call.complete.index, description, wrong=not (free and is_first)
+                    prefix + name,
+                    op.call.complete.index,
+                    description,
+                    wrong=not (free and is_first),
+                    proof=[position.op.call] if position is not None and not prefix else (),
                 )
             current[key] = number
             is_first = False
@@ -194,6 +198,6 @@ def follow_sends(log_index: MessageIndex, findings: Findings) -> dict[tuple[str,
                     f"offset {before[0]} {since}; offsets must increase"
                 )
                 name = "int-nonmonotonic-send" if is_same_op else "nonmonotonic-send"
-                findings.add(name, op.call.complete.index, description)
+                findings.add(name, op.call.complete.index, description, proof=[before[1].call])
             last_sends[key] = (offset, op)
     return bounds

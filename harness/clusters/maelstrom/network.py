@@ -31,7 +31,7 @@ _encode = msgspec.json.Encoder(order="deterministic").encode
 
 
 class _Identity:
-    """A fake clock. `seeds.Dice` derives its numbers from `now_us`, which here holds a hash of the message."""
+    """A fake clock. `seeds.TimedRandom` derives its numbers from `now_us`, which here holds a hash of the message."""
 
     now_us = 0
 
@@ -50,7 +50,7 @@ class MessageNetwork(SimNetwork):
         if distribution not in DISTRIBUTIONS:
             raise ConfigError(f"latency-dist is {distribution!r}; give {', '.join(DISTRIBUTIONS)}")
         self._identity = _Identity()
-        self._response_rng = streams.dice("client", self._identity)
+        self._response_rng = streams.timed_stream("client", self._identity)
         self._send_counts: dict[int, int] = {}  # by the hash of link and content
         self._latency_us = latency_ms * 1000
         self._distribution = distribution
@@ -78,7 +78,7 @@ class MessageNetwork(SimNetwork):
         link = self._links.get((src, dst))
         if link is None:
             link = super()._link(src, dst)
-            link.rng = self._streams.dice(f"network/{src}->{dst}", self._identity)
+            link.rng = self.streams.timed_stream(f"network/{src}->{dst}", self._identity)
             if src in self.reliable or dst in self.reliable:
                 link.own_loss = link.own_duplicate = 0.0
                 link.set_rule(link.rule)

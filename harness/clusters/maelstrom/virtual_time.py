@@ -35,9 +35,15 @@ class _Tracee(TracedProcess):
     """A traced Maelstrom node."""
 
     def __init__(
-        self, program: Path, clock: SimClock, rng: HasRandom, command: Sequence[str], now_us: int
+        self,
+        program: Path,
+        clock: SimClock,
+        rng: HasRandom,
+        streams: Streams,
+        command: Sequence[str],
+        now_us: int,
     ) -> None:
-        super().__init__(program, clock, rng)
+        super().__init__(program, clock, rng, streams)
         self.command = command
         self.started_us = now_us
         self.is_external = False
@@ -63,7 +69,7 @@ class VirtualTimePace(Pace):
         """Start the tracer, which starts the program in its first step."""
         number = self._starts[machine.name] = self._starts.get(machine.name, 0) + 1
         rng = self._streams.stream(f"maelstrom/process/{machine.name}/{number}")
-        tracee = _Tracee(self._program, machine.clock, rng, command, self._loop.now_us)
+        tracee = _Tracee(self._program, machine.clock, rng, self._streams, command, self._loop.now_us)
         with tracee.starting(log=log) as (wrapper, descriptor):
             process = NodeProcess(machine.name, command, log, wrapper, descriptor)
         with contextlib.suppress(OSError):

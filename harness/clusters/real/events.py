@@ -77,13 +77,11 @@ class EventStream:
         unfinished = dict.fromkeys(self._nodes, b"")
         while True:
             for name, node in self._nodes.items():
-                data = _read_from(node.log, offsets[name])
-                offsets[name] += len(data)
-                if data and len(self._growth[name]) < EVENTS_MAX:
-                    line_count = self._growth[name][-1][2] + data.count(b"\n")
-                    self._growth[name].append((offsets[name], self._loop.now_ns(), line_count))
+                self.note_output(name)
                 if not self._service.logs_events:
                     continue
+                data = _read_from(node.log, offsets[name])
+                offsets[name] += len(data)
                 *lines, unfinished[name] = (unfinished[name] + data).split(b"\n")
                 for _, event, fields in filter(
                     None, (self._service.event(line.decode(errors="replace")) for line in lines)
@@ -94,6 +92,13 @@ class EventStream:
                     self.publish(name, event, fields)
             await asyncio.sleep(INTERVAL_S)
 
+    def note_output(self, node: str) -> None:
+        """Give the present time to what a node has logged since the last call."""
+        growth = self._growth[node]
+        size, _, line_count = growth[-1]
+        if len(growth) < EVENTS_MAX and (data := _read_from(self._nodes[node].log, size)):
+            growth.append((size + len(data), self._loop.now_ns(), line_count + data.count(b"\n")))
+
     def time_of(self, node: str, offset: int) -> float:
         """Return the second of the run in which this part of a node's log appeared."""
         growth = self._growth[node]
@@ -102,9 +107,12 @@ class EventStream:
 
     def log_times(self) -> LogTimes:
         """Return when the lines of each log appeared; those that were not seen yet get the current time."""
-        now_ms = self._loop.now_ns() // 1_000_000
+        now_ms = self._loop.now_ns() // 1000 / 1000
         return {
-            name: [*((lines, at_ns // 1_000_000) for _, at_ns, lines in growth), (growth[-1][2] + 1, now_ms)]
+            name: [
+                *((lines, at_ns // 1000 / 1000) for _, at_ns, lines in growth),
+                (growth[-1][2] + 1, now_ms),
+            ]
             for name, growth in self._growth.items()
         }
 

@@ -119,6 +119,7 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
         self.hosts: Mapping[str, M] = {}
         self._nodes = tuple(plan.nodes)
         self._watch = watch
+        self._reseed = plan.reseed
         self._opened_us = 0
 
     @property
@@ -141,6 +142,7 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
                 break
             await asyncio.sleep(READY_POLL_S)
         self._opened_us = self._watch.opened_us = self.loop.now_us
+        self.network.streams.schedule(self._reseed, self.loop.post)
 
     def now_ns(self) -> int:
         """Return the time on the run's clock: virtual nanoseconds since the cluster was opened."""

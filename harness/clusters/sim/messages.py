@@ -42,15 +42,15 @@ class SimCluster(SimulatedCluster[SimHost]):
         super().__init__(
             plan, system.watch(lambda: loop.now_us), loop, SimNetwork(loop, streams, plan.network)
         )
-        self._client_rng = streams.dice("client", self.loop)
-        self._wakeups = streams.dice("wakeups", self.loop) if plan.config.shuffled_wakeups else None
+        self._client_rng = streams.timed_stream("client", self.loop)
+        self._wakeups = streams.timed_stream("wakeups", self.loop) if plan.config.shuffled_wakeups else None
         self.hosts = {
             name: SimHost(
                 name,
                 loop=self.loop,
                 network=self.network,
-                disk=SimDisk(self.loop, streams.dice(f"disk/{name}", self.loop), plan.disk),
-                rng=streams.dice(f"node/{name}", self.loop),
+                disk=SimDisk(self.loop, streams.timed_stream(f"disk/{name}", self.loop), plan.disk),
+                rng=streams.timed_stream(f"node/{name}", self.loop),
                 factory=lambda host: system.sim_process(host, self._nodes, plan.config.bug, self._watch),
             )
             for name in self._nodes
@@ -75,7 +75,7 @@ class SimCluster(SimulatedCluster[SimHost]):
         await super().open()
         if self._random_driver is not None:
             for name in (f"random-{number}" for number in range(RANDOM_CLIENTS)):
-                rng = self._streams.dice(f"random_commands/{name}", self.loop)
+                rng = self._streams.timed_stream(f"random_commands/{name}", self.loop)
                 client = self._random_driver.send_random_commands(
                     name, self.transport(), self._nodes, rng, self._load_s
                 )

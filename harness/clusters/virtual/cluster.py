@@ -98,7 +98,10 @@ class VirtualCluster(RealCluster):
                 raise SetupError(f"{error}\n{advice}") from None
             raise
         self._is_open = True
+        for name in self.machines.nodes:  # a poll would give the lines of different nodes the same time
+            self.machines.hosts[name].on_output = functools.partial(self.events.note_output, name)
         self.machines.finish_installation()
+        self.machines.links.streams.schedule(self.machines.plan.reseed, self.machines.loop.post)
         if (until_s := self.machines.plan.until_s) is not None:
             loop = self.machines.loop
             self._until_us = loop.now_us + round(until_s * 1e6)

@@ -53,6 +53,7 @@ class Host:
         preemptions: how often a thread was interrupted at a point that the seed does not determine.
         root: its file system, while a program runs.
         after_step: called whenever the program has run, and stands still again.
+        on_output: likewise, for a reader of its log.
         on_exit: called when the program has ended by itself.
     """
 
@@ -75,6 +76,7 @@ class Host:
         self.exit_code: int | None = None
         self.preemptions = 0
         self.after_step: Callable[[], None] = lambda: None
+        self.on_output: Callable[[], object] = lambda: None
         self.on_exit: Callable[[], None] = lambda: None
         self._loop, self._tracer, self._streams, self._log = internet.loop, tracer, streams, log
         self._sockets = SocketTable(interface, functools.partial(self.wake, 0), self._note_unavailable)
@@ -109,7 +111,7 @@ class Host:
             self._unavailable = dict.fromkeys(self._unavailable, -SUSPECT_US)
         self._incarnation += 1
         rng = self._streams.stream(f"virtual/process/{self.name}/{self._incarnation}")
-        tracee = TracedProcess(self._tracer, self.clock, rng, self._sockets)
+        tracee = TracedProcess(self._tracer, self.clock, rng, self._streams, self._sockets)
         self._pid_index += PID_GAP + below(rng, PID_GAP if self._incarnation > 1 else len(PIDS))
         last_pid = PIDS[self._pid_index % len(PIDS)]
         host = [] if argv else ["--container"]
@@ -235,6 +237,7 @@ class Host:
             raise UnsupportedCall(call_name(reply.unsupported))
         if reply.unavailable[0]:
             self._note_unavailable(call_name(reply.unavailable))
+        self.on_output()
         self.after_step()
         if reply.exit_status != RUNNING:
             self._handle_exit(os.waitstatus_to_exitcode(reply.exit_status))

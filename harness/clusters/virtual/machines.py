@@ -139,7 +139,7 @@ class VirtualMachines(Machines):
         host = self.hosts[name] = Host(
             Interface(self._internet, name, self._addresses[name], SimClock(self.loop, self.epoch_s)),
             tracer=self._tracer,
-            streams=Streams(self.plan.seed),
+            streams=self.links.streams,
             log=self.log_file(name),
             file_times=self._file_times,
             commands=(self._views[name].real_path(commands), commands),
@@ -154,7 +154,7 @@ class VirtualMachines(Machines):
         _, files_max = resource.getrlimit(resource.RLIMIT_NOFILE)  # a journal holds each unsynced file open
         resource.setrlimit(resource.RLIMIT_NOFILE, (files_max, files_max))
         rng, is_strict = (
-            Streams(self.plan.seed).stream(f"virtual/disk/{node}"),
+            self.links.streams.stream(f"virtual/disk/{node}"),
             self.plan.config.crash_model == "strict",
         )
         disk = self._disks[node] = VirtualDisk(
@@ -230,7 +230,7 @@ class VirtualMachines(Machines):
         self._assertions[node] = Path(self._assertions_file(node, data, self._private))
         return {
             SDK_OUTPUT_VARIABLE: str(self._assertions[node]),
-            "GOMAXPROCS": pick(Streams(self.plan.seed).stream(f"virtual/go/{node}"), GO_PROCESSORS),
+            "GOMAXPROCS": pick(self.links.streams.stream(f"virtual/go/{node}"), GO_PROCESSORS),
         }
 
     def _on_site(self, visit: Visit) -> asyncio.Future[None] | None:

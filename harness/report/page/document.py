@@ -18,10 +18,15 @@ from splitbrain.checkers.verdict import drawing
 from splitbrain.checkers.verdict.text import printable, shell_command
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.record import files
+from splitbrain.harness.record.events import Kind
+from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.results import StoredCheck, StoredFault
 from splitbrain.harness.report.page import charts, lamport, logs, words
 from splitbrain.harness.report.page.source import EVENT_US, Source
 from splitbrain.harness.report.page.timeline import payload
+from splitbrain.harness.report.timeline.excerpt import Excerpt
+from splitbrain.harness.report.timeline.operations import VIOLATION_MARK
+from splitbrain.harness.report.timeline.text import truncate
 from splitbrain.nemesis.plan.descriptions import describe_proof, describe_trigger
 
 
@@ -82,6 +87,7 @@ CLIENTS_HINT = " After an indeterminate operation, a client continues in its lan
 UNTIMED_HINT = " The history has no usable times, so the axis counts events."
 MESSAGES_SHOWN = 60
 LINKS_SHOWN = 6
+REASON_CHARS = 300
 LEADERS_SHOWN = 12
 
 
@@ -99,10 +105,17 @@ def _parts(run: Source, known: Mapping[int, words.Known]) -> Iterator[str]:
         f'content="light dark"><title>{escape(title)}</title><style>{STYLE}</style></head>\n<body><main>'
     )
     yield from _head(run)
-    for name, check in run.checks(valid=False):
-        yield from _finding(name, check, run.figures.get(name), known, _leaders(run) * (name == "invariants"))
-    yield from _active_faults(run)
-    yield from _time(run)
+    findings = (
+        part
+        for name, check in run.checks(valid=False)
+        for part in _finding(
+            name, check, run.figures.get(name), known, _leaders(run) * (name == "invariants")
+        )
+    )
+    if run.failure is not None and run.excerpt is not None and not run.is_changed:
+        yield from (*_cause_to_symptom(run, run.failure, run.excerpt), *_time(run), *findings)
+    else:
+        yield from (*findings, *_active_faults(run), *_time(run))
     yield from logs.section(run)
     yield from _messages(run)
     yield from _story(run)
@@ -127,6 +140,28 @@ def _head(run: Source) -> Iterator[str]:
     for note in run.notes:
         yield f'<p class="hint">Note: {escape(note)}</p>'
     yield "</header>"
+
+
+def _cause_to_symptom(run: Source, failure: Failure, excerpt: Excerpt) -> Iterator[str]:
+    """Yield the section with which the page of a failure opens."""
+    yield (
+        f'<section id="cause"><p class="lead">{escape(truncate(failure.reason, REASON_CHARS))}</p>'
+        '<div class="wide"><table>'
+    )
+    for time_ns, source, text, kind in excerpt.events:
+        style = "lost" if text.endswith(VIOLATION_MARK) else "cause" * (kind is Kind.OPERATION)
+        cells = (f"{time_ns / 1e9:.6f} s", source, text)
+        yield f'<tr class="{style}">{"".join(f"<td>{escape(cell)}</td>" for cell in cells)}</tr>'
+    yield "</table></div>"
+    if excerpt.omitted:
+        yield f'<p class="hint">The time axis below has {counted(excerpt.omitted, "more event")} of this interval.</p>'
+    if (result := run.inevitability) is not None:
+        counts = "".join(f"<li>{escape(str(sample))}</li>" for sample in result.samples)
+        yield (
+            f'<details id="inevitable"><summary>With new randomness, {escape(result.sentence())}.</summary>'
+            f"<ul>{counts}</ul></details>"
+        )
+    yield "</section>"
 
 
 def _leaders(run: Source) -> str:

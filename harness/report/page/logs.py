@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from html import escape
 
+from splitbrain.harness.record.events import Kind
 from splitbrain.harness.record.node_logs import LogLine, nearest
-from splitbrain.harness.report.page.source import LOG_LINES_MAX, Source
+from splitbrain.harness.report.page.source import LOG_LINES_MAX, Source, moments_s
 
 NEAR_LINES = 60
 FAILURE = "FAILURE"
@@ -20,13 +21,20 @@ def section(run: Source) -> Iterator[str]:
     is_cut = len(run.log_lines) >= LOG_LINES_MAX
     title = f"{LOG_LINES_MAX:,} lines; the folder nodes/ has the others" if is_cut else "All lines"
     yield (
-        '<section id="logs"><h2>Server logs</h2><p class="hint">Each line has the time at which splitbrain saw it. '
-        "Bold lines are from splitbrain.</p>"
+        '<section id="logs"><h2>Server logs</h2><p class="hint">Each line has the time at which splitbrain saw it, '
+        "which on a virtual cluster is when it was written. Bold lines are from splitbrain.</p>"
         '<input type="search" aria-label="Search the logs" placeholder="Search the logs" hidden>'
     )
     if run.verdict != "valid":
-        place, at_us = ("end of the run", run.end_us) if run.wrong_us is None else ("failure", run.wrong_us)
-        yield f'<div id="near"><h3>Near the {place}</h3>{_table(nearest(lines, at_us / 1e6, NEAR_LINES))}</div>'
+        place = "Near the end of the run" if run.wrong_us is None else "From cause to symptom"
+        since_startup = [line for line in lines if line.at_s > 0 or not line.number]
+        has_later = any(line.number for line in since_startup)
+        near = nearest(
+            since_startup if has_later else lines,
+            moments_s(run.excerpt, run.wrong_us or run.end_us),
+            NEAR_LINES,
+        )
+        yield f'<div id="near"><h3>{place}</h3>{_table(near)}</div>'
     yield f'<details><summary>{title}</summary><div class="tall">{_table(lines)}</div></details></section>'
 
 
@@ -39,13 +47,17 @@ def _remarks(run: Source) -> Iterator[LogLine]:
         yield LogLine(reign.start_us / 1e6, reign.node, 0, f"reports that it is leader{term}")
     for down in run.downtimes:
         yield LogLine(down.start_us / 1e6, down.node, 0, f"is down ({down.cause})")
+    operations = [
+        event for event in (run.excerpt.events if run.excerpt else ()) if event.kind is Kind.OPERATION
+    ]
+    yield from (LogLine(event.time_ns / 1e9, event.source, 0, event.text) for event in operations)
     if run.wrong_us is not None:
         yield LogLine(run.wrong_us / 1e6, FAILURE, 0, "the violation that is reported above")
 
 
 def _table(lines: Sequence[LogLine]) -> str:
     rows = (
-        f'<tr class="{"lost " * (node == FAILURE)}{"cause" * (not number)}"><td>{at_s:.3f} s</td> '
+        f'<tr class="{"lost " * (node == FAILURE)}{"cause" * (not number)}"><td>{at_s:.6f} s</td> '
         f"<td>{escape(node)}</td> <td>{escape(text)}</td></tr>"
         for at_s, node, number, text in lines
     )

@@ -17,8 +17,10 @@ from splitbrain.harness.config.own_code import MAELSTROM, short
 from splitbrain.harness.config.paths import map_name
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.documents import PLAN_BYTES_MAX, read_json
-from splitbrain.harness.record import files, node_logs
+from splitbrain.harness.record import files, inevitability, node_logs
 from splitbrain.harness.record.events import Message, Trace
+from splitbrain.harness.record.failure import Failure
+from splitbrain.harness.record.inevitability import Inevitability
 from splitbrain.harness.record.legacy import deaths_of, upgraded
 from splitbrain.harness.record.results import Results, StoredCheck, StoredFault, find_results
 from splitbrain.harness.report.axes import Band, bands_of
@@ -38,6 +40,8 @@ from splitbrain.harness.report.page.operations import (
     called,
 )
 from splitbrain.harness.report.page.words import CAUSE, Known, mentioned
+from splitbrain.harness.report.timeline import excerpt
+from splitbrain.harness.report.timeline.excerpt import Excerpt
 
 LINE_BYTES = 100  # of a history, about
 MESSAGES_LOOKED_AT = 100
@@ -88,7 +92,10 @@ class Source:
         is_changed: whether the history was modified after it was checked; the results say nothing about it.
         is_timed: whether times are real. If not, each event takes `EVENT_US`.
         downtimes: when nodes had no process.
-        log_lines: the lines of real nodes that are nearest to the failure, or else to the end.
+        log_lines: the lines of real nodes that are nearest to the failure's events, or else to the end.
+        failure: the failure that the signature names.
+        excerpt: its events, from cause to symptom.
+        inevitability: the result of `splitbrain bisect`.
     """
 
     path: Path
@@ -109,6 +116,9 @@ class Source:
     is_timed: bool = True
     downtimes: Sequence[Downtime] = ()
     log_lines: Sequence[node_logs.LogLine] = ()
+    failure: Failure | None = None
+    excerpt: Excerpt | None = None
+    inevitability: Inevitability | None = None
 
     @cached_property
     def outcome(self) -> Results | None:
@@ -151,10 +161,14 @@ class Source:
         return found
 
     def marked(self) -> set[int]:
-        """The operations that a failed check names."""
+        """Return the operations that prove the failure; for an old run or a history, those in its evidence."""
         boxes = {box.index for figure in self.figures.values() for box in figure.boxes}
+        if self.failure is not None:
+            boxes = {*self.failure.operations}
         lines = [line for _, check in self.checks(valid=False) for line in check.lines]
-        return boxes | mentioned(line for line in lines if (CAUSE in line if boxes else "note:" not in line))
+        return boxes | mentioned(
+            line for line in lines if (CAUSE in line if boxes or self.failure else "note:" not in line)
+        )
 
     @property
     def has_clients_messages(self) -> bool:
@@ -249,7 +263,8 @@ def read(run_dir: Path) -> Source:
         results = upgraded(replace(results, details=results.details | trace.checks), run_dir)
     figures = _figures(results) if results else {}
     wrong_s = trace.wrong_s if results is None or results.wrong_s is msgspec.UNSET else results.wrong_s
-    wrong_us = None if wrong_s is None else int(wrong_s * 1e6)
+    failure = (results and results.failure) or trace.failure
+    wrong_us = failure.time_ns // 1000 if failure else None if wrong_s is None else int(wrong_s * 1e6)
     history = run_dir / files.HISTORY
     length_us = int((results.sim_seconds if results else plan.config.time_limit_s) * 1e6)
     try:
@@ -260,6 +275,12 @@ def read(run_dir: Path) -> Source:
         raise ConfigError(f"history {history}: {error.strerror}; give the directory of a run") from None
     end_us = max(length_us if results else 0, found.end_us)
     faults = results.fault_events if results else ()
+    bisected = inevitability.read(run_dir) if failure else None
+    events = (
+        None
+        if failure is None
+        else excerpt.read(run_dir, failure, inevitable_s=bisected.interval_s if bisected else None)
+    )
     return Source(
         path=run_dir,
         title=_title(plan),
@@ -279,9 +300,17 @@ def read(run_dir: Path) -> Source:
         is_changed=is_changed,
         downtimes=nodes.downtimes_of(run_dir / files.EVENTS, end_us),
         log_lines=node_logs.nearest(
-            node_logs.read(run_dir), end_us / 1e6 if wrong_s is None else wrong_s, LOG_LINES_MAX
+            node_logs.read(run_dir), moments_s(events, wrong_us or end_us), LOG_LINES_MAX
         ),
+        failure=failure,
+        excerpt=events,
+        inevitability=bisected,
     )
+
+
+def moments_s(events: Excerpt | None, default_us: int) -> list[float]:
+    """Return the times around which log lines are shown."""
+    return [event.time_ns / 1e9 for event in events.events] if events else [default_us / 1e6]
 
 
 def _figures(results: Results) -> dict[str, Figure]:

@@ -56,6 +56,8 @@ def payload(run: Source) -> dict[str, Any]:
             for change in (run.outcome.facts if run.outcome else {}).get("node_versions", ())
         ],
         "wrong": run.wrong_us,
+        "cause": run.failure and run.failure.cause_ns and run.failure.cause_ns // 1000,
+        "inevitable": run.inevitability and [round(at_s * 1e6) for at_s in run.inevitability.interval_s],
         "messages": [one for one in run.messages if one[2] in lanes and one[3] in lanes],
     }
 

@@ -15,7 +15,7 @@ from itertools import groupby
 from typing import NamedTuple
 
 from splitbrain.checkers.verdict.drawing import Box, Figure
-from splitbrain.checkers.verdict.words import is_table_row
+from splitbrain.checkers.verdict.words import is_table_row, notation
 from splitbrain.harness.record.results import StoredCheck
 from splitbrain.harness.systems.invariants import INVARIANTS, InvariantViolation
 
@@ -55,9 +55,13 @@ def to_html(check: StoredCheck, figure: Figure | None, known: Mapping[int, Known
     names = _Names(
         {index: one.text for index, one in known.items() if len(one.text) <= NAME_CHARS} | rows, rows
     )
+    legend = notation(check.evidence or check.lines)  # it quotes an operation, but does not refer to it
     parts = [*map(_invariant, violations)]
     for is_table, group in groupby(lines, lambda pair: pair[1] is not None):
-        html = "".join(_row(box, known) if box else _paragraph(line, names) for line, box in group)
+        html = "".join(
+            _row(box, known) if box else _paragraph(line, names if line.strip() not in legend else None)
+            for line, box in group
+        )
         parts.append(f'<div class="wide"><table class="ops">{html}</table></div>' if is_table else html)
     return "".join(parts)
 
@@ -72,15 +76,18 @@ def _row(box: Box, known: Mapping[int, Known]) -> str:
     cells = (
         f"process {box.process}",
         box.text,
-        node and f"on {node}",
+        node and f"via {node}",
         _STATUSES.get(box.status, box.status),
         times,
     )
     return f"<tr><th>[{box.index}]</th>" + "".join(f"<td>{escape(cell)}</td>" for cell in cells) + "</tr>"
 
 
-def _paragraph(line: str, names: _Names) -> str:
+def _paragraph(line: str, names: _Names | None) -> str:
+    """Render a line; with `names`, its references to operations become links."""
     depth = min(4, (len(line) - len(line.lstrip())) // 2)
+    if names is None:
+        return f'<p class="d{depth} hint">{escape(line.strip())}</p>'
 
     def named(found: re.Match[str]) -> str:
         index = int(found[1])

@@ -21,17 +21,19 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.plan.search import CLIENT_SETTINGS, nondefault_settings
 from splitbrain.harness.record.events import Event, Kind, merge
+from splitbrain.harness.record.failure import LIVENESS, Failure
 from splitbrain.harness.record.fault_events import fault_events
+from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.explanation import explain
 from splitbrain.harness.report.timeline.operations import describe_call, operation_events
-from splitbrain.harness.report.timeline.text import render
+from splitbrain.harness.report.timeline.text import COUNTED, ROWS_MAX, render
 from splitbrain.harness.systems.invariants import InvariantViolation
 from splitbrain.harness.verdict.judge import check_liveness
-from splitbrain.harness.verdict.violations import LIVENESS, Violation
 
 ELECTIONS_SHOWN = 3
 CRASHES_SHOWN = 3
 WIDTH = 110
+SHORT_ROWS_MAX = 14  # a longer timeline opens with an excerpt
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +49,7 @@ class ClusterTimeline:
 
     plan: Plan
     ops: Sequence[Op]
-    violations: Sequence[Violation]
+    violations: Sequence[Failure]
     observed: Sequence[Event]
     evidence: Sequence[str]
     invariants: Sequence[InvariantViolation] = ()
@@ -62,10 +64,15 @@ class ClusterTimeline:
             *(check_liveness(self.liveness).lines if self.liveness is not None else ()),
             *self.crashes[:CRASHES_SHOWN],
         ]
-        lines = [*self._summary(), "", *render(self.events()), "", "Failed checks:"]
+        table = render(self.events())
+        if self.violations and len(table) > SHORT_ROWS_MAX:
+            elections = (event for event in self.observed if event.kind is Kind.ELECTION)
+            opening = excerpt.select(self.violations[0], self.ops, elections).lines()
+            table = ["From cause to symptom:", *opening, "", "In detail:", *table]
+        lines = [*self._summary(), "", *table, "", "Failed checks:"]
         lines += [f"  {line}" for line in evidence]
         if self.violations:
-            reason = explain(self.ops, self.violations[0], self.liveness, evidence)
+            reason = explain(self.violations[0], self.liveness)
             lines += ["", "Explanation:", *_wrap(reason, "  ")]
         return "\n".join(lines) + "\n"
 
@@ -94,9 +101,11 @@ class ClusterTimeline:
             causes = [("INVARIANT", violation.headline()) for violation in self.invariants]
             causes += [("CRASH", message) for message in self.crashes[:CRASHES_SHOWN]]
             closing += [Event(broken_ns, source, text) for source, text in causes[:1]]
+        proof = first.operations if first is not None else ()
         marked = {violation.index for violation in self.violations if not violation.inside}
-        operations = operation_events((op for op in ops if isinstance(op.process, int)), marked)
-        return merge(fault_events(ops), operations, observed, closing)
+        operations = operation_events((op for op in ops if isinstance(op.process, int)), marked, proof)
+        events = merge(fault_events(ops), operations, observed, closing)
+        return events if first is None or not proof else _from_cause(events, first)
 
     def _liveness_start(self, healed_ns: int) -> Iterator[Event]:
         if self.liveness is not None:
@@ -128,6 +137,15 @@ class ClusterTimeline:
             for name, value in nondefault_settings(config).items()
         ]
         return [*lines, *_wrap(f"non-default settings: {', '.join(settings)}")] if settings else lines
+
+
+def _from_cause(events: list[Event], failure: Failure) -> list[Event]:
+    """Leave out what precedes the cause, if the timeline is too long for all its rows to be shown."""
+    earlier = sum(event.time_ns < failure.start_ns for event in events)
+    count = min(earlier, sum(event.kind not in COUNTED for event in events) - ROWS_MAX)
+    if count <= 1:
+        return events
+    return [Event(events[count - 1].time_ns, "...", f"{count} earlier events are left out"), *events[count:]]
 
 
 def _wrap(text: str, indent: str = "") -> list[str]:
@@ -171,7 +189,7 @@ def _with_unexpected_requests(events: Sequence[Event], ops: Sequence[Op]) -> Ite
         )
         if count == 2 or (count == 1 and (is_late or not has_responded)):
             text = (
-                f"receives {'a second copy of the request of' if count == 2 else 'the request of'} client "
+                f"receives {'a second copy of the request of' if count == 2 else 'the request of'} process "
                 f"{invocation.process}: "
             )
             text += describe_call(invocation, invocation.value) + ", after the client gave up" * is_late

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 from collections import deque
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -17,11 +17,12 @@ from splitbrain.harness.clusters.maelstrom.journal import between_nodes
 from splitbrain.harness.clusters.sim.messages import SimCluster
 from splitbrain.harness.record import files, node_events, node_logs
 from splitbrain.harness.record.events import EVENTS_MAX, Event, Kind, Message
+from splitbrain.harness.report.timeline.text import truncate
 
 MESSAGES_MAX = 2_000
 LOG_LINES, LOG_CHARS = 30, 160
 STARTUP_S = 0.05  # by then, the lines from before time 0 have been seen
-MESSAGE_CHARS, ROW_CHARS = 240, 80
+ROW_CHARS = 80
 REDIRECT = (
     "NotLeader"  # a request with this response is omitted: clients try nodes until they find the leader
 )
@@ -200,13 +201,13 @@ def recorded_events(run_dir: Path, *, with_messages: bool = True) -> list[Event]
     return [*sorted(_of_nodes(run_dir / files.EVENTS), key=lambda event: event[0]), *observer.events()]
 
 
-def logged_events(run_dir: Path, failure_ns: int) -> list[Event]:
-    """Return the last lines that real nodes logged between their startup and a failure."""
-    failure_s = failure_ns / 1e9
-    before = (line for line in node_logs.read(run_dir) if STARTUP_S < line.at_s < failure_s)
+def logged_events(run_dir: Path, moments_ns: Sequence[int]) -> list[Event]:
+    """Return the lines that real nodes logged nearest to these moments, between their startup and the last moment."""
+    moments_s = [moment_ns / 1e9 for moment_ns in moments_ns]
+    before = (line for line in node_logs.read(run_dir) if STARTUP_S < line.at_s < max(moments_s))
     return [
-        Event(int(line.at_s * 1e9), line.node, f"logs: {truncate(line.text, LOG_CHARS)}", Kind.MESSAGE)
-        for line in node_logs.nearest(before, failure_s, LOG_LINES)
+        Event(round(line.at_s * 1e9), line.node, f"logs: {truncate(line.text, LOG_CHARS)}", Kind.MESSAGE)
+        for line in node_logs.nearest(before, moments_s, LOG_LINES)
     ]
 
 
@@ -224,16 +225,13 @@ def _of_nodes(events_file: Path) -> Iterator[Event]:
             )
     for period in node_events.leaderships(events):
         term = "" if period.term is None else f" of term {period.term}"
-        yield Event(int(max(0, period.start_s) * 1e9), period.node, f"reports that it is leader{term}")
+        yield Event(
+            int(max(0, period.start_s) * 1e9), period.node, f"reports that it is leader{term}", Kind.ELECTION
+        )
         if period.end is not None and period.end.event != "leader":
             yield Event(
                 int(max(0, period.end.at_s) * 1e9), period.node, "no longer reports that it is leader"
             )
-
-
-def truncate(text: str, chars: int = MESSAGE_CHARS) -> str:
-    """Shorten a message's text."""
-    return text if len(text) <= chars else text[: chars - 1] + "\N{HORIZONTAL ELLIPSIS}"
 
 
 def _summary(value: object) -> object:

@@ -2,29 +2,43 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Collection, Iterable, Iterator
 from typing import Any
 
 from splitbrain.checkers.history import Op
 from splitbrain.harness.record.events import Event, Kind
+from splitbrain.harness.report.timeline.text import truncate
 
 READS = ("read", "dequeue", "look")  # for these, an empty result is shown
 VIOLATION_MARK = "   <== violation"
 
 
-def operation_events(ops: Iterable[Op], violations: Collection[int] = ()) -> Iterator[Event]:
-    """Yield an event for each invocation and completion, and mark those whose index is in `violations`."""
+def operation_events(
+    ops: Iterable[Op], violations: Collection[int] = (), proof: Collection[int] = ()
+) -> Iterator[Event]:
+    """Yield an event for each invocation and completion.
+
+    Those whose index is in `violations` are marked. A long timeline keeps the operations that `proof` names.
+    """
     arguments: dict[int | str, Any] = {}
+    kinds: dict[int | str, Kind] = {}
     for op in ops:
         if op.type == "invoke":
             arguments[op.process] = op.value
+            kinds[op.process] = Kind.CLUE if op.index in proof else Kind.OPERATION
             text = f"invoke: {describe_call(op, op.value)}"
         else:
             text = describe_completion(op, arguments.pop(op.process, None))
         if op.index in violations:
-            yield Event(op.time_ns, f"client {op.process}", text + VIOLATION_MARK)
+            yield Event(op.time_ns, process_name(op.process), text + VIOLATION_MARK)
         else:
-            yield Event(op.time_ns, f"client {op.process}", text, Kind.OPERATION)
+            yield Event(op.time_ns, process_name(op.process), text, kinds.get(op.process, Kind.OPERATION))
+
+
+def process_name(process: int | str) -> str:
+    """Name a client's process as the history, the checkers and the page do."""
+    return f"process {process}"
 
 
 def describe_call(op: Op, value: Any) -> str:
@@ -64,24 +78,27 @@ def _seen(value: Any) -> str:
     return "null" if value is None else str(value)
 
 
-def describe_completion(op: Op, argument: Any) -> str:
-    """Describe the outcome of an operation.
+def describe_completion(op: Op, argument: Any, value_chars: int = sys.maxsize) -> str:
+    """Describe the outcome of an operation. Its node is the one that the client used, which may have forwarded it.
 
     >>> describe_completion(Op(1, 0, 0, "ok", "read", key="k1", node="n2"), None)
-    'ok:   read k1 -> null (answered by n2)'
+    'ok:   read k1 -> null (via n2)'
     >>> describe_completion(Op(1, 0, 0, "ok", "acquire", key="k1"), None)
     'ok:   acquire k1'
     """
     steps = _steps(op.value, with_results=True) if op.f == "txn" and op.type == "ok" else None
     what = describe_call(op, argument) if steps is None else f"txn: {', '.join(steps)}"
-    node = f" ({'answered by' if op.type == 'ok' else 'sent to'} {op.node})" if op.node else ""
+    what = truncate(what, 2 * value_chars)
+    node = f" (via {op.node})" if op.node else ""
     if op.type == "ok":
         result = (
             ""
             if argument is not None or (op.value is None and op.f not in READS)
-            else f" -> {_seen(op.value)}"
+            else f" -> {truncate(_seen(op.value), value_chars)}"
         )
         return f"ok:   {what}{result}{node}"
+    if op.type == "invoke":
+        return f"invoke: {what}; never completed"
     unknown = "; outcome unknown" if op.type == "info" else "; no effect"
     error = "" if op.error in (None, "unknown") else f": {op.error}"
     return f"{op.type}: {what}{error}{unknown}{node}"

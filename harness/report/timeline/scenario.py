@@ -68,7 +68,7 @@ def _first_violation(run: ScenarioResult) -> Op | None:
     if run.model is None or run.valid != "invalid" or run.error is not None:
         return None
     from splitbrain.checkers.models import model_by_name  # noqa: PLC0415 - rare, and slow to import
-    from splitbrain.harness.verdict.violations import find_violations  # noqa: PLC0415 - as above
+    from splitbrain.harness.verdict.failures import find_violations  # noqa: PLC0415 - as above
 
     violations = find_violations(run.ops, model_by_name(run.model))
     return run.ops[violations[0].index] if violations else None

@@ -3,10 +3,10 @@ r"""A timeline as text.
 >>> lost = Event(2_000_000, "n1", "Append n1->n2", Kind.LOST_MESSAGE)
 >>> timeout = Event(5_000_000, "n2", "logs WARNING: timeout")
 >>> print(*render([Event(1_000_000, NEMESIS, "inject: partition"), lost, lost, timeout, timeout]), sep="\n")
-   seconds  source     event
-  0.001000  FAULT      inject: partition
-            network    messages lost: 2 Append n1->n2
-  0.005000  n2         logs WARNING: timeout (2 times)
+   seconds  source      event
+  0.001000  FAULT       inject: partition
+            network     messages lost: 2 Append n1->n2
+  0.005000  n2          logs WARNING: timeout (2 times)
 """
 
 from __future__ import annotations
@@ -19,9 +19,10 @@ from typing import NamedTuple
 from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.record.events import NEMESIS, Event, Kind
 
-HEADER = "   seconds  source     event"
+HEADER = "   seconds  source      event"
 ROWS_MAX = 70
 COUNTS_SHOWN = 3
+TEXT_CHARS = 240
 #: Kinds that are only counted, with the source and the label of their row.
 COUNTED = {Kind.LOST_MESSAGE: ("network", "messages lost"), Kind.CANDIDACY: ("nodes", "elections started")}
 #: Kinds that a long timeline omits, in this order.
@@ -38,6 +39,16 @@ def render(events: Sequence[Event], rows_max: int = ROWS_MAX) -> list[str]:
     """Return a table of the events with about `rows_max` rows at most; whatever is omitted is counted."""
     rows = _without_optional(list(_rows(events)), rows_max)
     return [HEADER, *_without_middle(rows)] if rows else []
+
+
+def row(event: Event) -> str:
+    """Format an event as a row of the table."""
+    return f"{event.time_ns / 1e9:10.6f}  {event.source:<10}  {event.text}"
+
+
+def truncate(text: str, chars: int = TEXT_CHARS) -> str:
+    """Shorten a text to at most so many characters."""
+    return text if len(text) <= chars else text[: chars - 1] + "\N{HORIZONTAL ELLIPSIS}"
 
 
 def _without_middle(rows: list[_Row]) -> Iterator[str]:
@@ -64,7 +75,7 @@ def _rows(events: Sequence[Event]) -> Iterator[_Row]:
         yield from _count_rows(counts)
         times = f" ({len(repeats)} times)" if len(repeats) > 1 else ""
         startup = " (during startup, before time 0)" if repeats[0].time_ns < 0 else ""
-        yield _Row(f"{repeats[0].time_ns / 1e9:10.6f}  {source:<9}  {text}{times}{startup}", kind)
+        yield _Row(f"{row(repeats[0])}{times}{startup}", kind)
     yield from _count_rows(counts)
 
 
@@ -78,7 +89,7 @@ def _count_rows(counts: dict[Kind, Counter[str]]) -> Iterator[_Row]:
             text = ", ".join(f"{count} {by}{name}" for name, count in shown) + (
                 f", plus {counted(others, 'other')}" if others else ""
             )
-            yield _Row(f"{'':10}  {source:<9}  {label}: {text}")
+            yield _Row(f"{'':10}  {source:<10}  {label}: {text}")
         counter.clear()
 
 

@@ -22,7 +22,7 @@ from typing import Any, Protocol
 
 import msgspec
 
-from splitbrain.harness.config.seeds import Dice, HasRandom, Streams
+from splitbrain.harness.config.seeds import HasRandom, Streams, TimedRandom
 from splitbrain.harness.sim.kernel.link_control import LinkControl
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.nemesis.target import HEALTHY, LinkProbe, LinkRule, Ruleset
@@ -78,7 +78,7 @@ class _Link:
         "loss", "own_duplicate", "own_loss", "own_rate_kbit", "rate_kbit", "resets", "rng", "rule", "src", "was_lost",
     )  # fmt: skip
 
-    def __init__(self, src: str, dst: str, rng: Dice, params: NetworkParams) -> None:
+    def __init__(self, src: str, dst: str, rng: TimedRandom, params: NetworkParams) -> None:
         self.src, self.dst, self.rng = src, dst, rng
         overrides = params.links.get(f"{src}->{dst}", LinkParams())
         self.delay_min_us = params.delay_min_us if overrides.delay_min_us is None else overrides.delay_min_us
@@ -131,7 +131,7 @@ class SimNetwork:
 
     def __init__(self, loop: SimLoop, streams: Streams, params: NetworkParams) -> None:
         self._loop = loop
-        self._streams = streams
+        self.streams = streams
         self._params = params
         self._rules = HEALTHY
         self._blocked: set[tuple[str, str]] = set()
@@ -171,7 +171,7 @@ class SimNetwork:
     def _link(self, src: str, dst: str) -> _Link:
         link = self._links.get((src, dst))
         if link is None:
-            rng = self._streams.dice(f"network/{src}->{dst}", self._loop)
+            rng = self.streams.timed_stream(f"network/{src}->{dst}", self._loop)
             link = self._links[src, dst] = _Link(src, dst, rng, self._params)
             link.set_rule(self._rules.links.get((src, dst)))
         return link
@@ -332,7 +332,7 @@ class SimNetwork:
             name = f"{ends[0]}->{ends[1]}"
             link = self._probes.get(name)
             if link is None:
-                rng = self._streams.dice(f"probe/{name}", self._loop)
+                rng = self.streams.timed_stream(f"probe/{name}", self._loop)
                 link = self._probes[name] = _Link(*ends, rng, self._params)
             link.set_rule(self._rules.links.get(ends))
             rule = link.rule

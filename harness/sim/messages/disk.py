@@ -20,7 +20,7 @@ from typing import Any
 
 import msgspec
 
-from splitbrain.harness.config.seeds import Dice, below
+from splitbrain.harness.config.seeds import TimedRandom, below
 from splitbrain.harness.sim.kernel.failures import DiskError, NothingToDamage, enospc
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.nemesis.target import HEALTHY_DISK, Damage, DiskRule
@@ -52,7 +52,7 @@ class SimDisk:
         folded: the reader's cache: a record count, and the state after replaying those records. Cleared if one changes.
     """
 
-    def __init__(self, loop: SimLoop, rng: Dice, params: DiskParams) -> None:
+    def __init__(self, loop: SimLoop, rng: TimedRandom, params: DiskParams) -> None:
         self._loop = loop
         self._rng = rng
         self._params = params

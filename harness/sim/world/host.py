@@ -228,7 +228,7 @@ class Host(NetHost):
         self.storage: dict[str, Any] = {}
         self.files = SimFiles(
             world.loop,
-            world.streams.dice(f"disk/{name}", world.loop),
+            world.streams.timed_stream(f"disk/{name}", world.loop),
             is_strict=world.crash_model == "strict",
         )
         self.files.blocks = self._wait_for_disk

@@ -25,7 +25,7 @@ RUNNING = -1
 IS_STEADY, IS_EMPTY, LINGERS = 0x1000, 0x4000, 0x8000
 #: The inode of a socket, its state, the events that have occurred anew, and the size of the input that follows.
 CHANGE = struct.Struct("=IHHI")
-_HEADER = struct.Struct("=8q")
+_HEADER = struct.Struct("=9q")
 _REPLY = struct.Struct("=8x7q64s64s")
 _SOCKET_CALL = struct.Struct("=8x9q")
 _SITE = struct.Struct("=8x3q")
@@ -226,6 +226,7 @@ class Control:
         command: int = 0,
         *,
         detaches: bool = False,
+        seed: int = 0,
     ) -> Reply | None:
         """Run the program until it is idle; return None if the tracer has ended.
 
@@ -233,7 +234,7 @@ class Control:
         The other arguments are the fields of `struct request`.
         """
         try:
-            self._send((monotonic_ns, wall_offset_ns, signal, released_tid, command, detaches))
+            self._send((monotonic_ns, wall_offset_ns, signal, released_tid, command, detaches, seed))
             while True:
                 try:
                     size = self._socket.recv_into(self._buffer)
@@ -262,7 +263,7 @@ class Control:
             result = SocketResult(self._report_site(message[at:]))
         address, control = result.address, result.control
         self._send(
-            (result.value, result.timeout_ns, result.flags, result.is_partial, len(address), len(control)),
+            (result.value, result.timeout_ns, result.flags, result.is_partial, len(address), len(control), 0),
             address + control + result.payload,
         )
         return None

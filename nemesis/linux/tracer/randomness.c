@@ -27,6 +27,11 @@ void seed_streams(uint64_t seed) {
   go_monitor_ns = NS_PER_MS + next_random(&seed) % (9 * NS_PER_MS);
 }
 
+void reseed_streams(uint64_t seed) {
+  entropy = next_random(&seed);
+  step_key = next_random(&seed);
+}
+
 /* The choices of a step depend on its time and not on earlier steps, so that editing a plan changes little else. */
 void rekey_streams(int64_t step_ns) {
   uint64_t key = step_key ^ step_ns;

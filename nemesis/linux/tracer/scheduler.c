@@ -380,6 +380,7 @@ static void send_signal(int64_t command, int signal) {
 void step(const struct request *request) {
   if (clocks->now_ns < request->monotonic_ns) clocks->now_ns = request->monotonic_ns;
   if (clocks->wall_offset_ns != request->wall_offset_ns) set_wall_clock(request->wall_offset_ns);
+  if (request->seed != 0) reseed_streams(request->seed);
   rekey_streams(request->monotonic_ns);
   step_end_ns = request->monotonic_ns + STEP_NS;
   if (request->signal != 0) send_signal(request->command, request->signal);

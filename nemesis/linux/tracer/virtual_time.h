@@ -43,6 +43,7 @@ struct request {
   int64_t released_tid; /* a thread that is held and may continue, or 0 */
   int64_t command;      /* the command that gets the signal, or without one is started; 0 stands for all processes */
   int64_t detaches;     /* instead of a step, leave all processes stopped for a debugger */
+  int64_t seed;         /* a new seed for all later random choices, or 0 */
 };
 
 /* A call with an effect outside its process, which a thread is about to make. */
@@ -207,6 +208,7 @@ void report_stack(const void *snapshot, size_t size);
 extern int64_t timer_latency_ns, sync_latency_ns, go_monitor_ns;
 extern uint32_t counter_offset;
 void seed_streams(uint64_t seed);
+void reseed_streams(uint64_t seed);
 void rekey_streams(int64_t step_ns);
 unsigned draw_choice(unsigned count);
 int64_t with_latency(int64_t deadline_ns);

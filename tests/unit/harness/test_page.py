@@ -231,7 +231,7 @@ def test_operations_are_named_where_they_are_mentioned():
         figure,
         {7: words.Known("read -> 5", "n2"), 1: words.Known("", "n4")},
     )
-    assert "on n4" in text
+    assert "via n4" in text
     assert "<b>read -&gt; 5</b> [7..9]" in text
     assert "<b>write &lt;b&gt;</b> [1]" in text
     # A list is no operation where no table names its number.
@@ -287,6 +287,7 @@ def test_a_partition_says_who_is_cut_off_and_fault_counts_agree(failed, tmp_path
         "stop_s": None,
     }
     events = [partition, partition | {"set_off": 3}, partition | {"start_s": None}]
+    del results["failures"]  # as an earlier release stored it
     file.write_text(json.dumps(results | {"fault_events": events, "faults": 2}))
     text = page.page_of(tmp_path / "run")
     said = Seen(text).said

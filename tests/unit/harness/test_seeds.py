@@ -5,7 +5,7 @@ from types import SimpleNamespace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from splitbrain.harness.config.seeds import Dice, skewed
+from splitbrain.harness.config.seeds import TimedRandom, skewed
 
 
 class PlainDice:
@@ -41,7 +41,7 @@ DRAWS = [("random",), ("skewed", 350), ("flight", 350, 0.3), ("passage", 0.2, 35
 )
 def test_numbers_that_are_drawn_together_are_those_drawn_one_by_one(key, first_us, draws):
     clock = SimpleNamespace(now_us=0)
-    dice = Dice(key, clock)
+    dice = TimedRandom(key, clock)
     for now_us in range(first_us, first_us + 50):
         clock.now_us, plain = now_us, PlainDice(key, now_us)
         for name, *args in draws:

@@ -21,7 +21,6 @@
   // -- lanes: a client keeps its lane when it goes on as another process --------------------------------------------
   const shared = run.packed && new Map(run.packed);
   const clientOf = run.clients ? (p) => p % run.clients : shared ? (p) => shared.get(p) : (p) => p;
-  const LANE_NAME = run.clients ? "client" : shared ? "lane" : "process";
   const clients = [...new Set(ops.process.map(clientOf))].sort((a, b) => a - b);
   const laneOf = new Map(clients.map((c, n) => [c, n]));
   const lanes = clients.map(() => []);
@@ -52,10 +51,13 @@
   keyBox.setAttribute("list", "keys");
   const list = make("datalist", tools, { id: "keys" });
   keys.slice(0, 1000).forEach((key) => make("option", list, { value: plain(key) }));
-  const clientBox = make("select", tools, { id: "client", title: `Filter by ${LANE_NAME}` });
-  clientBox.setAttribute("aria-label", `Filter by ${LANE_NAME}`);
-  make("option", clientBox, { value: "", textContent: `all ${LANE_NAME === "process" ? "processes" : `${LANE_NAME}s`}` });
-  clients.forEach((c) => make("option", clientBox, { value: c, textContent: `${LANE_NAME} ${c}` }));
+  const clientBox = make("select", tools, { id: "client", title: "Filter by process" });
+  clientBox.setAttribute("aria-label", "Filter by process");
+  make("option", clientBox, { value: "", textContent: "all processes" });
+  clients.forEach((c, lane) => {
+    const all = [...new Set(lanes[lane].map((i) => ops.process[i]))];
+    make("option", clientBox, { value: c, textContent: `process ${all.slice(0, 4).join(", ")}${all.length > 4 ? ", \u2026" : ""}` });
+  });
   button("+", "zoom in", () => zoom(0.5));
   button("\u2212", "zoom out", () => zoom(2));
   button("show all", "Show the whole history", () => show(0, end));
@@ -103,7 +105,7 @@
   };
   function showWrong() {
     const times = special.flatMap((i) => [ops.call[i], Math.min(until[i], ops.call[i] + 5e6)]);
-    if (run.wrong) times.push(run.wrong);
+    times.push(...[run.wrong, run.cause, ...(run.inevitable || [])].filter(Boolean));
     // What only the nodes did wrong began with the leaders before.
     if (!special.length)
       times.push(...run.reigns.map((r) => r[1]).filter((t) => t <= run.wrong && t > run.wrong - 3e6).slice(-3));
@@ -152,6 +154,7 @@
     reigns();
     versions();
     operations();
+    if (run.inevitable) inevitable(...run.inevitable);
     if (run.wrong) line(x(run.wrong), faultsTop, x(run.wrong), height, colours.mark, [3, 3]);
     pen.restore();
     labels();
@@ -165,6 +168,15 @@
     pen.lineTo(x2, y2);
     pen.stroke();
     pen.setLineDash([]);
+  }
+  /** Mark the interval in which the failure went from rare to certain. */
+  function inevitable(start, stop) {
+    pen.fillStyle = colours.link;
+    pen.globalAlpha = 0.12;
+    pen.fillRect(x(start), faultsTop, x(stop) - x(start), height);
+    pen.globalAlpha = 1;
+    [start, stop].forEach((t) => line(x(t), faultsTop, x(t), height, colours.link));
+    label("certain from here", x(stop) + 4, clientsTop - GAP / 2, 120, colours.link);
   }
   function overview() {
     const at = (t) => left + (t / end) * (width - left);
@@ -295,13 +307,14 @@
       pen.strokeRect(a - 1, y + 1, wide + 1, LANE - 3);
       pen.lineWidth = 1;
       if (wide <= 22 && i !== picked) {
-        const said = brief(i).slice(0, 24);
+        const said = brief(i).slice(0, 24), room = pen.measureText(said).width + 5;
+        const at = a + wide + 2 + room > width ? a - room - 2 : a + wide + 2;
         pen.fillStyle = colours.paper;
         pen.globalAlpha = 0.85;
-        pen.fillRect(a + wide + 2, y + 3, pen.measureText(said).width + 5, LANE - 6);
+        pen.fillRect(at, y + 3, room, LANE - 6);
         pen.globalAlpha = 1;
         pen.fillStyle = colours.ink;
-        pen.fillText(said, a + wide + 4, y + LANE / 2);
+        pen.fillText(said, at + 2, y + LANE / 2);
       }
     }
   }
@@ -329,7 +342,17 @@
     pen.fillStyle = colours.ink;
     kinds.forEach((kind, n) => label(kind, 2, faultsTop + FAULT * (n + 0.5), left - 6, colours.soft));
     nodes.forEach((name) => label(name, 2, nodeY(name), left - 6, colours.ink));
-    clients.forEach((c, n) => label(`${LANE_NAME} ${c}`, 2, clientsTop + LANE * (n + 0.5), left - 6, colours.ink));
+    lanes.forEach((_, n) => label(`process ${processesInView(n).join(", ")}`, 2, clientsTop + LANE * (n + 0.5), left - 6, colours.ink));
+  }
+  /** The processes that name a lane: those of its marked operations in view, or else that of its first one in view. */
+  function processesInView(lane) {
+    const isHere = (i) => laneOf.get(clientOf(ops.process[i])) === lane && until[i] >= from && ops.call[i] <= to;
+    const ofFailure = [...new Set(special.filter(isHere).map((i) => ops.process[i]))];
+    if (ofFailure.length) return ofFailure;
+    const mine = lanes[lane];
+    let n = Math.min(first(lane), mine.length - 1);
+    while (n < mine.length - 1 && until[mine[n]] < from) n++;
+    return [ops.process[mine[n]]];
   }
 
   // -- telling about one thing --------------------------------------------------------------------------------------
@@ -341,7 +364,7 @@
       `${text(i)}${key ? ` on key ${plain(key)}` : ""}`,
       `called at ${seconds(ops.call[i], 6)}, ${back}`,
       SAID[ops.outcome[i]] + (error && error !== "mismatch" ? ` (${error})` : ""),
-      `process ${ops.process[i]}${node ? `, node ${node}` : ""}, [${ops.from[i]}]`,
+      `process ${ops.process[i]}${node ? `, via ${node}` : ""}, [${ops.from[i]}]`,
     ];
     const last = key || keys.length === 1 ? seenBefore(i) : -1;
     if (last >= 0) lines.push(`previous on this key: ${brief(last).slice(0, 60)} (process ${ops.process[last]})`);
@@ -494,11 +517,11 @@
   matchMedia("(prefers-color-scheme: dark)").addEventListener("change", dress);
   new ResizeObserver(() => {
     width = stage.clientWidth;
-    left = width < 600 ? 58 : 110;
+    left = width < 600 ? 72 : 110;
     paint();
   }).observe(stage);
   width = stage.clientWidth;
-  left = width < 600 ? 58 : 110;
+  left = width < 600 ? 72 : 110;
   dress();
   filter();
   if (special.length || run.wrong) showWrong();

@@ -156,8 +156,8 @@ def test_rows_give_way_to_reasons(monkeypatch):
     assert len(rows_of(evidence)) == 6
 
 
-def test_values_that_made_no_difference_are_told_in_words():
-    """The search takes values that nobody saw for one; what it calls that one is no value of the user's."""
+def test_a_counterexample_shows_the_write_that_replaced_the_value():
+    """The search merges the values that no operation read; a counterexample does not start from that state."""
     lines = []
     calls = [("write", 0)] * 20 + [("write", 1), ("write", 2), ("write", ["not seen"]), ("cas", [1, 3])]
     for f, value in calls:
@@ -166,4 +166,5 @@ def test_values_that_made_no_difference_are_told_in_words():
     verdict = check_linearizable(History.of(lines), model_by_name("cas-register", 0), algorithm="search")
     assert verdict.valid == "invalid"
     evidence = "\n".join(verdict.evidence)
-    assert "at that point must be a value that no operation saw" in evidence
+    assert "no operation saw" not in evidence
+    assert "write 2" in evidence or 'write ["not seen"]' in evidence

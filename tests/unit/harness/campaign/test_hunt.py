@@ -11,9 +11,9 @@ from splitbrain.harness.campaign.hunt import Detection, HuntResult, Mutant, hunt
 from splitbrain.harness.clusters.sim import base
 from splitbrain.harness.commands.hunt import markdown, told
 from splitbrain.harness.config import Config
+from splitbrain.harness.record.failure import CRASH
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Task
-from splitbrain.harness.verdict.signature import CRASH
 from splitbrain.raft.bugs import BUGS
 
 

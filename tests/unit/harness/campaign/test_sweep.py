@@ -23,10 +23,10 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.plan.swarm import swarmed
 from splitbrain.harness.process.interrupts import held, interruptible, postponed
+from splitbrain.harness.record.failure import CRASH
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Result, Task, failed
-from splitbrain.harness.verdict.signature import CRASH
 from splitbrain.raft.node import Node
 
 SMALL = Config(time_limit_s=0.5, rate_hz=20.0, recovery_s=0.5)

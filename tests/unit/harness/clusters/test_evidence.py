@@ -19,7 +19,7 @@ def test_logs_are_merged_by_time_and_lines_before_the_failure_are_preferred(tmp_
     assert [*node_logs.read(tmp_path)] == []
     (tmp_path / files.LOG_TIMES).write_text(json.dumps(times))
     assert [line.text[0] for line in sorted(node_logs.read(tmp_path))] == [*"abcde"]
-    assert [line[:3] for line in node_logs.nearest(node_logs.read(tmp_path), 2.5, 2)] == [
+    assert [line[:3] for line in node_logs.nearest(node_logs.read(tmp_path), [2.4], 2)] == [
         (1, "n2", 1),
         (2, "n1", 3),
     ]

@@ -1,19 +1,11 @@
 """The excerpt of a long timeline in a nightly summary."""
 
-import pytest
-
-from splitbrain.harness.nightly.reports import in_short
+from splitbrain.harness.nightly.reports import STORY_LINES, in_short
 
 
-@pytest.mark.parametrize(
-    ("checks", "explanation"),
-    [
-        ("Failed checks:", "Explanation:"),
-        ("Where it went wrong:", "Why no correct system could have done this:"),
-    ],
-    ids=["today", "saved by an earlier release"],
-)
-def test_it_ends_with_the_explanation(checks, explanation):
-    events = [f"  0.{step:03}  client 0   invoke: read k1" for step in range(100)]
-    excerpt = in_short(["summary", *events, checks, "  invalid", "", explanation, "  The read was stale."])
-    assert excerpt[-3:-1] == [events[-1], "  The read was stale."]
+def test_it_keeps_the_opening_and_the_explanation():
+    events = [f"event {step}" for step in range(100)]
+    excerpt = in_short(["summary", *events, "Explanation:", "  The read was stale."])
+    assert len(excerpt) <= STORY_LINES + 1
+    assert excerpt[:3] == ["summary", *events[:2]]
+    assert excerpt[-4:-1] == [events[-1], "Explanation:", "  The read was stale."]

@@ -125,7 +125,7 @@ def test_the_printed_command_draws_the_same_plan(of):
     task = Task(fitted(of("Slow", workload="append", rate_hz=2.0), ["rate_hz"]), 1, stated=("rate_hz",))
     plan = plans.draw(config_of(task), task.seed)
     args = cli.parser(["run"]).parse_args(shlex.split(command_of(plan.config, plan.seed))[1:])
-    again, _ = run.plan_of(args)
+    again, _, _ = run.plan_of(args)
     assert (plan.config.key_skew, again.faults, again.ops) == (2, plan.faults, plan.ops)
 
 

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.harness.shrink.ddmin import ddmin
+from splitbrain.harness.verdict.ddmin import ddmin
 
 
 @settings(deadline=None)

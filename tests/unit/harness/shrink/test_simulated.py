@@ -9,6 +9,7 @@ from splitbrain.checkers import Op, model_by_name
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.operations import PlannedOp
+from splitbrain.harness.record.failure import LIVENESS, Failure
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.shrink import simulated as shrinker
 from splitbrain.harness.shrink.attempt import Attempt, attempt
@@ -16,7 +17,7 @@ from splitbrain.harness.shrink.driver import Budget
 from splitbrain.harness.shrink.simulated import shrink
 from splitbrain.harness.subjects.shrinking import timeline
 from splitbrain.harness.systems.raft import simulated
-from splitbrain.harness.verdict.violations import LIVENESS, Violation, find_violations
+from splitbrain.harness.verdict.failures import find_violations
 from splitbrain.nemesis.plan.faults import Kill
 from splitbrain.raft.node import Node
 from tests.support.needs_everybody import NeedsEverybodyNode
@@ -81,9 +82,9 @@ class Pretended:
         kills = any(isinstance(event.fault, Kill) for event in plan.faults)
         swaps = any(op.f == "cas" for op in plan.ops)
         ops = [Op(0, 10**9, 0, "invoke", "read", key="k1"), Op(1, 2 * 10**9, 0, "ok", "read", key="k1")]
-        found = [Violation("k1", 1, 2 * 10**9, "etcd-register")] if kills and swaps else []
+        found = [Failure("k1", 1, 2 * 10**9, "etcd-register")] if kills and swaps else []
         if kills or swaps:
-            found.append(Violation(None, 1, 10**9, "invariant Log Matching"))
+            found.append(Failure(None, 1, 10**9, "invariant Log Matching"))
         return Attempt(ops, tuple(found))
 
 
@@ -104,7 +105,7 @@ def test_what_is_wrong_stays_what_was_wrong_first(monkeypatch, first):
 
 def keeping(what, budget):
     plan = drawn(None, 3)
-    return shrinker.PlanShrinker(plan, budget, origin=plan, target=Violation(None, 0, 0, what)).shrink()
+    return shrinker.PlanShrinker(plan, budget, origin=plan, target=Failure(None, 0, 0, what)).shrink()
 
 
 def test_a_plan_that_fails_in_another_way_only_is_not_shrunk(monkeypatch):
@@ -149,7 +150,7 @@ def test_ctrl_c_gives_the_best_so_far_and_is_passed_on_before_there_is_any(stale
 def test_the_story_names_leader_fault_operations_and_what_is_wrong(stale):
     _, shrunk = stale
     text = timeline(shrunk.case)
-    for part in ("becomes leader of term", "FAULT      inject: ", "invoke: ", "Failed checks"):
+    for part in ("becomes leader of term", "FAULT       inject: ", "invoke: ", "Failed checks"):
         assert part in text
     assert len(text.splitlines()) < 110
     times = [

@@ -7,15 +7,17 @@ import json
 import msgspec
 import pytest
 
-from splitbrain.checkers import Op
+from splitbrain.checkers import Op, model_by_name
+from splitbrain.checkers.history import CheckerCall
 from splitbrain.harness import plan as plans
 from splitbrain.harness.config import Config
 from splitbrain.harness.plan.liveness import LivenessRecord
 from splitbrain.harness.plan.operations import LivenessPlan, PlannedOp
 from splitbrain.harness.plan.search import nondefault_settings
 from splitbrain.harness.record.events import Event, Kind
+from splitbrain.harness.record.failure import CRASH, INVARIANT, LIVENESS, Failure
 from splitbrain.harness.report.timeline import cluster
-from splitbrain.harness.report.timeline.explanation import GUARANTEES, LINEARIZABILITY, explain
+from splitbrain.harness.report.timeline.explanation import explain
 from splitbrain.harness.report.timeline.text import ROWS_MAX, render
 from splitbrain.harness.shrink import edits
 from splitbrain.harness.subjects import run_task
@@ -23,8 +25,8 @@ from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.shrinking import timeline
 from splitbrain.harness.systems.invariants import INVARIANTS
 from splitbrain.harness.systems.raft import simulated
-from splitbrain.harness.verdict.signature import CRASH
-from splitbrain.harness.verdict.violations import INVARIANT, LIVENESS, Violation
+from splitbrain.harness.verdict.judge import check_with
+from splitbrain.harness.verdict.linearizable import check_model
 from splitbrain.nemesis.plan import descriptions
 from splitbrain.nemesis.plan.faults import Kill, Membership, Partition, Pause
 from splitbrain.nemesis.plan.impacts import Now, resolve
@@ -95,62 +97,39 @@ def read(process, value):
 
 
 @pytest.mark.parametrize(
-    ("lines", "says"),
+    ("lines", "says", "proof"),
     [
-        ([*WRITTEN, *read(3, None)], "client 1's write of 1 completed. After that, at 0.002000 s, client 3"),
-        ([*REPLACED, *read(3, 1)], "client 2's write of 2 completed"),
-        ([*WRITTEN, (2, "invoke", "write", 2), *read(3, 2), *read(4, 1)], "client 3's read of 2 completed"),
-        ([*WRITTEN, *read(3, 7)], "a value that had never been written."),
+        ([*WRITTEN, *read(3, None)], "Process 3 saw null, although process 1 had already written 1", (0, 2)),
+        ([*REPLACED, *read(3, 1)], "although process 2 had already written 2", (0, 2, 4)),
+        ([*WRITTEN, *read(3, 7)], "A read may return only values that were written.", (2,)),
     ],
-)  # fmt: skip
-def test_a_stale_read_is_told_with_what_it_missed(lines, says):
-    ops = history(*lines)
-    assert says in explain(ops, Violation("k", len(ops) - 1, 0, "etcd-register"), None)
+)
+def test_a_wrong_read_is_explained_with_the_write_that_it_missed(lines, says, proof):
+    failure = check_model(history(*lines), model_by_name("etcd-register")).failure
+    assert says in explain(failure, None)
+    assert failure.operations == proof
 
 
-@pytest.mark.parametrize(
-    "lines",
-    [
-        # The write of 1 has no answer, so it may have taken effect after that of 2.
-        [(1, "invoke", "write", 1), (2, "invoke", "write", 2), (2, "ok", "write", 2), *read(3, 1)],
-        # The two writes overlap, so either may be the last.
-        [*WRITTEN[:1], (2, "invoke", "write", 2), *WRITTEN[1:], (2, "ok", "write", 2), *read(3, 1)],
-        # The writer of what was read is still under way.
-        [*WRITTEN, (1, "invoke", "write", 2), (3, "invoke", "read", None), (1, "ok", "write", 2), (3, "ok", "read", 1)],
-    ],
-)  # fmt: skip
-def test_nothing_is_called_out_of_date_that_may_be_right(lines):
-    ops = history(*lines)
-    assert explain(ops, Violation("k", len(ops) - 1, 0, "etcd-register"), None) == LINEARIZABILITY
-
-
-STRICT = ("invalid: violates strict-serializable (G-single-realtime) with checker list-append: 2 operations",)
-APPENDED = [(0, "invoke", "txn", [["append", "x", 1]]), (0, "ok", "txn", [["append", "x", 1]])]
-ASKED, SAW = (1, "invoke", "txn", [["r", "x", None]]), (1, "ok", "txn", [["r", "x", None]])
-
-
-def test_a_transaction_that_misses_what_was_confirmed_is_named():
-    def reason(lines, evidence=STRICT):
-        return explain(history(*lines), Violation(None, 3, 0, "list-append"), None, evidence)
-
-    said = reason([*APPENDED, ASKED, SAW])
-    assert "client 0's append of 1 to x completed" in said
-    assert "client 1 read x and got []" in said
-    at_once = [APPENDED[0], ASKED, APPENDED[1], SAW]
-    assert reason(at_once) == GUARANTEES["list-append"]
-    weaker = ("invalid: violates serializable (G-single) with checker list-append: 2 operations",)
-    assert reason([*APPENDED, ASKED, SAW], weaker) == GUARANTEES["list-append"]
+def test_a_transaction_that_misses_a_committed_one_is_explained():
+    append, asked = [["append", "x", 1]], [["r", "x", None]]
+    ops = history(
+        (0, "invoke", "txn", append),
+        (0, "ok", "txn", append),
+        (1, "invoke", "txn", asked),
+        (1, "ok", "txn", asked),
+    )
+    failure = check_with(ops, CheckerCall("list-append")).failure
+    assert failure.operations == (0, 2)
+    assert explain(failure, None).endswith("must see every transaction that committed before it began.")
 
 
 def test_each_other_kind_of_failure_has_its_reason():
     demand = LivenessPlan(("n1", "n2"), (), (PlannedOp(0, 0, "write", "k", 1),), 3, 10_000, by_kind=True)
     silent = LivenessRecord(demand, {0: 2}, {0: "write"})
-    assert "some clients got no response to any write." in explain(
-        [], Violation(None, 0, 0, LIVENESS), silent
-    )
-    assert "exception of its own" in explain([], Violation(None, 0, 0, CRASH), None)
-    known = Violation(None, 0, 0, INVARIANT + "Election Safety")
-    assert explain([], known, None) == INVARIANTS["Election Safety"].rationale
+    assert "some clients got no response to any write." in explain(Failure(None, 0, 0, LIVENESS), silent)
+    assert "exception of its own" in explain(Failure(None, 0, 0, CRASH), None)
+    known = Failure(None, 0, 0, INVARIANT + "Election Safety")
+    assert explain(known, None) == INVARIANTS["Election Safety"].rationale
 
 
 def test_a_story_names_the_bug_the_settings_and_the_members_and_leaves_out_who_was_turned_away():

@@ -14,8 +14,8 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.config import Config, requirements
 from splitbrain.harness.config.flags import command_of
-from splitbrain.harness.nightly import trials
 from splitbrain.harness.record.facts import RunRecord
+from splitbrain.harness.reproduce import trials
 from splitbrain.harness.subjects import fitting, single_run
 from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.systems.raft.tunables import TUNABLES

@@ -2,10 +2,11 @@
 
 import pytest
 
-from splitbrain import Config, Op, draw_plan
+from splitbrain import Config, Op, Verdict, draw_plan
 from splitbrain.checkers.models import model_by_name
 from splitbrain.harness.record.facts import RunRecord
 from splitbrain.harness.run.in_memory import run_in_memory
+from splitbrain.harness.verdict import linearizable
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.linearizable import check_model
 from splitbrain.harness.verdict.run_checks import check_harness
@@ -75,11 +76,13 @@ def test_a_valid_run_has_none():
 
 
 def test_an_allowed_transaction_anomaly_is_not_the_signature():
-    details = {
-        "model": "snapshot-isolation",
-        "anomalies": {"G-single": 1, "G2-item": 9},
-        "evidence": ["not consistent-view: G-single (1)", "G-single: a cycle of 2 transactions"],
-    }
+    verdict = Verdict(
+        valid="invalid",
+        model="snapshot-isolation",
+        anomalies={"G2-item": 9, "G-single": 1},
+        evidence=("not consistent-view: G-single (1)", "G-single: a cycle of 2 transactions"),
+    )
+    details = linearizable.details(verdict)
     assert signature([Check("list-append", "invalid", (), details)], "pg") == "list-append: G-single (pg)"
 
 

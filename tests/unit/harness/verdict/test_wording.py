@@ -106,7 +106,7 @@ def test_the_wording_of_findings(golden):
         lines += [
             msgspec.json.encode(check.findings[0]).decode(),
             describe(signature([check], "raft")),
-            *report.told(check),
+            *report.check_lines(check),
             "",
         ]
     golden("tests/golden/findings.txt", "\n".join(lines))

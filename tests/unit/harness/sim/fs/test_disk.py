@@ -20,7 +20,7 @@ class Clock:
 
 def files_of(seed=1):
     clock = Clock()
-    return clock, SimFiles(clock, Streams(seed).dice("disk", clock))
+    return clock, SimFiles(clock, Streams(seed).timed_stream("disk", clock))
 
 
 def durable(name, data, seed=1):

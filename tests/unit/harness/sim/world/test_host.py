@@ -38,9 +38,9 @@ class Counter:
 def make_host(params=PERFECT):
     loop, log = SimLoop(), []
     network = SimNetwork(loop, Streams(1), params)
-    disk = SimDisk(loop, Streams(1).dice("disk", loop), DiskParams())
+    disk = SimDisk(loop, Streams(1).timed_stream("disk", loop), DiskParams())
     host = SimHost(
-        "a", loop=loop, network=network, disk=disk, rng=Streams(1).dice("a", loop),
+        "a", loop=loop, network=network, disk=disk, rng=Streams(1).timed_stream("a", loop),
         factory=lambda h: Counter(h, log),
     )  # fmt: skip
     network.attach("b", lambda src, message: None)
@@ -111,7 +111,7 @@ def test_a_timer_that_fires_finds_that_its_time_has_come(drift_ppm):
 
 def test_records_that_were_damaged_are_told_from_a_torn_tail():
     loop = SimLoop()
-    disk = SimDisk(loop, Streams(1).dice("disk", loop), DiskParams())
+    disk = SimDisk(loop, Streams(1).timed_stream("disk", loop), DiskParams())
     with pytest.raises(NothingToDamage):
         disk.damage(Damage("bit-flip", 1, (0.0,)))
     disk.write(["a", "b", "c", "d"])

@@ -21,10 +21,10 @@ from splitbrain.harness.config.requirements import waived
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError
-from splitbrain.harness.nightly.corpus import Saved
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record.divergence import has_diverged
 from splitbrain.harness.record.performed import performed
+from splitbrain.harness.reproduce.corpus import Saved
 from splitbrain.harness.subjects.base import Result, Task
 from splitbrain.nemesis.plan.faults import Hold
 from splitbrain.nemesis.plan.schedule import FaultEvent
@@ -53,9 +53,7 @@ def trial_task(saved: Saved, number: int, fresh: Task | None = None) -> Task:
         return replace(template, seed=seed, config=waived(template.config))
     source = original if turn == 1 else plan
     return task_of(
-        nearby(source, seed, rng)
-        if plan.config.repeats_itself or plan.config.cluster_kind.is_traced or turn == 2
-        else source
+        nearby(source, seed, rng) if plan.config.repeatability != "statistical" or turn == 2 else source
     )
 
 
@@ -73,7 +71,7 @@ def for_replay(plan: Plan) -> Plan:
 
 def reproduction_of(plan: Plan, run_dir: Path) -> Plan:
     """Return the plan that is most likely to repeat a stored run."""
-    is_exact = plan.config.cluster_kind.is_traced and not has_diverged(run_dir)
+    is_exact = plan.config.repeatability == "checked" and not has_diverged(run_dir)
     return plan if is_exact else performed(plan, run_dir)
 
 

@@ -1,7 +1,7 @@
 """The tries of `splitbrain replay`: which run comes next, which runs are kept, and the verdict.
 
 A failure on real nodes is tried until it shows. So is a saved deterministic failure that no longer fails as it stands,
-with its original plan and then with trials (`harness.nightly.trials`). Unlike a night, a replay stores no evidence.
+with its original plan and then with trials (`harness.reproduce.trials`). Unlike a night, a replay stores no evidence.
 
 On a virtual cluster the same plan would pass again, so each try after a miss has another seed and nearby timings.
 Any change of a server shifts its timing, so there a failure passes only after `TRIES_REAL` tries.
@@ -23,12 +23,12 @@ from splitbrain.harness.config.paths import with_absolute_paths
 from splitbrain.harness.config.seeds import Streams, below
 from splitbrain.harness.config.validation import require_runnable
 from splitbrain.harness.errors import ConfigError, Valid
-from splitbrain.harness.nightly import corpus, trials
-from splitbrain.harness.nightly.corpus import Failure, Saved
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import files, links, store
 from splitbrain.harness.record.performed import performed
 from splitbrain.harness.record.results import read_results
+from splitbrain.harness.reproduce import corpus, trials
+from splitbrain.harness.reproduce.corpus import FailureRecord, Saved
 from splitbrain.harness.run.execute import Execution
 from splitbrain.harness.subjects import run_task, single_run, subject_of
 from splitbrain.harness.subjects.base import CRASH_SIGNATURE, Result
@@ -104,7 +104,7 @@ class Replay:
         self.plan = self._next_plan = single_run.prepare(
             replace(plan, until_s=until_s, debugged_node=debugged_node)
         )
-        self._is_deterministic = plan.config.repeats_itself
+        self._is_deterministic = plan.config.repeatability == "exact"
         is_exact = self.is_run and self._is_deterministic and not system_options
         self._stops_early = tries is None
         if self.saved is None or is_exact or until_s is not None:
@@ -143,7 +143,7 @@ class Replay:
         result = summarize(execution)
         self._is_interrupted = execution.results.interrupted
         self._keep(self._rank(result), execution)
-        if plan.config.cluster_kind.is_traced and self._rank(result) is not _Rank.REPRODUCTION:
+        if plan.config.repeatability == "checked" and self._rank(result) is not _Rank.REPRODUCTION:
             rng = Streams(self.plan.seed).stream(f"replay/{self.tries}")
             self._next_plan = trials.nearby(self.plan, below(rng, trials.SEED_MAX), rng)
         return result
@@ -181,7 +181,9 @@ class Replay:
 
     @property
     def _needs_more_tries(self) -> bool:
-        return self.saved is not None and self.plan.config.cluster_kind.is_traced and self.tries < TRIES_REAL
+        return (
+            self.saved is not None and self.plan.config.repeatability == "checked" and self.tries < TRIES_REAL
+        )
 
     @property
     def conclusion(self) -> str:
@@ -223,7 +225,7 @@ def _read_plan(source: Path) -> tuple[Plan, Saved | None]:
         return plans.read(source, allow_code=True), None
     saved = corpus.read(folder)
     plan = saved.plan if source.is_dir() else plans.read(source, allow_code=True)
-    if not source.is_dir() and plan.config.repeats_itself:  # that very plan was asked for
+    if not source.is_dir() and plan.config.repeatability == "exact":  # that very plan was asked for
         return plan, None
     return trials.for_replay(plan), saved
 
@@ -240,7 +242,7 @@ def _read_run(run_dir: Path, cluster: str | None) -> tuple[Plan, Saved | None]:
         signature = stored.signature_of(run_dir)
         results = read_results(run_dir)
         if signature.startswith(CRASH_SIGNATURE) or results.valid is False:
-            failure = Failure(
+            failure = FailureRecord(
                 suite="", signature=signature, since="", found_by="", version=corpus.VERSION,
                 server_version=results.facts.get("server_version"),
             )  # fmt: skip

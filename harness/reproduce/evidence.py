@@ -1,6 +1,6 @@
 """How many clean trials show that a failure is fixed.
 
-A trial is a run that had a fair chance to show the failure (`harness.nightly.trials`). While the bug is there, trials
+A trial is a run that had a fair chance to show the failure (`harness.reproduce.trials`). While the bug is there, trials
 measure how often it shows: `reproduced` times in `trials`. Afterwards, `clean` counts trials without it.
 
 Suppose the bug is still there, with an unknown rate. After k reproductions in n trials, the chance that the next N

@@ -26,11 +26,13 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.config.own_code import short
 from splitbrain.harness.config.table import SETTINGS
 from splitbrain.harness.errors import ConfigError, SetupError
-from splitbrain.harness.nightly.evidence import Evidence
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import links
+from splitbrain.harness.record.failure import is_same_anomaly
 from splitbrain.harness.record.files import FAILURE, ORIGINAL, PLAN, STORY, write_whole
+from splitbrain.harness.reproduce.evidence import Evidence
 from splitbrain.harness.subjects.base import Result
+from splitbrain.harness.verdict.signature import Signature
 
 #: In version 1 a signature named neither the anomaly nor the system, and one passing run made a failure fixed.
 VERSION = 2
@@ -41,7 +43,7 @@ STILL_FAILS = "still-fails"
 _FOLDER_NAME = re.compile(r".+-seed\d+(-\d+)?")
 
 
-class Failure(msgspec.Struct, frozen=True, kw_only=True):
+class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The content of `failure.json`.
 
     Attributes:
@@ -81,7 +83,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
         """Whether no clean trial has followed its last sighting."""
         return self.state == "open" and not self.evidence.clean
 
-    def was_seen_since(self, earlier: Failure | None) -> bool:
+    def was_seen_since(self, earlier: FailureRecord | None) -> bool:
         """Whether this record has a sighting that an earlier one lacks. Older releases record only the counts."""
         return (
             earlier is None
@@ -90,7 +92,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
             or (self.is_failing and not earlier.is_failing)
         )
 
-    def reopened(self) -> Failure:
+    def reopened(self) -> FailureRecord:
         """Return the failure as open, without its clean trials."""
         return replace(self, state="open", fixed=None, evidence=replace(self.evidence, clean=0))
 
@@ -102,7 +104,7 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
     def versions(self, server_version: str | None) -> str:
         """Describe what was tested when the failure was found, beside today's server; "" if nothing is known.
 
-        >>> Failure(suite="", signature="", since="", found_by="", server_version="1.2").versions("1.3")
+        >>> FailureRecord(suite="", signature="", since="", found_by="", server_version="1.2").versions("1.3")
         'found with server 1.2; rechecked with server 1.3'
         """
         parts = (
@@ -117,7 +119,8 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True):
             if self.version < VERSION:
                 is_same = signature.partition(": ")[0] == self.check
             else:
-                is_same = signature.rpartition(" (")[0] == self.signature.rpartition(" (")[0]
+                ours, theirs = Signature.parse(self.signature), Signature.parse(signature)
+                is_same = ours.check == theirs.check and is_same_anomaly(ours.anomaly, theirs.anomaly)
             if is_same:
                 return signature
         return None
@@ -127,7 +130,7 @@ class Saved(NamedTuple):
     """A failure with its plans, in its folder; an earlier release saved no original."""
 
     directory: Path
-    failure: Failure
+    failure: FailureRecord
     plan: Plan
     original: Plan | None = None
 
@@ -152,7 +155,7 @@ def read(directory: Path) -> Saved:
     links.require_contained(directory)
     file = directory / FAILURE
     try:
-        failure = msgspec.json.decode(file.read_bytes(), type=Failure)
+        failure = msgspec.json.decode(file.read_bytes(), type=FailureRecord)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise ConfigError(f"{file}: {error}; correct the file, or remove its folder") from None
     except FileNotFoundError:
@@ -192,7 +195,7 @@ def _is_of_failure(directory: Path) -> bool:
     return has_files or _FOLDER_NAME.fullmatch(directory.name) is not None
 
 
-def save(folder: Path, failure: Failure, plan: Plan, story: str = "") -> Saved:
+def save(folder: Path, failure: FailureRecord, plan: Plan, story: str = "") -> Saved:
     """Put a new failure into the corpus.
 
     Raises:
@@ -229,7 +232,7 @@ def update(saved: Saved, plan: Plan, story: str = "") -> Saved:
     return mark(saved._replace(plan=plan, original=saved.original or saved.plan), saved.failure)
 
 
-def mark(saved: Saved, failure: Failure) -> Saved:
+def mark(saved: Saved, failure: FailureRecord) -> Saved:
     """Replace `failure.json`."""
     with _writing(saved.directory, is_failing=failure.is_failing):
         write_whole(

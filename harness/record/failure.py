@@ -1,0 +1,74 @@
+"""`Failure`: what a run did wrong, where, and which operations prove it.
+
+Signatures, both shrinkers, the reports and the page read this one value. `harness.verdict.failures` derives it from the
+checks, and `results.json` stores it.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Any
+
+#: Values of `Failure.what` beside the names of models and checkers.
+CRASH, LIVENESS, INVARIANT = "a node died", "liveness", "invariant "  # the last is followed by a name
+#: The anomaly of a violation of a model that could not be classified.
+UNCLASSIFIED = "not linearizable"
+#: The checks of real nodes that fail without any wrong operation, each with its rule.
+NODE_CHECKS = {
+    "invariants": "A term must have at most one leader.",
+    "logs": "A node must not panic, unless its disk fails.",
+    "property": "The assertions of a server must hold.",
+    "replicas": "Nodes at the same position of the system's history must hold the same data.",
+    "recovery": "After all faults are healed, every node must become ready, and reads and writes must succeed.",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Failure:
+    """One failure of a run. Its symptom is the event that reveals it, and its cause the earliest event involved.
+
+    Attributes:
+        key: the key of the symptom; None if the model has a single object, or no operation shows the failure.
+        index: `Op.index` of the completion that made the history impossible, or of the first event after a failure
+            inside the nodes.
+        time_ns: the time of the symptom.
+        what: the name of the model, the checker or the check; or `INVARIANT` with a name, `LIVENESS` or `CRASH`.
+        anomaly: its name in the failure signature; empty if that is unknown.
+        check: the name of the check that found it.
+        operations: `Op.index` of the invocations of the operations that prove it, in order.
+        cause_ns: when the first of those began, or else the last fault before the symptom; None if neither is known.
+        reason: what is wrong, in one line.
+    """
+
+    key: Any
+    index: int
+    time_ns: int
+    what: str = ""
+    anomaly: str = field(default="", compare=False)
+    check: str = field(default="", compare=False)
+    operations: tuple[int, ...] = field(default=(), compare=False)
+    cause_ns: int | None = field(default=None, compare=False)
+    reason: str = field(default="", compare=False)
+
+    @property
+    def inside(self) -> bool:
+        """Whether it is a failure inside the nodes, which clients need not have seen."""
+        return self.what.startswith(INVARIANT) or self.what in (CRASH, *NODE_CHECKS)
+
+    @property
+    def start_ns(self) -> int:
+        """The start of the interval from cause to symptom."""
+        return self.time_ns if self.cause_ns is None else self.cause_ns
+
+    def is_like(self, other: Failure) -> bool:
+        """Whether both are the same anomaly of the same check."""
+        return self.what == other.what and is_same_anomaly(self.anomaly, other.anomaly)
+
+
+def is_same_anomaly(first: str, second: str) -> bool:
+    """Compare two anomalies of one check. One that has no name matches any other.
+
+    >>> is_same_anomaly("stale read", UNCLASSIFIED), is_same_anomaly("stale read", "lost write")
+    (True, False)
+    """
+    return first == second or not {first, second}.isdisjoint({"", UNCLASSIFIED})

@@ -1,0 +1,59 @@
+"""The evidence that a command prints about a finished run: all of it, or for a failure what fits one screen."""
+
+from __future__ import annotations
+
+from splitbrain.checkers.verdict.text import one_line
+from splitbrain.harness.process.workflow_commands import disarmed
+from splitbrain.harness.record.failure import Failure
+from splitbrain.harness.report.timeline import excerpt
+from splitbrain.harness.report.timeline.text import truncate
+from splitbrain.harness.run.execute import Execution
+from splitbrain.harness.verdict import report
+from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.signature import by_relevance
+
+LINES_MAX = 14
+CHECK_LINES_MAX = 7  # of a check that names no operation, whose own lines are the evidence
+REMARKS_MAX = 3
+EXACTNESS_LINES_MAX = 5
+TABLE_ROWS_MIN = 4
+LINE_CHARS = 300
+
+
+def full(execution: Execution) -> list[str]:
+    """Return the lines of all checks, the invalid ones first, and what the run covered."""
+    results = execution.results
+    checks = sorted(execution.checks, key=lambda check: check.valid != "invalid")
+    return [
+        *(line for check in checks for line in report.lines_in_run(check, results.verdict)),
+        *report.proofs(results),
+        *report.coverage(results, execution.checks),
+    ]
+
+
+def short(execution: Execution, failure: Failure, lines_max: int = LINES_MAX) -> list[str]:
+    """Return what is wrong, the events from cause to symptom, and the first line of a few other checks."""
+    deciding = next(check for check in execution.checks if check.name == failure.check)
+    lines = report.check_lines(deciding)
+    head = [lines[0], f"  {failure.reason}"] if failure.operations and lines else lines[:CHECK_LINES_MAX]
+    facts = execution.results.facts
+    repeats = [*report.exactness(facts)[:EXACTNESS_LINES_MAX], *filter(None, [facts.get("date_advice")])]
+    room = lines_max - len(head) - len(repeats) - 1  # the table has a header
+    remarks = _remarks(execution, deciding)[: max(1, min(REMARKS_MAX, room - TABLE_ROWS_MIN))]
+    table = excerpt.read(execution.run_dir, failure, max(TABLE_ROWS_MIN, room - len(remarks)))
+    is_empty = len(table.events) == 1 and not failure.operations
+    return [
+        disarmed(truncate(one_line(part), LINE_CHARS))
+        for part in (*head, *([] if is_empty else table.lines()), *remarks, *repeats)
+    ]
+
+
+def _remarks(execution: Execution, deciding: Check) -> list[str]:
+    """Return the other bugs of the run, then hints at a mistake in the test, then the notes of checks that passed."""
+    bugs = [check for check in by_relevance(execution.checks) if check.shows_bug and check is not deciding]
+    notes = [check for check in execution.checks if check.valid == "valid" and "checker" not in check.details]
+    return [
+        *(f"also {line}" for check in bugs for line in report.check_lines(check)[:1]),
+        *(f"note: {hint}" for hint in deciding.hints[:1]),
+        *(line for check in notes for line in report.check_lines(check)[:1]),
+    ]

@@ -1,0 +1,169 @@
+"""The few events from the cause of a failure to its symptom, with which the report, the page and a long timeline open.
+
+The operations that prove the failure come first in importance, then the faults that were active during one of them,
+and then the other faults and changes of leader in between, the earliest first.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from splitbrain.checkers.formats.unpack import open_lines
+from splitbrain.checkers.history import HistoryError, Op
+from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.record import files, node_events
+from splitbrain.harness.record.events import NEMESIS, Event, Kind
+from splitbrain.harness.record.failure import Failure
+from splitbrain.harness.record.fault_events import FaultJournal, event_id
+from splitbrain.harness.report.timeline.operations import VIOLATION_MARK, describe_completion, process_name
+from splitbrain.harness.report.timeline.text import HEADER, row
+
+ROWS_MAX = 10
+CONTEXT_ROWS_MIN = 3  # for faults and leaders, however many operations there are
+VALUE_CHARS = 60
+RECENT_NS = (
+    250_000_000  # the nodes may not have recovered yet from a fault that ended this long before the cause
+)
+STARTUP_S = 0.05  # by then, the first poll has seen the first leader
+BISECTION = "BISECT"
+DETECTION = "FAILURE"  # the source of a symptom that is no operation
+
+
+class Excerpt(NamedTuple):
+    """Selected events in order of time, and the number of those that were left out."""
+
+    events: Sequence[Event]
+    omitted: int = 0
+
+    def lines(self) -> list[str]:
+        """Return the events as a table."""
+        rest = [f"{'':12}... and {counted(self.omitted, 'more event')} in this interval"] * bool(self.omitted)
+        return [HEADER, *map(row, self.events), *rest]
+
+
+class _Ranked(NamedTuple):
+    """An event of the context; the lowest `rank` is shown first."""
+
+    rank: int
+    event: Event
+
+
+def select(
+    failure: Failure, ops: Iterable[Op], leaders: Iterable[Event], rows_max: int = ROWS_MAX
+) -> Excerpt:
+    """Choose the events of a failure.
+
+    Args:
+        failure: the failure.
+        ops: the history, or at least its faults and the failure's operations.
+        leaders: an event for each election, in order.
+        rows_max: the limit for the events, and the row that counts the omitted ones.
+    """
+    history = list(ops)
+    proof = [*_operations(failure, history)] or [
+        Event(failure.time_ns, DETECTION, f"the {failure.check} check detects the failure{VIOLATION_MARK}")
+    ]
+    context = [*_faults(failure, history, [event.time_ns for event in proof]), *_leaders(failure, leaders)]
+    total = len(proof) + len(context)
+    room = total if total <= rows_max else rows_max - 1
+    if len(proof) > (kept := max(2, room - min(len(context), CONTEXT_ROWS_MIN))):
+        proof = [*proof[: kept // 2], *proof[kept // 2 - kept :]]
+    anchor_ns = proof[0].time_ns
+    context.sort(key=lambda one: (one.rank, abs(one.event.time_ns - anchor_ns)))
+    events = [*(one.event for one in context[: room - len(proof)]), *proof]
+    return Excerpt(sorted(events, key=lambda event: event.time_ns), total - len(events))
+
+
+def read(
+    run_dir: Path, failure: Failure, rows_max: int = ROWS_MAX, inevitable_s: tuple[float, float] | None = None
+) -> Excerpt:
+    """Choose the events of a stored run's failure, and add the ends of the interval in which it became inevitable."""
+    periods = node_events.leaderships(node_events.read(run_dir / files.EVENTS))
+    leaders = (
+        Event(
+            round(max(0.0, period.start_s) * 1e9),
+            period.node,
+            ("is leader" if period.start_s < STARTUP_S else "becomes leader")
+            + ("" if period.term is None else f" of term {period.term}"),
+            Kind.ELECTION,
+        )
+        for period in periods
+    )
+    excerpt = select(failure, _relevant_lines(run_dir / files.HISTORY, failure), leaders, rows_max)
+    if inevitable_s is None:
+        return excerpt
+    rare_ns, certain_ns = (round(at_s * 1e9) for at_s in inevitable_s)
+    ends = [Event(rare_ns, BISECTION, "the failure is still rare")] * bool(rare_ns)
+    ends.append(Event(certain_ns, BISECTION, "the failure is certain"))
+    return excerpt._replace(events=sorted([*excerpt.events, *ends], key=lambda event: event.time_ns))
+
+
+def _relevant_lines(history: Path, failure: Failure) -> Iterator[Op]:
+    """Yield the faults and the failure's operations without decoding the other lines, up to any damage."""
+    last = max((failure.index, *failure.operations))
+    pending: set[int | str] = set()
+    with contextlib.suppress(OSError, ValueError, HistoryError, RecursionError), open_lines(history) as lines:
+        for index, line in enumerate(line for line in lines if not line.startswith(b'{"splitbrain"')):
+            if index > last and not pending:
+                return
+            if pending or index in failure.operations or b'"process":"nemesis"' in line:
+                op = msgspec.json.decode(line, type=Op)
+                if index in failure.operations or op.process in pending:
+                    pending ^= {op.process}
+                    yield op
+                elif not isinstance(op.process, int):
+                    yield op
+
+
+def _operations(failure: Failure, ops: Sequence[Op]) -> list[Event]:
+    """Return an event for each operation of the proof: at its completion, or without a known one at its invocation."""
+    pending: dict[int | str, Op] = {}
+    events = []
+    for op in ops:
+        if op.index in failure.operations:
+            pending[op.process] = op
+        elif (invocation := pending.pop(op.process, None)) is not None:
+            events.append(_operation(invocation, op, failure))
+    events += [_operation(invocation, invocation, failure) for invocation in pending.values()]
+    return sorted(events, key=lambda event: event.time_ns)
+
+
+def _operation(invocation: Op, completion: Op, failure: Failure) -> Event:
+    is_known = completion.type in ("ok", "fail")
+    text = describe_completion(completion, invocation.value, VALUE_CHARS)
+    span = f"[{invocation.index}..{completion.index if is_known else ''}]"
+    return Event(
+        (completion if is_known else invocation).time_ns,
+        process_name(invocation.process),
+        f"{span} {text}{VIOLATION_MARK * (completion.index == failure.index)}",
+        Kind.OPERATION,
+    )
+
+
+def _faults(failure: Failure, ops: Sequence[Op], proof_ns: Sequence[int]) -> Iterator[_Ranked]:
+    """Yield the injections and heals of the faults that overlap the interval."""
+    journal = FaultJournal()
+    by_fault: dict[str | None, list[Event]] = {}
+    for op in ops:
+        if not isinstance(op.process, int) and op.time_ns <= failure.time_ns:
+            text = journal.add(op.f, op.value)
+            if text:
+                by_fault.setdefault(event_id(op.value), []).append(Event(op.time_ns, NEMESIS, text))
+    for injection, *heals in by_fault.values():
+        stop_ns = heals[0].time_ns if heals else failure.time_ns
+        if stop_ns >= failure.start_ns - RECENT_NS:
+            is_active = any(injection.time_ns <= time_ns <= stop_ns for time_ns in proof_ns)
+            yield _Ranked(0 if is_active else 1, injection)
+            yield from (_Ranked(2, heal) for heal in heals)
+
+
+def _leaders(failure: Failure, leaders: Iterable[Event]) -> Iterator[_Ranked]:
+    """Yield the last election before the interval, and those in it."""
+    elections = [event for event in leaders if event.time_ns <= failure.time_ns]
+    earlier = sum(event.time_ns <= failure.start_ns for event in elections)
+    return (_Ranked(1, event) for event in elections[max(0, earlier - 1) :])

@@ -1,0 +1,97 @@
+"""Derives the `Failure` values of a run from its checks, or quickly from its history alone."""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from splitbrain.checkers import Budget, Model, Op
+from splitbrain.harness.config import Config
+from splitbrain.harness.plan.components import resolve
+from splitbrain.harness.record.facts import FaultRecord, RunRecord
+from splitbrain.harness.record.failure import CRASH, INVARIANT, Failure
+from splitbrain.harness.systems.invariants import InvariantViolation
+from splitbrain.harness.verdict.checks import Check
+from splitbrain.harness.verdict.linearizable import checker_failure, judge_run, model_failures
+from splitbrain.harness.verdict.signature import anomaly_of, by_relevance
+
+# Bounds of the search for each key: for each of thousands of attempts, and for a history that is checked once.
+CONFIGURATIONS_MAX, STORED_CONFIGURATIONS_MAX = 3_000, 2_000_000
+#: The checks that fail at `RunRecord.violated_ns`. Others without a location fail at the end of the run.
+_TIMED_CHECKS = ("invariants", "logs", "replicas")
+
+
+def failures_of(checks: Sequence[Check], ops: Sequence[Op], record: RunRecord) -> tuple[Failure, ...]:
+    """Return the failures of all checks that show a bug. The first is that of the run's signature."""
+    return tuple(
+        _with_cause(failure, record.faults)
+        for check in by_relevance(checks)
+        if check.shows_bug
+        for failure in ([check.failure] if check.failure else _outside_history(check, ops, record))
+    )
+
+
+def _outside_history(check: Check, ops: Sequence[Op], record: RunRecord) -> Iterator[Failure]:
+    """Yield the failures of a check that names no operation."""
+    time_ns, what = ops[-1].time_ns if ops else record.end_ns, check.name
+    if check.name == "harness":
+        time_ns, what = next((one.at_ns for one in record.exits if one.excuse is None), time_ns), CRASH
+    elif check.name in _TIMED_CHECKS and record.violated_ns is not None:
+        time_ns = record.violated_ns
+    index = bisect_right(ops, time_ns, key=lambda op: op.time_ns)
+    failure = Failure(None, index, time_ns, what, anomaly_of(check), check.name)
+    invariants = [finding for finding in check.findings if isinstance(finding, InvariantViolation)]
+    for one in invariants:
+        yield replace(failure, what=INVARIANT + one.invariant, anomaly=one.anomaly(), reason=one.headline())
+    if not invariants:
+        yield replace(failure, reason=next(iter(check.lines), ""))
+
+
+def _with_cause(failure: Failure, faults: Sequence[FaultRecord]) -> Failure:
+    """Extend the interval back to the last fault before it, unless a fault overlaps its operations."""
+    earlier = [
+        (fault.started_ns, failure.time_ns if fault.stopped_ns is None else fault.stopped_ns)
+        for fault in faults
+        if fault.started_ns is not None and fault.started_ns <= failure.time_ns
+    ]
+    if not earlier or (failure.operations and any(stop_ns >= failure.start_ns for _, stop_ns in earlier)):
+        return failure
+    return replace(failure, cause_ns=max(earlier)[0])
+
+
+def violations_of(
+    ops: Sequence[Op], config: Config, *, configurations: int = CONFIGURATIONS_MAX
+) -> tuple[Failure, ...]:
+    """Return the failures of the model, then those of each checker: the first is that of the run's signature."""
+    components = resolve(config)
+    failures: list[Failure] = []
+    if components.model is not None:
+        load_end_ns = int(config.time_limit_s * 1e9)
+        failures += find_violations(
+            ops, components.model, configurations=configurations, load_end_ns=load_end_ns
+        )
+    for call in components.checkers:
+        verdict, _ = judge_run(ops, call, detail="verdict")
+        if verdict.valid == "invalid" and ops:
+            failure = checker_failure(ops, call.name, verdict)
+            failures += [
+                replace(failure, key=ops[index].key, index=index, time_ns=ops[index].time_ns)
+                for index in verdict.at
+            ] or [failure]
+    return tuple(failures)
+
+
+def find_violations(
+    ops: Sequence[Op],
+    model: Model,
+    *,
+    configurations: int = CONFIGURATIONS_MAX,
+    load_end_ns: int | None = None,
+) -> tuple[Failure, ...]:
+    """Return the first violation of each key that shows the anomaly of the run's signature, in order of time."""
+    verdict, history = judge_run(ops, model, budget=Budget(configurations=configurations), detail="verdict")
+    if history is None:
+        return ()
+    failures, _ = model_failures(ops, history, model, verdict, configurations, load_end_ns)
+    return failures

@@ -1,0 +1,233 @@
+"""From a failure to its cause: the short report, the page, shrinking, and `bisect`."""
+
+import html
+import json
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+import splitbrain
+from splitbrain.harness.record.results import read_results
+from tests.support import defective_store
+from tests.tiers import STALE_READ, cases, found_within, stale_read_run
+
+CHECKERS = """
+class Plain:
+    def check(self, history):
+        writes = [op for op in history.operations if op.f == "write" and op.status == "ok"]
+        return [f"the write at {op.invoke_index} is forbidden" for op in writes if op.invoke_index > 20]
+
+
+class WithProof:
+    def check(self, history):
+        first, second = history.operations[3], history.operations[9]
+        return [("these two must not meet", [first, second])]
+"""
+ON_CLUSTER = """
+import asyncio
+
+import splitbrain
+
+
+@splitbrain.simulate(system="raft", cluster="sim", faults=["kill"])
+async def test_it(sim):
+    await asyncio.sleep(3)
+    raise AssertionError("fails every time")
+"""
+SCENARIO = """
+import asyncio
+
+import splitbrain
+
+
+@splitbrain.simulate()
+async def test_it(sim):
+    rng = sim.stream("choice")
+    await asyncio.sleep(1)
+    is_doomed = rng.random() < 0.1
+    await asyncio.sleep(1)
+    assert not is_doomed
+"""
+
+
+def first_screen(run_dir):
+    page = (run_dir / "report.html").read_text()
+    section = page[page.index("</header>") : page.index('<section id="time"')]
+    return html.unescape(re.sub(r"<[^>]+>", " ", section))
+
+
+@pytest.fixture(scope="module")
+def stale(cli, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("stale")
+    return folder / stale_read_run(cli, folder)["run_dir"]
+
+
+def test_the_report_fits_one_screen_and_goes_from_cause_to_symptom(cli, stale, tmp_path):
+    failure = read_results(stale).failure
+    done = cli("run", *STALE_READ, "--seed", read_results(stale).seed, cwd=tmp_path)
+    lines = done.stdout.splitlines()
+    assert (done.returncode, len(lines) <= 25) == (1, True)
+    assert len(failure.operations) >= 2
+    for text in (done.stdout, first_screen(stale)):
+        assert all(f"[{index}.." in text for index in failure.operations)
+        assert re.search(r"(?s)inject: .*<== violation", text)
+        assert failure.reason in text
+    assert all(word in done.stdout for word in ("report.html", "splitbrain replay ", "splitbrain shrink "))
+    assert "notation:" not in done.stdout
+    assert "random" not in lines[-1]
+
+
+def test_the_rest_is_in_the_file_and_behind_verbose(cli, stale, tmp_path):
+    done = cli("run", *STALE_READ, "--seed", read_results(stale).seed, "--verbose", cwd=tmp_path)
+    for text in (done.stdout, (tmp_path / "store/latest/report.txt").read_text()):
+        assert "notation:" in text
+        assert "to rerun this seed: splitbrain run" in text
+
+
+def test_the_page_quotes_its_notation_unchanged(stale):
+    (line,) = [one.strip() for one in read_results(stale).checks["linearizable"].lines if "notation:" in one]
+    assert f">{html.escape(line)}</p>" in (stale / "report.html").read_text()
+
+
+def test_a_lost_write_begins_at_the_write_and_not_at_the_final_read(cli, tmp_path):
+    options = (
+        "--workload",
+        "set",
+        "--bug",
+        "abandoned-reported-done",
+        "--time-limit",
+        5,
+        "--fault",
+        "partition-leader",
+    )
+    summary = found_within(
+        20,
+        lambda seed: cli("run", *options, "--fault-interval", 1, "--seed", seed, "--json", cwd=tmp_path).json,
+        until=lambda one: one["signature"].startswith("set: lost"),
+    )
+    run = splitbrain.read_run(tmp_path / summary["run_dir"])
+    failure = read_results(run.directory).failure
+    add, read = (run.history.lines[index] for index in failure.operations)
+    assert (add.f, read.f, add.key) == ("add", "read", read.key)
+    assert add.value not in run.history.lines[failure.index].value
+    assert failure.start_ns <= add.time_ns < 5e9 < failure.time_ns
+    assert re.search(rf"(?s)add {add.value} to .*read .*<== violation", first_screen(run.directory))
+
+
+@pytest.mark.parametrize("checker", ["Plain", "WithProof"])
+def test_a_users_checker_has_a_proof_and_is_not_explained_as_linearizability(cli, tmp_path, checker):
+    (tmp_path / "mine.py").write_text(CHECKERS)
+    options = ("--time-limit", 1, "--rate", 40, "--fault", "none", "--seed", 1)
+    done = cli("run", *options, "--checker", f"mine.py:{checker}", "--json", cwd=tmp_path)
+    run_dir = tmp_path / done.json["run_dir"]
+    failure, operations = (
+        read_results(run_dir).failure,
+        splitbrain.read_history(run_dir / "history.jsonl").operations,
+    )
+    if checker == "WithProof":
+        assert failure.operations == (operations[3].invoke_index, operations[9].invoke_index)
+        return
+    assert f" at {failure.operations[0]} is forbidden" in failure.reason
+    assert len(failure.operations) <= 2
+    story = cli("shrink", "latest", "--budget", "1s", cwd=tmp_path).stdout
+    assert "is forbidden. The check Plain" in " ".join(story.split())
+    assert "between its invocation and its completion" not in " ".join(story.split())
+
+
+@pytest.mark.parametrize("number", cases(range(11), default=[0]))
+def test_with_many_clients_on_one_key_a_failure_has_its_name_and_shrinks(cli, tmp_path, number):
+    options = (
+        "--bug", "stale-read", "--concurrency", 50, "--keys", 1, "--ops-per-key", 600, "--rate", 300,
+        "--time-limit", 3 if number == 0 else 6, "--fault", "partition-leader", "--fault", "latency", "--json",
+    )  # fmt: skip
+    found = found_within(
+        20,
+        lambda seed: cli("run", *options, "--seed", 100 * number + seed, cwd=tmp_path).json,
+        until=lambda one: one["signature"].startswith("linearizable"),
+    )
+    assert found["signature"] == "linearizable: stale read (raft)"
+    budget, most = ("1s", found["ops"] - 1) if number == 0 else ("60s", 10)
+    shrunk = cli("shrink", found["run_dir"], "--budget", budget, "--json", cwd=tmp_path).json
+    assert shrunk["signature"] == found["signature"]
+    assert shrunk["operations"] <= most
+
+
+def test_the_faults_of_a_failed_test_on_a_cluster_are_shrunk(cli, tmp_path):
+    (tmp_path / "on_cluster.py").write_text(ON_CLUSTER)
+    found = cli("run", "--scenario", "on_cluster.py:test_it", "--seed", 1, "--json", cwd=tmp_path).json
+    shrunk = cli("shrink", "latest", "--json", cwd=tmp_path)
+    assert found["faults"] > 0
+    assert (shrunk.returncode, shrunk.json["faults"], shrunk.json["signature"]) == (1, 0, found["signature"])
+
+
+def test_bisect_finds_the_interval_and_marks_it_on_the_page(cli, stale, tmp_path):
+    run_dir = shutil.copytree(stale, tmp_path / "run")
+    done = cli("bisect", run_dir, "--tries", 4, "--json")
+    start_s, end_s = done.json["interval_s"]
+    assert (done.returncode, done.json["is_complete"]) == (1, True)
+    assert 0 <= start_s < end_s <= read_results(stale).failure.time_ns / 1e9
+    samples = {sample["at_s"]: sample for sample in done.json["samples"]}
+    assert all(sample["runs"] == 4 for sample in samples.values()), "each rerun has the original's prefix"
+    assert samples[start_s]["failures"] < samples[end_s]["failures"] == 4
+    assert f"between {start_s:.6f} s and {end_s:.6f} s" in first_screen(run_dir)
+
+
+def test_bisect_finds_the_random_choice_that_decides_a_scenario(cli, tmp_path):
+    (tmp_path / "coin.py").write_text(SCENARIO)
+    found = found_within(
+        60,
+        lambda seed: cli("run", "--scenario", "coin.py:test_it", "--seed", seed, "--json", cwd=tmp_path).json,
+        until=lambda one: one["valid"] is False,
+    )
+    start_s, end_s = cli("bisect", found["run_dir"], "--tries", 12, "--json", cwd=tmp_path).json["interval_s"]
+    assert 0.9 < start_s <= 1.0 < end_s < 1.1
+
+
+def test_bisect_rejects_what_it_cannot_repeat(cli, stale, tmp_path):
+    valid = cli("run", "--time-limit", 1, "--fault", "none", "--seed", 1, "--json", cwd=tmp_path).json[
+        "run_dir"
+    ]
+    edited = shutil.copytree(stale, tmp_path / "edited")
+    plan = json.loads((edited / "plan.json").read_text())
+    (edited / "plan.json").write_text(json.dumps(plan | {"faults": []}))
+    for arguments, message in [
+        ((valid,), "it does not fail"),
+        ((edited,), "does not replay exactly"),
+        (("absent",), "is not the directory of a run"),
+        ((stale, "--tries", 1), "tries is 1"),
+    ]:
+        done = cli("bisect", *arguments, cwd=tmp_path)
+        assert (done.returncode, message in done.stderr) == (254, True)
+
+
+def test_a_virtual_run_keeps_its_prefix_and_changes_after_a_reseed(cli, tmp_path, host_tracer):
+    del host_tracer
+    shutil.copy(defective_store.__file__, tmp_path / "db.py")
+    options = (
+        "--cluster",
+        "virtual",
+        "--system",
+        "db.py:Store",
+        "--system-option",
+        "defect=none",
+        "--fault",
+        "none",
+    )
+    first = cli(
+        "run", *options, "--rate", 20, "--time-limit", 1, "--recovery", 0, "--seed", 1, "--json", cwd=tmp_path
+    )
+    run_dir = tmp_path / first.json["run_dir"]
+    plan = json.loads((run_dir / "plan.json").read_text())
+    (run_dir / "other.json").write_text(json.dumps(plan | {"reseed": {"at_us": 500_000, "seed": 7}}))
+    second = cli("replay", run_dir / "other.json", "--json", cwd=tmp_path)
+    histories = [
+        splitbrain.read_run(tmp_path / Path(one.json["run_dir"])).history.lines for one in (first, second)
+    ]
+    before, after = (
+        [[op for op in ops if (op.time_ns < 5e8) is is_early] for ops in histories]
+        for is_early in (True, False)
+    )
+    assert before[0] == before[1] != []
+    assert after[0] != after[1]
