@@ -64,7 +64,7 @@ __all__ = [
     "write_history",
 ]
 
-#: Where each name is; the imports above say the same to type checkers.
+#: The module of each exported name, for lazy imports. The imports above repeat this for type checkers.
 _PLACES = {
     "ALGORITHMS": "checkers.linear",
     "Budget": "checkers.budget",
@@ -95,7 +95,7 @@ _PLACES = {
 
 
 def __getattr__(name: str) -> Any:
-    """Import what is asked for: a command that needs a line of a history need not load every search."""
+    """Import a name on first use, so that a command that only reads histories does not load every search."""
     moved = MOVED.get(f"checkers.{name}")
     places = _PLACES if moved is None else {name: f"{moved}:"}
     found = globals()[name] = found_at(__name__, places, name)

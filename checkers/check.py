@@ -1,4 +1,4 @@
-"""Checking a history in one call: by the model or the checkers that are named, else by those that its header names.
+"""The function `check`, which reads a history and judges it in one call.
 
 >>> from splitbrain.checkers.history import Op
 >>> lines = [
@@ -68,8 +68,8 @@ def check(
         HistoryError: the history cannot be read, names code that is not allowed, or no model fits its operations.
         ValueError: a model or checker is unknown, or both `model` and `checkers` are given.
     """
-    one = isinstance(checkers, str) or not isinstance(checkers, Iterable)
-    calls = [] if checkers is None else [call_of(call) for call in ([checkers] if one else checkers)]
+    is_single = isinstance(checkers, str) or not isinstance(checkers, Iterable)
+    calls = [] if checkers is None else [call_of(call) for call in ([checkers] if is_single else checkers)]
     if model is not None and calls and calls != [CheckerCall(SEQUENTIAL)]:
         raise ValueError("check was given a model and checkers: give one of them")
     budget = (budget or Budget()).before_reading()
@@ -105,7 +105,7 @@ def _history_of(given: str | Path | History | Lines, fields: Fields, order: str)
 
 
 def call_of(text: Any) -> CheckerCall:
-    """A checker as it is written on the command line: NAME or NAME:OPTION=VALUE,OPTION=VALUE, or FILE.py:CLASS.
+    """Parse a checker as the command line spells it: NAME, NAME:OPTION=VALUE,OPTION=VALUE, or FILE.py:CLASS.
 
     A program may give an object with a method `check` instead, or a function.
 
@@ -126,7 +126,7 @@ def call_of(text: Any) -> CheckerCall:
 
 
 def setting(text: str) -> tuple[str, Any]:
-    """An option as it is typed: NAME=VALUE, the value as JSON where it is that, else as a word.
+    """Parse NAME=VALUE. The value is decoded as JSON if possible, and otherwise stays a string.
 
     Raises:
         ValueError: it is not of that form.

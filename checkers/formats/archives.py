@@ -17,7 +17,7 @@ _ENCRYPTED = 1  # a bit of a member's flags
 
 
 class _Folder(zipfile.Path):
-    """A path that lists a folder from an index; `zipfile.Path` goes through all members for each folder."""
+    """A path that lists its folder from an index, because `zipfile.Path` scans all members for each folder."""
 
     def iterdir(self) -> Iterator[Self]:
         root: Any = self.root

@@ -1,14 +1,14 @@
-"""EDN, the notation in which Jepsen and Knossos store histories, as far as histories use it.
+"""A parser for EDN, the notation in which Jepsen and Knossos store histories. A *form* is one EDN value.
 
 Rules of this module
-    1. Everything that the format has is read; a tagged literal such as ``#jepsen.history.Op{...}`` or
-       ``#inst "..."`` is read as the value after its tag. The keys of a map such as ``#:app{:a 1}`` get its prefix.
-    2. Keywords keep their colon (``":read"``) and symbols are plain strings, so that a keyword differs from
-       a string in values; whoever reads an operation takes the colon off.
-    3. nil, true, false, numbers and strings are Python's; lists and vectors are lists, maps are dicts with
-       canonical keys (`checkers.history.values.freeze`), sets are frozensets of canonical values. Numbers keep all
-       digits.
-    4. Time and memory grow with the text, whatever stands in it: no pattern may go back over a string.
+    1. All of EDN is accepted. A tagged literal such as ``#jepsen.history.Op{...}`` or ``#inst "..."`` is read as the
+       value after its tag. The keys of a namespaced map such as ``#:app{:a 1}`` get its prefix.
+    2. Keywords keep their colon (``":read"``), so that they differ from strings in values; the reader of an operation
+       removes it from field names. Symbols become plain strings.
+    3. nil, true, false, numbers and strings become Python's. Lists and vectors become lists, maps become dicts with
+       canonical keys (`checkers.history.values.freeze`), and sets become frozensets of canonical values. Numbers keep
+       all digits.
+    4. Time and memory are linear in the text, whatever it contains: no pattern may backtrack over a string.
 
 >>> list(read_forms('{:f :cas, :value [1 nil]} ; comment'))
 [{':f': ':cas', ':value': [1, None]}]
@@ -52,7 +52,7 @@ _CHARACTERS = {"newline": "\n", "space": " ", "tab": "\t", "return": "\r"}
 
 
 class EdnError(ValueError):
-    """Text that is no EDN; the message names the line and the column."""
+    """Invalid EDN. The message names the line and the column."""
 
 
 class EdnEndsError(EdnError):
@@ -64,13 +64,13 @@ class EdnDepthError(EdnError):
 
 
 def read_members(text: str) -> Iterator[Any]:
-    """The values that stand in the text one after another, or in lists and vectors at its top; each as it is read.
+    """Yield the top-level forms one at a time; of a top-level list or vector, yield its members instead.
 
     >>> list(read_members("[1 (2)] 3"))
     [1, [2], 3]
 
     Raises:
-        EdnError: where the text is no EDN, in the course of the iteration.
+        EdnError: the iteration has reached invalid EDN.
     """
     reader = _Reader(text)
     while True:
@@ -81,22 +81,22 @@ def read_members(text: str) -> Iterator[Any]:
                 yield found[1]
             reader.closed(text[opened_at], opened_at)
             continue
-        there, value = reader.form(0)
-        if not there:
+        is_found, value = reader.form(0)
+        if not is_found:
             if reader.closer:
                 raise reader.error(f"{reader.closer!r} has no matching opening bracket")
             return
-        if isinstance(value, list):  # after something that was discarded
+        if isinstance(value, list):  # a list that follows a discarded form
             yield from value
         else:
             yield value
 
 
 def read_forms(text: str) -> Iterator[Any]:
-    """The values that stand one after another in the text; see the rules of the module.
+    """Yield the top-level forms.
 
     Raises:
-        EdnError: where the text is no EDN, in the course of the iteration.
+        EdnError: the iteration has reached invalid EDN.
     """
     reader = _Reader(text)
     while True:
@@ -115,7 +115,7 @@ def form_offsets(text: str, at: int = 0) -> Iterator[int]:
     [1, 10]
 
     Raises:
-        EdnError: where the text is no EDN, in the course of the iteration.
+        EdnError: the iteration has reached invalid EDN.
     """
     reader = _Reader(text)
     reader.at = at
@@ -129,13 +129,13 @@ def form_offsets(text: str, at: int = 0) -> Iterator[int]:
 
 
 def read_first(text: str) -> tuple[Any, str]:
-    """The first value in the text, and the text after it; None and nothing where there is no value.
+    """Return the first form, or None if there is none, and the text after it.
 
     >>> read_first("[1 2] :timeout")
     ([1, 2], ' :timeout')
 
     Raises:
-        EdnError: where the text starts with no value.
+        EdnError: the text starts with invalid EDN.
     """
     reader = _Reader(text)
     _, value = reader.form(0)
@@ -143,6 +143,14 @@ def read_first(text: str) -> tuple[Any, str]:
 
 
 class _Reader:
+    """A recursive-descent parser.
+
+    Attributes:
+        at: the offset of the next unread character.
+        token_at: the offset of the last token, for messages.
+        closer: the closing bracket at which `form` has stopped, else "".
+    """
+
     def __init__(self, text: str) -> None:
         self.text = text
         self.at = 0
@@ -158,14 +166,14 @@ class _Reader:
         return EdnDepthError(str(self.error(f"brackets are nested deeper than {DEPTH_MAX}")))
 
     def form(self, depth: int) -> tuple[bool, Any]:
-        """The next value; (False, None) at the end of the text or at a closing bracket (`closer`)."""
+        """Return True and the next form; (False, None) at the end of the text or at a closing bracket."""
         if depth > DEPTH_MAX:
             raise self.too_deep()
         self.closer = tag = ""
         while True:
             match = _TOKEN.match(self.text, self.at)
             if match is None:
-                self.token_at = _BLANK.match(self.text, self.at).end()  # type: ignore[union-attr]  # perhaps of nothing
+                self.token_at = _BLANK.match(self.text, self.at).end()  # type: ignore[union-attr]  # it also matches ""
                 if self.text.startswith('"', self.token_at):
                     raise EdnEndsError(str(self.error("a string is never closed")))
                 raise self.error("no EDN value starts here")
@@ -191,10 +199,10 @@ class _Reader:
         self.closer = closer
 
     def closed(self, opener: str, opened_at: int) -> None:
-        """Look whether the bracket that ended the last values belongs to the one that opened them.
+        """Check that `closer` matches the opening bracket, and consume it.
 
         Raises:
-            EdnError: it does not, or there was none.
+            EdnError: it is another bracket, or the text has ended.
         """
         if not self.closer:
             self.token_at = opened_at
@@ -226,7 +234,7 @@ class _Reader:
         members: list[Any] = []
         while True:
             match = _ATOM.match(self.text, self.at)
-            if match is not None:  # by far the most: keywords and numbers
+            if match is not None:  # the fast path, for keywords and numbers
                 self.at = match.end()
                 members.append(_atom(match.group(1)))
                 continue
@@ -245,7 +253,7 @@ class _Reader:
 
 
 def _prefixed(value: Any, token: str) -> Any:
-    """A map whose plain keywords get the prefix of ``#:app``; ``:_/a`` is told to have none."""
+    """Add the namespace of a token such as ``#:app`` to the plain keywords of a map; ``:_/a`` opts out."""
     if not isinstance(value, dict):
         return value
     prefix = token.lstrip("#:")

@@ -1,12 +1,13 @@
-"""Histories of other harnesses: EDN as Jepsen, Knossos and Maelstrom store it, and what Jepsen logs.
+"""Parsers for the histories of Jepsen, Knossos and Maelstrom: their EDN files and Jepsen's logs.
 
 Rules of this module
     1. ``edn`` is a vector or list of maps with ``:process :type :f :value`` (and ``:key``, ``:index``, ``:time``,
-       ``:error``), or one map a line. ``jepsen-log`` is ``history.txt``, ``jepsen.log`` or what the console
-       showed: lines with ``PROCESS<tab>:type<tab>:f<tab>value``, perhaps another tab and an error, after
-       nothing or after the words of `jepsen.util`'s logger; other lines are not ours.
-    2. What ends in the middle of an operation was cut off: what stands before it is read. A log that ends without a
-       newline may have lost the end of its last value, so that one counts only where nothing else can be meant.
+       ``:error``), or one map per line.
+    2. ``jepsen-log`` is ``history.txt``, ``jepsen.log`` or console output. An event is a line with
+       ``PROCESS<tab>:type<tab>:f<tab>value``, optionally followed by a tab and an error, and optionally preceded by
+       the prefix of the logger `jepsen.util`. Other lines are skipped.
+    3. A file that ends inside an event is truncated, and the events before that one are read. A log without a final
+       newline may have lost the end of its last value, so its last line counts only if that value is certainly whole.
 """
 
 from __future__ import annotations
@@ -39,27 +40,27 @@ _LOG_LINE = re.compile(
 )
 _LIKE_AN_OPERATION = re.compile(r"\t:(?:invoke|ok)\t:")
 #: Knossos once wrote an operation as ``[process :type :f value]``.
-_OLD = re.compile(r"\s*+[\[(]?\s*+\[\s*+(?:\d+|:[\w-]+)[\s,]++:(?:invoke|ok|fail|info)[\s,]++:")
+_VECTOR_EVENT = re.compile(r"\s*+[\[(]?\s*+\[\s*+(?:\d+|:[\w-]+)[\s,]++:(?:invoke|ok|fail|info)[\s,]++:")
 COLUMNS = ("process", "type", "f", "value", "error")
-#: Words of a value, as far as a cut may have shortened them.
+#: The unquoted tokens of a value, which truncation could shorten without a syntax error.
 _WORDS = re.compile(r"[^\s,;\"\[\](){}]+")
 
 
 def is_old_edn(text: str) -> bool:
-    """Whether operations are vectors in it."""
-    return _OLD.match(text) is not None
+    """Whether events are vectors, as in old versions of Knossos."""
+    return _VECTOR_EVENT.match(text) is not None
 
 
 def is_log(text: str) -> bool:
-    """Whether any line is of an operation in a Jepsen test."""
+    """Whether any line is an event of a Jepsen log."""
     return next(_log_lines(text), None) is not None
 
 
 def parse_edn(data: bytes, source: str) -> Parsed:
-    """Parse the maps in a file of EDN.
+    """Parse the events in an EDN file.
 
     Raises:
-        HistoryError: it is none; with the place.
+        HistoryError: the EDN is invalid, or an event is no map.
     """
     text = text_of(data, source)
     records: list[dict[Any, Any]] = []
@@ -80,7 +81,7 @@ def parse_edn(data: bytes, source: str) -> Parsed:
     except EdnError as error:
         if not isinstance(error, EdnEndsError) or not records:
             raise HistoryError(f"{source}: {error}: fix the EDN syntax at that position") from None
-        truncation = _cut(source, len(records))
+        truncation = _truncation_note(source, len(records))
     return Parsed(records, "edn", partial(_where, text), partial(_where_inside, text), truncation=truncation)
 
 
@@ -150,7 +151,7 @@ def parse_log(data: bytes, source: str) -> Log:
             "a Jepsen log, or choose another --format"
         )
     skipped = max(0, whole.count("\n") - whole.count("\n\n") - len(rows))
-    truncation = "" if whole is text else _cut(source, len(rows))
+    truncation = "" if whole is text else _truncation_note(source, len(rows))
     return Log(rows, where, truncation, skipped, _suspect_line(whole) if skipped else None)
 
 
@@ -162,7 +163,7 @@ def _suspect_line(text: str) -> int | None:
     return None
 
 
-def _cut(source: str, count: int) -> str:
+def _truncation_note(source: str, count: int) -> str:
     return (
         f"{source}: the last line has no newline and may be truncated, so only the "
         f"{counted(count, 'complete line')} before it could be checked"
@@ -170,23 +171,23 @@ def _cut(source: str, count: int) -> str:
 
 
 def _without_cut_line(text: str) -> str:
-    """Without the last line, by rule 2; the same text where that is whole."""
+    """Remove the last line if it may be truncated (rule 3); otherwise return the same object."""
     start = text.rfind("\n") + 1
     line, before = text[start:], text[:start]
     match = _LOG_LINE.search(line)
     if not line.strip() or (match is None and not re.match(r"\s*(?:\d+\s*(?::|$)|.*\bjepsen\.util\b)", line)):
-        return text  # somebody else's
+        return text  # the line is no event
     rest = (match.group(5) or "") if match is not None else ""
     return text if match is not None and _ends_whole(rest, before) else before
 
 
 def _ends_whole(rest: str, before: str) -> bool:
-    """Whether the value at the end of a log is all that it was: it is closed, or known, and no longer one is."""
+    """Whether the last value of a log is complete: it is closed, or it occurs earlier and begins no longer token."""
     try:
         _, after = read_first(rest)
     except EdnError:
         return False
-    if after or rest[-1:] in {"]", ")", "}", '"'}:  # an error, which is for people, may well be cut
+    if after or rest[-1:] in {"]", ")", "}", '"'}:  # a truncated error text does no harm
         return True
     words = _WORDS.findall(rest)
     if not words:
@@ -197,7 +198,7 @@ def _ends_whole(rest: str, before: str) -> bool:
 
 
 def _log_lines(text: str) -> Iterator[tuple[str, str, str, str, int]]:
-    """Process, type, f, the rest and the offset of each line that is of an operation."""
+    """Yield the process, type, f, remaining text and offset of each event."""
     for match in _LOG_LINE.finditer(text):
         logger, process, kind, f, rest = match.groups()
         if logger is not None or kind[1:] in TYPES:
@@ -209,7 +210,7 @@ def _where_in_log(text: str, place: int) -> str:
 
 
 def _value_and_error(rest: str) -> tuple[Any, str | None]:
-    """The value as EDN, or as it stands where it is none; the error is for people, and may be anything."""
+    """Split the end of a line into its value and its free-form error. A value that is not EDN stays text."""
     try:
         value, error = read_first(rest)
     except EdnDepthError:

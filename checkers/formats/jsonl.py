@@ -1,9 +1,9 @@
-"""JSON lines, the format that splitbrain writes, and JSON as others write it: arrays, and objects over several lines.
+"""Parsers for JSON lines, which splitbrain writes, and for other JSON: arrays, and objects that span lines.
 
 Rules of this module
-    1. One `Op` a line, after a header line that may name the model; docs/history-format.md has it in full.
-    2. The last line may be cut off where its writer was killed: what stands before it is read, and a note says so. Any
-       other fault is a `HistoryError` with the line.
+    1. Each line is one `Op`. An optional header line may name the model (docs/history-format.md).
+    2. The last line may be truncated if its writer was killed. The lines before it are then read, with a note. Any
+       other malformed line raises a `HistoryError` that names it.
 """
 
 from __future__ import annotations
@@ -27,12 +27,12 @@ from splitbrain.checkers.history import HistoryError, NoHistoryError, OpType
 from splitbrain.checkers.history.values import freeze, number, show
 from splitbrain.checkers.verdict.words import counted
 
-#: What msgspec says of what it cannot read; the last of values in values in values.
+#: The errors of msgspec for invalid input; RecursionError is for deeply nested values.
 UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 
 
 class Line(msgspec.Struct, frozen=True, gc=False):
-    """A line whose writer left out what order already says."""
+    """An `Op` whose index and time are optional."""
 
     process: int | str
     type: OpType
@@ -54,7 +54,7 @@ any_decoder = msgspec.json.Decoder(float_hook=number)
 def line_in_jsonl(data: bytes, place: int) -> str:
     """Name the line of a record in JSON lines."""
     _, body, first_line = split_header(data, "")
-    return _filled_line(body, first_line, place)
+    return _nonblank_line(body, first_line, place)
 
 
 def line_in_json(data: bytes, place: int) -> str:
@@ -64,13 +64,13 @@ def line_in_json(data: bytes, place: int) -> str:
 
 
 def line_numbers(body: bytes, first_line: int, count: int) -> Where:
-    """Name the lines of `count` operations; the text is kept for that only if it has blank lines."""
+    """Return a function that names the line of each of `count` records. It keeps the text only for blank lines."""
     if body.count(b"\n") + (not body.endswith(b"\n")) == count:
         return lambda place: f"line {first_line + place}"
-    return partial(_filled_line, body, first_line)
+    return partial(_nonblank_line, body, first_line)
 
 
-def _filled_line(body: bytes, first_line: int, place: int) -> str:
+def _nonblank_line(body: bytes, first_line: int, place: int) -> str:
     filled = (number for number, raw in enumerate(io.BytesIO(body), first_line) if raw.strip())
     return f"line {next(itertools.islice(filled, place, None))}"
 
@@ -106,16 +106,16 @@ def parse_lines(data: bytes, source: str) -> Parsed:
 
 
 def object_on(raw: bytes, line: int, source: str) -> dict[Any, Any]:
-    """The JSON object on a line, also with what Python's `json` writes and JSON does not know (``NaN``)."""
+    """Decode the JSON object on a line. A trailing comma and the ``NaN`` of Python's `json` are accepted."""
     try:
-        found = any_decoder.decode(raw)
+        value = any_decoder.decode(raw)
     except UNREADABLE as error:
         try:
-            found = json.loads(raw.strip().removesuffix(b","), **_TOLERANT)
+            value = json.loads(raw.strip().removesuffix(b","), **_TOLERANT)
         except (ValueError, RecursionError):
             raise bad_line(source, line, raw, error) from None
-    if isinstance(found, dict):
-        return found
+    if isinstance(value, dict):
+        return value
     try:
         line_decoder.decode(raw)
     except UNREADABLE as error:
@@ -124,17 +124,17 @@ def object_on(raw: bytes, line: int, source: str) -> dict[Any, Any]:
 
 
 def parse_json(data: bytes, source: str) -> Parsed:
-    """Parse an array of objects, or objects one after another that take several lines each.
+    """Parse an array of objects, or a sequence of objects that span lines.
 
     Raises:
-        HistoryError: it is none; with the place.
+        HistoryError: the JSON is invalid, or an element is no object.
     """
     nesting.check_json(data, source)
     try:
-        found = any_decoder.decode(data)
+        document = any_decoder.decode(data)
     except UNREADABLE:
-        found = None
-    records = found if isinstance(found, list) else list(_values(text_of(data, source), source))
+        document = None
+    records = document if isinstance(document, list) else list(_values(text_of(data, source), source))
     header, skipped = NO_HEADER, 0
     if records and isinstance(records[0], dict) and "splitbrain" in records[0]:
         header, records, skipped = header_of(records[0], source), records[1:], 1
@@ -157,9 +157,9 @@ def parse_json(data: bytes, source: str) -> Parsed:
 
 
 def _values(text: str, source: str) -> Iterator[Any]:
-    """The values that stand one after another; those in arrays one by one."""
+    """Yield the top-level values; of an array, yield its elements instead."""
     decoder = json.JSONDecoder(**_TOLERANT)
-    at = _blank(text, 0)
+    at = _skip_separators(text, 0)
     while at < len(text):
         try:
             value, end = decoder.raw_decode(text, at)
@@ -170,56 +170,56 @@ def _values(text: str, source: str) -> Iterator[Any]:
                 f"{source}: line {line} is not JSON ({reason}): fix the syntax of that line"
             ) from None
         yield from value if isinstance(value, list) else [value]
-        at = _blank(text, end)
+        at = _skip_separators(text, end)
 
 
-def _blank(text: str, at: int) -> int:
-    """Where the next value starts; programs put commas between them, or not."""
+def _skip_separators(text: str, at: int) -> int:
+    """Return the offset of the next value, after any whitespace and commas."""
     while at < len(text) and text[at] in " \t\r\n,":
         at += 1
     return at
 
 
-def _no_number(word: str) -> None:
-    """``NaN``, which stands where a table has no value; an infinity has no clear meaning."""
+def _parse_constant(word: str) -> None:
+    """Read ``NaN`` as null, since tables use it for a missing value, and reject infinities."""
     if word != "NaN":
         raise ValueError(f"{word} is not a value")
 
 
-_TOLERANT: dict[str, Any] = {"parse_constant": _no_number, "parse_float": number, "parse_int": number}
+_TOLERANT: dict[str, Any] = {"parse_constant": _parse_constant, "parse_float": number, "parse_int": number}
 
 
 def split_header(data: bytes, source: str) -> tuple[Header, bytes, int]:
-    """The header, the lines after it, and the number of the first of them."""
+    """Return the header, the text after it, and the line number at which that text begins."""
     data = data.removeprefix(codecs.BOM_UTF8)
-    none = NO_HEADER
+    no_header = NO_HEADER
     end = data.find(b"\n")
     first = data if end < 0 else data[:end]
     if b'"splitbrain"' not in first:
-        return none, data, 1
+        return no_header, data, 1
     nesting.check_json_lines(first, source)
     try:
-        found = any_decoder.decode(first)
+        fields = any_decoder.decode(first)
     except UNREADABLE as error:
         if b'"process"' in first:  # an operation that happens to hold the word
-            return none, data, 1
-        raise _no_header(source, error) from None
-    if not isinstance(found, dict) or "splitbrain" not in found:
-        return none, data, 1
-    return header_of(found, source), b"" if end < 0 else data[end + 1 :], 2
+            return no_header, data, 1
+        raise _invalid_header(source, error) from None
+    if not isinstance(fields, dict) or "splitbrain" not in fields:
+        return no_header, data, 1
+    return header_of(fields, source), b"" if end < 0 else data[end + 1 :], 2
 
 
 def header_of(found: dict[str, Any], source: str) -> Header:
-    """The header that an object is; its numbers may be written as text.
+    """Convert an object to a header. Its numbers may be written as strings.
 
     Raises:
-        HistoryError: it is none.
+        HistoryError: it is no valid header of this version.
     """
     try:
         others = [name for name in found if name not in Header.__struct_fields__[:-1]]
         header = msgspec.convert(found | {"others": others}, Header, strict=False)
     except msgspec.ValidationError as error:
-        raise _no_header(source, error) from None
+        raise _invalid_header(source, error) from None
     if header.splitbrain != "history" or header.version != 1:
         raise NoHistoryError(
             f"{source}: the header on line 1 declares the format {header.splitbrain!r} version "
@@ -228,12 +228,12 @@ def header_of(found: dict[str, Any], source: str) -> Header:
     return header
 
 
-def _no_header(source: str, error: Exception) -> HistoryError:
+def _invalid_header(source: str, error: Exception) -> HistoryError:
     return HistoryError(f"{source}: line 1 is not a valid header: {error}: see docs/history-format.md")
 
 
 def is_cut(line: bytes) -> bool:
-    """Whether a file's last line ends in the middle: without its newline, and as no whole JSON value."""
+    """Whether a file's last line is truncated: it has no newline, and is not complete JSON."""
     try:
         msgspec.json.decode(line)
     except UNREADABLE:
@@ -242,7 +242,7 @@ def is_cut(line: bytes) -> bool:
 
 
 def drop_cut_line(body: bytes, first_line: int, source: str) -> tuple[bytes, str]:
-    """Without the last line, and a note, where that line is no whole JSON value."""
+    """Remove the last line if it is truncated. Return the remaining text, and a note or ""."""
     start = body.rfind(b"\n") + 1
     if start < len(body) and is_cut(body[start:]):
         number = first_line + body.count(b"\n")
@@ -257,8 +257,8 @@ def drop_cut_line(body: bytes, first_line: int, source: str) -> tuple[bytes, str
 
 def bad_line(source: str, number: int, raw: bytes, error: Exception) -> HistoryError:
     """Return the error for a line that a decoder has rejected."""
-    found = re.search(r"\(byte (\d+)\)", str(error))
-    column = f", column {int(found.group(1)) + 1}" if found else ""
+    offset = re.search(r"\(byte (\d+)\)", str(error))
+    column = f", column {int(offset.group(1)) + 1}" if offset else ""
     reason = re.sub(r"\s*\(byte \d+\)", "", str(error)).replace(" - at `$.", " at `")
     text = raw[:60].decode("utf-8", "replace").rstrip()
     if isinstance(error, UnicodeDecodeError) or "utf-8" in reason.lower():

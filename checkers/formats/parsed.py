@@ -12,7 +12,7 @@ from splitbrain.checkers.history import CheckerCall, HistoryError
 
 
 class Header(msgspec.Struct, frozen=True, omit_defaults=True):
-    """First line of a ``jsonl`` history, where there is one.
+    """The optional first line of a ``jsonl`` history.
 
     Attributes:
         splitbrain: the word ``history``.

@@ -25,7 +25,7 @@ class StoredTest(msgspec.Struct, frozen=True):
     """A test as its folder describes it.
 
     Attributes:
-        name: of its workload, else of the test, else of the folder above its own.
+        name: the name of its workload, or else of the test, or else of the parent folder.
         settings: the text of its test map; empty if that was not stored.
         results: the text of ``results.edn``; empty if the run has none.
     """

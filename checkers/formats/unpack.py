@@ -1,12 +1,12 @@
-"""The text of a file as people save it: compressed or not, in the encodings that editors and shells write.
+"""Decompresses and decodes files into UTF-8, within limits on their size.
 
 Rules of this module
-    1. gzip, zstd, bzip2 and xz are known by their first bytes, whatever the file is called.
-    2. A byte-order mark, or the zeros between the letters, tells UTF-16 and UTF-32; everything comes out as UTF-8.
-    3. There are limits, and what is past them is refused before it is read: `TEXT_BYTES_MAX` for the whole text, and
-       `LINE_BYTES_MAX` for a line. A text that is one value (an array, a vector) may be one long line. Compressed
-       data expand at most `EXPANSION_MAX` times, and a long text is measured in a first pass that keeps none of it.
-    4. A store compresses old runs. Who asks for a file by its name then gets what is in `NAME.gz` (`stored`).
+    1. gzip, zstd, bzip2 and xz are recognized by their magic bytes, whatever the file's name.
+    2. UTF-16 and UTF-32 are recognized by a byte-order mark, and UTF-16 also by the zeros between ASCII letters.
+    3. Input that exceeds a limit is rejected before it is held in memory: `TEXT_BYTES_MAX` for the whole text, and
+       `LINE_BYTES_MAX` for a line. A text that is one array or vector may be one long line. Compressed data may expand
+       `EXPANSION_MAX` times, and a long text is measured in a first pass that keeps none of it.
+    4. A store compresses old runs, so a request for the file NAME falls back to ``NAME.gz`` (`stored`).
 """
 
 from __future__ import annotations
@@ -31,13 +31,13 @@ TEXT_BYTES_MAX = 4 << 30
 LINE_BYTES_MAX = 64 << 20
 EXPANSION_MAX = 100  # histories compress about 10 to 30 times
 EXPANSION_FREE_BYTES = 512 << 20  # a text up to this size may be compressed any number of times
-PACKED = ".gz"
-_ONE_PASS_BYTES = 128 << 20
+PACKED = ".gz"  # the suffix of a file that a store has compressed
+_ONE_PASS_BYTES = 128 << 20  # a longer compressed text is measured before it is kept
 _CHUNK_BYTES = 1 << 20
 _BUFFER_BYTES = 1 << 16
 _HEAD_BYTES = 4096
 
-_MARKS: tuple[tuple[bytes, str], ...] = (
+_BYTE_ORDER_MARKS: tuple[tuple[bytes, str], ...] = (
     (codecs.BOM_UTF8, "utf-8"),
     (codecs.BOM_UTF32_LE, "utf-32-le"),
     (codecs.BOM_UTF32_BE, "utf-32-be"),
@@ -47,7 +47,7 @@ _MARKS: tuple[tuple[bytes, str], ...] = (
 
 
 class Text(NamedTuple):
-    """Bytes in UTF-8, and whether the file ends before its contents do."""
+    """Bytes in UTF-8, and whether the file was truncated."""
 
     data: bytes
     cut: bool = False
@@ -57,9 +57,8 @@ class _Counted(io.RawIOBase):
     """A stream that counts the bytes read from it, and can keep them for a second pass."""
 
     def __init__(self, file: IO[bytes], *, keep: bool = False) -> None:
-        self._read = getattr(
-            file, "read1", file.read
-        )  # which gives what there is before the end of a cut file
+        # Unlike read, read1 returns the data before the end of a truncated file.
+        self._read = getattr(file, "read1", file.read)
         self._keep = keep
         self.kept = io.BytesIO()
         self.size = 0
@@ -120,7 +119,7 @@ def size_text(size: int) -> str:
 
 
 def _opener(reader: str, *modules: str) -> Callable[[IO[bytes]], Any]:
-    """What unpacks a stream, by the first of these modules that there is; each takes some time to import."""
+    """Return a decompressor that uses the first available module. It imports that lazily, since imports are slow."""
 
     def open_(file: IO[bytes]) -> Any:
         for name in modules:
@@ -137,26 +136,26 @@ def _gzip(file: IO[bytes]) -> Any:
     return importlib.import_module("gzip").GzipFile(fileobj=file)
 
 
-#: Names and readers by the first bytes.
+#: The name and the decompressor of each format, by its magic bytes.
 _PACKERS: dict[bytes, tuple[str, Callable[[IO[bytes]], Any]]] = {
     b"\x1f\x8b": ("gzip", _gzip),
     b"\x28\xb5\x2f\xfd": ("zstd", _opener("ZstdFile", "compression.zstd", "backports.zstd")),
     b"BZh": ("bzip2", _opener("BZ2File", "bz2")),
     b"\xfd7zXZ\0": ("xz", _opener("LZMAFile", "lzma")),
 }
-#: What their readers raise of damaged files, beside OSError and ValueError.
+#: The names of the exceptions that the decompressors raise for damaged data, besides OSError and ValueError.
 _DAMAGED = frozenset({"ZstdError", "LZMAError", "error", "BadZipFile", "EOFError", "NotImplementedError"})
 
 
 def stored(path: Path) -> Path:
-    """That file, or its compressed form where only that is there."""
+    """Return the path, or that of its compressed form if only that exists."""
     packed = path.with_name(path.name + PACKED) if path.name else path
     return packed if not path.exists() and packed.is_file() else path
 
 
 @contextmanager
 def open_lines(path: Path) -> Iterator[IO[bytes]]:
-    """A file to be read line by line, compressed or not.
+    """Open a file, compressed or not, for reading line by line.
 
     Raises:
         OSError: it cannot be read, or is damaged.
@@ -180,11 +179,11 @@ def open_lines(path: Path) -> Iterator[IO[bytes]]:
 
 
 def read_text(path: Place, source: str) -> Text:
-    """What a file holds.
+    """Read, decompress and decode a file.
 
     Raises:
         OSError: it cannot be read.
-        HistoryError: it is past a limit, or damaged.
+        HistoryError: it exceeds a limit, or is damaged.
     """
     if not isinstance(path, Path):
         if path.root.getinfo(path.at).file_size > TEXT_BYTES_MAX:
@@ -258,7 +257,7 @@ def read_document(path: Path, source: str, bytes_max: int) -> bytes:
 
 
 def unpack(file: IO[bytes], source: str) -> Text:
-    """The text that a stream of bytes amounts to; see the rules of the module."""
+    """Read, decompress and decode a stream."""
     raw: Any = file
     buffered = raw if isinstance(file, io.BufferedReader) else io.BufferedReader(raw)
     packer = _packer(buffered.peek(8)[:8])
@@ -296,7 +295,7 @@ def _joined(chunks: Iterator[bytes]) -> Text:
 
 @contextmanager
 def unpacking(name: str, source: str) -> Iterator[None]:
-    """Says what is wrong with a file that cannot be unpacked."""
+    """Turn the exceptions of a decompressor into a `HistoryError`."""
     try:
         yield
     except ImportError:
@@ -312,10 +311,10 @@ def unpacking(name: str, source: str) -> Iterator[None]:
 
 
 def lines_of(file: IO[bytes], source: str) -> Iterator[bytes]:
-    """The lines of a stream as they come, in bounded memory, unpacked and in UTF-8.
+    """Yield the lines of a stream as they arrive, decompressed and in UTF-8, in bounded memory.
 
     Raises:
-        HistoryError: a line is past the limit, or the stream is damaged or cut off.
+        HistoryError: a line exceeds the limit, or the stream is damaged or truncated.
     """
     raw: Any = file
     stream = raw if isinstance(file, io.BufferedReader) else io.BufferedReader(raw)
@@ -333,7 +332,10 @@ def lines_of(file: IO[bytes], source: str) -> Iterator[bytes]:
 
 def _decoded_lines(stream: io.BufferedReader, source: str) -> Iterator[bytes]:
     head = stream.peek(_HEAD_BYTES)[:_HEAD_BYTES]
-    mark, name = next(((mark, name) for mark, name in _MARKS if head.startswith(mark)), (b"", _wide(head)))
+    mark, name = next(
+        ((mark, name) for mark, name in _BYTE_ORDER_MARKS if head.startswith(mark)),
+        (b"", _unmarked_utf16(head)),
+    )
     stream.read(len(mark))
     if name in {"", "utf-8"}:
         while line := stream.readline(LINE_BYTES_MAX + 1):
@@ -343,10 +345,10 @@ def _decoded_lines(stream: io.BufferedReader, source: str) -> Iterator[bytes]:
         return
     text = io.TextIOWrapper(stream, name, newline="\n")
     try:
-        while said := text.readline(LINE_BYTES_MAX + 1):
-            if len(said) > LINE_BYTES_MAX and not said.endswith("\n"):
+        while decoded := text.readline(LINE_BYTES_MAX + 1):
+            if len(decoded) > LINE_BYTES_MAX and not decoded.endswith("\n"):
                 raise _long_line(source)
-            yield said.encode()
+            yield decoded.encode()
     finally:
         text.detach()  # the stream is the caller's
 
@@ -363,10 +365,10 @@ def _packer(head: bytes) -> tuple[str, Callable[[IO[bytes]], Any]] | None:
 
 
 def _chunks(file: IO[bytes], source: str) -> Iterator[bytes]:
-    """All of a stream, or a refusal as soon as it is past a limit."""
+    """Yield the chunks of a stream, and raise a `HistoryError` as soon as it exceeds a limit."""
     size = since_newline = 0
     head = b""
-    read = getattr(file, "read1", file.read)  # which gives what there is before the end of a cut file
+    read = getattr(file, "read1", file.read)  # read1 returns the data before the end of a truncated file
     while chunk := read(_CHUNK_BYTES):
         head = head or chunk[:_HEAD_BYTES]
         size += len(chunk)
@@ -382,10 +384,10 @@ def _chunks(file: IO[bytes], source: str) -> Iterator[bytes]:
 
 
 def check_limits(data: Any, size: int, source: str) -> None:
-    """Looks at a few bytes of every `LINE_BYTES_MAX`, however long the text is.
+    """Check the sizes of a text and its lines. This reads only a few bytes of every `LINE_BYTES_MAX`.
 
     Raises:
-        HistoryError: the text, or a line of it, is past the limit.
+        HistoryError: the text or a line exceeds its limit.
     """
     if size > TEXT_BYTES_MAX:
         raise long_text(source)
@@ -420,16 +422,16 @@ def long_text(source: str) -> HistoryError:
 
 
 def decode(data: bytes) -> Text:
-    """The text in UTF-8, without a byte-order mark; ends of lines of old Macs become newlines."""
-    for mark, name in _MARKS:
+    """Convert a text to UTF-8 without a byte-order mark. If all lines end in a carriage return, use newlines."""
+    for mark, name in _BYTE_ORDER_MARKS:
         if data.startswith(mark):
             return _recoded(data, data[len(mark) :], name)
-    wide = _wide(data[:_HEAD_BYTES])
+    wide = _unmarked_utf16(data[:_HEAD_BYTES])
     return _recoded(data, data, wide) if wide else Text(_with_newlines(data))
 
 
-def _wide(head: bytes) -> str:
-    """UTF-16 without a mark, as some programs write it: every other byte of plain letters is zero."""
+def _unmarked_utf16(head: bytes) -> str:
+    """Return the encoding of UTF-16 without a byte-order mark, in which every other byte of ASCII is zero; else ""."""
     pairs = len(head) // 2
     if pairs < 4 or b"\0" not in head:
         return ""
@@ -460,10 +462,10 @@ def _with_newlines(data: bytes) -> bytes:
 
 
 def text_of(data: bytes, source: str) -> str:
-    """The characters of a text.
+    """Decode UTF-8.
 
     Raises:
-        HistoryError: a byte is of another encoding; with its line.
+        HistoryError: a line is in another encoding.
     """
     try:
         return data.decode()
@@ -474,7 +476,7 @@ def text_of(data: bytes, source: str) -> str:
 
 
 def not_utf8(raw: bytes, line: int, source: str) -> HistoryError:
-    """The error of a line in another encoding: in which one, nobody can know from the bytes alone."""
+    """Build the error for a line in another encoding, which cannot be inferred from the bytes."""
     try:
         raw.decode()
         at = 0

@@ -1,4 +1,4 @@
-"""Clients whose process is a name, such as ``"final"`` or ``"c1"``. Checkers skip a process that is no number."""
+"""Numbers the clients whose process is a name, such as ``"c1"``, since checkers skip all but integer processes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from splitbrain.checkers.interpret.extras import Interpretation
 from splitbrain.checkers.interpret.vocabulary import OPERATIONS
 from splitbrain.checkers.verdict.words import counted
 
-_NAMED = 4
+_LISTED_MAX = 4  # clients in the note
 
 
 def may_be_client(op: Op) -> bool:
@@ -40,10 +40,12 @@ def number_clients(lines: Sequence[Op], ignored: frozenset[str]) -> Interpretati
     if not numbers:
         return Interpretation(lines, assumptions=unused)
     listed = ", ".join(
-        f'client "{name}" is process {number}' for name, number in list(numbers.items())[:_NAMED]
+        f'client "{name}" is process {number}' for name, number in list(numbers.items())[:_LISTED_MAX]
     )
     return Interpretation(
         [replace(op, process=numbers[op.process]) if op.process in numbers else op for op in lines],
-        (f"named clients were assigned process numbers: {listed}{', ...' if len(numbers) > _NAMED else ''}",),
+        (
+            f"named clients were assigned process numbers: {listed}{', ...' if len(numbers) > _LISTED_MAX else ''}",
+        ),
         unused,
     )

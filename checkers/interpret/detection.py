@@ -39,7 +39,7 @@ def detect_format(data: bytes, source: str, mapping: FieldMapping) -> str:
         return form
     if table.header_of(text, mapping):
         return "csv"
-    if is_log(data.decode("utf-8", "replace")):  # after much else
+    if is_log(data.decode("utf-8", "replace")):  # its first event may come after the head
         return "jepsen-log"
     first = text.strip().partition("\n")[0]
     if table.is_row(first):
@@ -60,11 +60,14 @@ def detect_format(data: bytes, source: str, mapping: FieldMapping) -> str:
 
 
 def format_of_head(text: str) -> str | None:
-    """The format that the begin of a text tells."""
+    """Return the format that the start of a text shows, or None."""
     body = re.sub(r"\A(?:\s|;[^\n]*+)*+", "", text)
     forms: tuple[tuple[str, Callable[[], object]], ...] = (
         ("jepsen-log", lambda: "jepsen.util" in text and is_log(text)),
-        ("json", lambda: re.match(r'\[\s*\{\s*"', body) or (re.match(r'\{\s*"', body) and _over_lines(body))),
+        (
+            "json",
+            lambda: re.match(r'\[\s*\{\s*"', body) or (re.match(r'\{\s*"', body) and _spans_lines(body)),
+        ),
         ("jsonl", lambda: re.match(r'\{\s*"', body)),
         ("edn", lambda: re.match(r"(?:#_\s*\S+\s*)*[\[(]?\s*(?:#[\w.:]+\s*)?\{\s*:|[\[(]\s*[\])]", body)),
         ("edn", lambda: is_old_edn(body)),
@@ -75,7 +78,7 @@ def format_of_head(text: str) -> str | None:
     return next((form for form, fits in forms if fits()), None)
 
 
-def _over_lines(body: str) -> bool:
-    """Whether the first object goes on after its line, as programs write it for people."""
+def _spans_lines(body: str) -> bool:
+    """Whether the first JSON object continues on the next line, as in indented output."""
     first, _, rest = body.partition("\n")
     return first.rstrip().endswith(("{", "[", ",")) and rest[:1] in {" ", "\t", '"', "}"}

@@ -62,7 +62,7 @@ class _Span(NamedTuple):
 
 
 def is_request(value: Any) -> bool:
-    """Whether that is the ``Input`` of an operation of a report."""
+    """Whether the value is the ``Input`` of an operation in a report."""
     return (
         isinstance(value, Mapping)
         and isinstance(value.get("Type"), str)
@@ -114,8 +114,8 @@ def read_report(
         HistoryError: a record is not one that `checkers.etcd.schema` describes.
     """
     convert = partial(_convert, source=source, ignored=ignored)
-    spans = [_operation(convert(one, OperationRecord), one.place, source) for one in operations]
-    recorded = [(convert(one, WatchRecord), one.place) for one in watches]
+    spans = [_operation(convert(record, OperationRecord), record.place, source) for record in operations]
+    recorded = [(convert(record, WatchRecord), record.place) for record in watches]
     flags = {
         event.is_create
         for watch, _ in recorded
@@ -125,8 +125,8 @@ def read_report(
     # Old reports never record IsCreate, later ones always do, and the latest ones leave it out where it is false.
     spans += [_watch(watch, place, omits_false=flags == {True, None}) for watch, place in recorded]
     lines, places = _lines(spans)
-    told = Metadata(model=schema.MODEL, checkers=(CheckerCall(schema.CHECKER),))
-    return Reading(lines, FORMAT, where=places.__getitem__, regular=True, told=told)
+    metadata = Metadata(model=schema.MODEL, checkers=(CheckerCall(schema.CHECKER),))
+    return Reading(lines, FORMAT, where=places.__getitem__, regular=True, told=metadata)
 
 
 def _convert(located: Located, kind: type[_RecordT], *, source: str, ignored: Collection[str]) -> _RecordT:

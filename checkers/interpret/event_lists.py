@@ -199,7 +199,7 @@ def _take_times(rows: Sequence[_Row], parsed: Parsed, source: str) -> Sequence[i
 
 
 def _call(row: _Row) -> _Row:
-    """A value that is a map is the whole input, unless the event names its operation and key itself."""
+    """Rename a map in ``value`` to ``input``, unless the event names its operation and that map is plain data."""
     value = row.get("value")
     if isinstance(value, dict) and (
         row.keys().isdisjoint(NAMES) or not _row(value).keys().isdisjoint(("key", "value"))

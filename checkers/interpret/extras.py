@@ -1,9 +1,9 @@
-"""Fields beside those of `Op`: apply the ones whose meaning is certain, and report the others as unused.
+"""Interprets *extra fields*, those that `Op` lacks: applies the ones whose meaning is certain, and reports the others.
 
 Rules of this module
     1. The user's mapping decides first (`checkers.interpret.fields`).
-    2. A field is applied without a mapping only if its name or all of its values say what it is: ``ok: false``,
-       ``rc: "timeout"``, ``found: false``, ``:final? true``, the version in the input of a put. A note says so.
+    2. A field is applied without a mapping only if its name or all of its values show its role: ``ok: false``,
+       ``rc: "timeout"``, ``found: false``, ``:final? true``, the version in the input of a put. A note reports that.
     3. Every other field is unused (`checkers.interpret.unused_fields`).
     4. An outcome field only changes completions that are ``ok`` so far.
     5. For a user-defined model, the arguments and results are already in place (`checkers.interpret.recorded`).
@@ -145,6 +145,8 @@ def may_hold_answers(name: str) -> bool:
 
 
 class _Fields(FieldTable):
+    """The events of a file, which the methods change as they apply and remove its extra fields."""
+
     def __init__(
         self,
         lines: Sequence[Op],
@@ -191,8 +193,8 @@ class _Fields(FieldTable):
         return any(op.f in REMOVALS for op in self.lines)
 
     def apply_mapping(self, mapping: FieldMapping) -> None:
-        """Rule 1."""
-        sources = [one for one in mapping.sources if one.role in EXTRA_ROLES]
+        """Apply the fields to which the user gave a role (rule 1)."""
+        sources = [source for source in mapping.sources if source.role in EXTRA_ROLES]
         setters = {
             "key": self._set_key,
             "argument": self._set_argument,
@@ -203,17 +205,17 @@ class _Fields(FieldTable):
             "version": self._set_version,
             "final": self._set_final,
         }
-        for one in sorted(sources, key=lambda one: ("error", *EXTRA_ROLES).index(one.role)):
-            if (one.role, one.path) == ("result", "value") and one.path not in self.columns:
+        for source in sorted(sources, key=lambda source: ("error", *EXTRA_ROLES).index(source.role)):
+            if (source.role, source.path) == ("result", "value") and source.path not in self.columns:
                 continue  # a trial of `checkers.interpret.increments`; the completions have the value already
-            column = self.columns.get(one.path, [None] * len(self.lines))
-            if one.words or one.role in {"outcome", "error", "found"}:
-                self.need_all_values(one.path)
-            if one.role == "outcome":
-                self.mapped[one.path] = self._mapped_outcomes(one, column)
+            column = self.columns.get(source.path, [None] * len(self.lines))
+            if source.words or source.role in {"outcome", "error", "found"}:
+                self.need_all_values(source.path)
+            if source.role == "outcome":
+                self.mapped[source.path] = self._mapped_outcomes(source, column)
             else:
-                setters[one.role](list(map(one.translate, column)))
-        claimed = mapping.ignored | {one.path for one in sources}
+                setters[source.role](list(map(source.translate, column)))
+        claimed = mapping.ignored | {source.path for source in sources}
         self.columns = {
             name: column
             for name, column in self.columns.items()
@@ -243,7 +245,7 @@ class _Fields(FieldTable):
         return outcomes
 
     def _set_outcomes(self, name: str, outcomes: Mapping[int, str]) -> None:
-        """Rule 4. A ``refused`` cas compared its value, unless plain writes are refused in the same way."""
+        """Change the outcomes of ``ok`` completions. A ``refused`` cas is a mismatch, unless writes are refused too."""
         lines = self.lines
         is_general = any(
             outcome == "refused" and lines[place].type == "ok" and lines[place].f != "cas"
@@ -375,7 +377,7 @@ class _Fields(FieldTable):
         self.version = column
 
     def apply_certain(self) -> None:
-        """Rule 2."""
+        """Apply the fields whose meaning is certain (rule 2)."""
         self._take("final", lambda name: name == "final?", self._set_final, is_noted=False)
         if any(
             self.lines[p].f == "cas" and not isinstance(self.lines[p].value, list | bool)
@@ -417,6 +419,7 @@ class _Fields(FieldTable):
         *,
         is_noted: bool = True,
     ) -> None:
+        """Apply and remove each field whose name `fits` the role."""
         for name in [name for name in self.columns if fits(name)]:
             apply(self.columns.pop(name))
             if is_noted:
@@ -426,7 +429,7 @@ class _Fields(FieldTable):
                 )
 
     def _doubt_late_values(self) -> None:
-        """A write whose value stands only in its completion would be taken for a write of null."""
+        """Add an assumption if a write's value is only in its completion, since it is taken for a write of null."""
         for invoked, completed in self._pairs():
             op = self.lines[invoked]
             if op.f in WRITES and op.value is None and completed is not None:
@@ -494,7 +497,7 @@ class _Fields(FieldTable):
                 del self.columns[name]
 
     def _doubt_echoed_increments(self, name: str) -> None:
-        """A few increments that each return their amount may instead have lost each other's update."""
+        """Add an assumption if a few increments each return their amount, since they may have lost updates."""
         column, lines = self.columns[name], self.lines
         places = [place for place in self.answered() if lines[place].f in INCREMENTS]
         if (
@@ -625,7 +628,7 @@ class _Fields(FieldTable):
         return outcomes or None
 
     def _doubt_refusals(self, name: str, outcomes: dict[int, str]) -> None:
-        """A flag that is false may also mean a timeout or, on a read or a take, that there was no value."""
+        """Add an assumption if a false flag may also mean a timeout, or that a read or take found no value."""
         lines = self.lines
         refused = [
             place for place, outcome in outcomes.items() if outcome == "refused" and lines[place].type == "ok"
@@ -728,7 +731,7 @@ def _with_result(op: Op, value: Any) -> Op:
 
 
 def _versioned_answer(op: Op) -> Op:
-    """The completion of a put with a version: true if it was applied, false if it was refused, or ``maybe``."""
+    """Rewrite the completion of a versioned put: true if it was applied, false if it was rejected, or ``maybe``."""
     if op.type == "ok":
         return replace(op, f=VERSIONED_PUT, value=True)
     if outcome_of(op.error) in {"mismatch", "absent"}:

@@ -1,4 +1,4 @@
-"""Lines together with their extra fields, and the questions about them that tell what a field means."""
+"""Events together with their extra fields, and the tests that show what such a field means."""
 
 from __future__ import annotations
 
@@ -127,7 +127,7 @@ class FieldTable:
 
 
 def outcome_of_flag(name: str, value: bool) -> str:  # noqa: FBT001 - a value from the file
-    """The outcome that a flag names; false in a flag of success is ``refused``, a failure or a mismatch."""
+    """Return the outcome that a flag names. False in a flag of success is ``refused``: a failure or a mismatch."""
     meaning = vocabulary.flag_outcome(name) or "ok"
     if meaning == "ok":
         return "ok" if value else "refused"
@@ -135,7 +135,7 @@ def outcome_of_flag(name: str, value: bool) -> str:  # noqa: FBT001 - a value fr
 
 
 def outcome_of_code(name: str, value: Any) -> str | None:
-    """The outcome that a word or an HTTP status names; a field that is empty reports no failure."""
+    """Return the outcome that a word or an HTTP status names, or None. An empty field means ``ok``."""
     if value is None or value == "":
         return "ok"
     if type(value) is int:

@@ -1,9 +1,9 @@
-"""The explicit field mapping, ``--field ROLE=FIELD[:WORD=MEANING,...]``, for files with names of their own.
+"""The explicit field mapping, ``--field ROLE=FIELD[:WORD=MEANING,...]``, for files with non-standard field names.
 
 Rules of this module
     1. A field is named as `checkers.interpret.records.field_of` spells it; a nested one by its path, ``output.value``.
-    2. Roles that make a record an operation (`LAYOUT_ROLES`) are renamed before the record is read. The others are
-       applied to the operations afterwards, by `checkers.interpret.extras`.
+    2. Fields whose roles make a record an operation (`LAYOUT_ROLES`) are renamed before the record is read. The others
+       are applied to the events afterwards, by `checkers.interpret.extras`.
     3. A mapped or ignored field has no other meaning, whatever its name.
 """
 
@@ -131,24 +131,24 @@ class FieldMapping(msgspec.Struct, frozen=True):
     def renamed(self, record: Record) -> Record:
         """Apply the mapping to a single record, where a key is renamed like the roles of the layout."""
         applied = dict(self._applied(record, set()))
-        for one in self.sources:
-            if one.role == "key":
-                applied["key"] = one.translate(applied.pop(RESERVED + one.path))
+        for source in self.sources:
+            if source.role == "key":
+                applied["key"] = source.translate(applied.pop(RESERVED + source.path))
         return applied
 
     def _applied(self, record: Record, seen: set[str]) -> Record:
         rest = dict(record)
-        paths = dict.fromkeys((*(one.path for one in self.sources), *sorted(self.ignored)))
+        paths = dict.fromkeys((*(source.path for source in self.sources), *sorted(self.ignored)))
         values = {path: _pop(rest, path, seen) for path in paths}
-        for one in self.sources:
-            value = values[one.path]
-            if one.role in EXTRA_ROLES:
-                rest[RESERVED + one.path] = value
-                if one.path == "value":
+        for source in self.sources:
+            value = values[source.path]
+            if source.role in EXTRA_ROLES:
+                rest[RESERVED + source.path] = value
+                if source.path == "value":
                     rest["value"] = value
-            elif value is not None or one.role.startswith(("call", "return", "duration")):
-                _pop(rest, one.role, set())
-                rest[one.role] = one.translate(value)
+            elif value is not None or source.role.startswith(("call", "return", "duration")):
+                _pop(rest, source.role, set())
+                rest[source.role] = source.translate(value)
         return rest
 
 

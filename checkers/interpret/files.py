@@ -1,10 +1,11 @@
-"""Reading and writing histories: our JSON lines, and what others write.
+"""Reads history files of all formats, and writes splitbrain's JSON lines.
 
 Rules of this module
-    1. A file is unpacked and decoded (`checkers.formats.unpack`), its format is found by looking at it, and one reader
-       takes it. What all formats have in common is done once, in `checkers.interpret.reading`: the order of events,
-       operations whose process or invocation was left out, keys that stand in values.
-    2. Where a file can be read in two ways, the choice is returned in `History.assumptions`.
+    1. A file is decompressed and decoded (`checkers.formats.unpack`), and its format is detected. A fast *scanner*
+       (`checkers.interpret.scanning`) tries it first, and the *general reader* takes what that leaves.
+    2. `checkers.interpret.reading` then does what all formats need: it orders the events, fills in missing processes
+       and invocations, and moves keys out of values.
+    3. Where a file can be read in two ways, the choice is returned in `History.assumptions`.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ __all__ = [
 ]
 
 
-DIGITS_MAX = 4300  # of an integer that Python reads
+DIGITS_MAX = 4300  # Python's limit for parsing an integer
 _TOO_MANY_DIGITS = re.compile(rb"(?<![0-9])[0-9]{%d}" % (DIGITS_MAX + 1))
 _STANDARD_INPUT = "-"
 
@@ -67,7 +68,7 @@ _encoder = msgspec.json.Encoder(decimal_format="number")
 
 
 def encode_op(op: Op) -> bytes:
-    r"""One line of a ``jsonl`` history, with its newline: what a run appends as it goes on.
+    r"""Encode an event as a line of a ``jsonl`` history, with its newline.
 
     >>> encode_op(Op(0, 5, 1, "invoke", "read", key="x"))
     b'{"index":0,"time_ns":5,"process":1,"type":"invoke","f":"read","key":"x"}\n'
@@ -78,7 +79,7 @@ def encode_op(op: Op) -> bytes:
 def encode_header(
     model: str | None = None, initial: Any = None, checkers: Sequence[CheckerCall] = ()
 ) -> bytes:
-    r"""The first line of a ``jsonl`` history, with its newline.
+    r"""Encode the header line of a ``jsonl`` history, with its newline.
 
     >>> encode_header("etcd-register")
     b'{"splitbrain":"history","version":1,"model":"etcd-register"}\n'
@@ -139,7 +140,7 @@ def read_files(
     order: str = "auto",
     fields: Fields = (),
 ) -> History:
-    """The history that is stored in one file, or in several together (`checkers.formats.stores`)."""
+    """Read one history from its file, or from the several files that `checkers.formats.stores` has found for it."""
     source, unread = str(stores.run_of(files)), stores.unread_files(files)
     mapping = mapping_of(fields)
     history, is_scanned = (
@@ -166,7 +167,7 @@ def read_files(
 def _stream(
     path: unpack.Place, form: str, source: str, order: str, mapping: FieldMapping
 ) -> tuple[History | None, bool]:
-    """Scan a plain file without holding its text; return the history, if that gave one, and whether it was tried."""
+    """Scan an uncompressed file without holding its text. Return the history or None, and whether it was scanned."""
     try:
         with unpack.open_plain(path) as opened:
             if opened is None or etcd.has_operations(opened[1]):
@@ -292,7 +293,7 @@ def parse_history(
     order: str = "auto",
     fields: Fields = (),
 ) -> History:
-    """The history in the bytes of a file; see `read_history`. ``source`` is its name in messages."""
+    """Read a history from the bytes of a file, like `read_history`. `source` names it in messages."""
     return _parse(unpack.decode(data), format, source, order, fields)
 
 
@@ -347,10 +348,10 @@ def history_from(reading: Reading, source: str, order: str, mapping: FieldMappin
 
 
 def _expect_values(history: History, source: str) -> None:
-    """A history whose values stand under another name would agree with any model.
+    """Reject a history whose values are in a field of another name, since any model would pass it.
 
     Raises:
-        HistoryError: a client writes, and no line has a value.
+        HistoryError: a client writes, but no line has a value.
     """
     writes = False
     for op in history.samples:

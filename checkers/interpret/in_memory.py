@@ -28,8 +28,8 @@ from splitbrain.checkers.interpret.reading import Metadata, Reading
 Lines: TypeAlias = Iterable[Op] | Iterable[Mapping[str, Any]] | Iterable[str | Path] | IO[Any]
 """The inputs of `history_of`."""
 
-_GIVE = "give a sequence of splitbrain.Op objects or dicts, an open file, or a path"
-_SHOWN = 60
+_REMEDY = "give a sequence of splitbrain.Op objects or dicts, an open file, or a path"
+_REPR_CHARS_MAX = 60
 
 
 def history_of(given: Lines, fields: Fields = (), order: str = "auto") -> History:
@@ -47,14 +47,14 @@ def history_of(given: Lines, fields: Fields = (), order: str = "auto") -> Histor
     if isinstance(given, Mapping):
         given = [given]
     if not isinstance(given, Iterable):
-        raise HistoryError(f"{_text(given)} is not a history: {_GIVE}")
+        raise HistoryError(f"{_short_repr(given)} is not a history: {_REMEDY}")
     lines: tuple[Any, ...] = tuple(given)
     if lines and all(isinstance(line, str | Path) for line in lines) and os.path.exists(lines[0]):  # noqa: PTH110 - never raises
         return read_joined(lines, order=order, fields=fields)
     kind: type = Mapping if lines and isinstance(lines[0], Mapping) else Op
     for place, line in enumerate(lines):
         if not isinstance(line, kind):
-            raise HistoryError(f"line {place} of the history is {_text(line)}: {_GIVE}")
+            raise HistoryError(f"line {place} of the history is {_short_repr(line)}: {_REMEDY}")
     if kind is Mapping:
         return _of_dicts(lines, fields, order)
     ignored = mapping_of(fields).ignored
@@ -76,10 +76,10 @@ def interpreted(history: History) -> History:
             model=history.model, initial=history.initial, checkers=history.checkers, is_native=True
         ),
     )
-    found = reading.history(history.source, "lines", FieldMapping(ignored=history.ignored))
-    other = history.with_lines(found.lines)
-    other.notes, other.reinterpret = (*history.notes, *found.notes), found.reinterpret
-    other.assumptions = tuple(dict.fromkeys((*history.assumptions, *found.assumptions)))
+    result = reading.history(history.source, "lines", FieldMapping(ignored=history.ignored))
+    other = history.with_lines(result.lines)
+    other.notes, other.reinterpret = (*history.notes, *result.notes), result.reinterpret
+    other.assumptions = tuple(dict.fromkeys((*history.assumptions, *result.assumptions)))
     return other
 
 
@@ -107,7 +107,7 @@ def _of_dicts(lines: Iterable[Mapping[str, Any]], fields: Fields, order: str) ->
     texts = []
     for place, line in enumerate(lines):
         try:
-            texts.append(json.dumps(dict(line), default=_plain))
+            texts.append(json.dumps(dict(line), default=_to_json))
         except (TypeError, ValueError, RecursionError) as error:
             raise HistoryError(
                 f"line {place} of the history cannot be read ({error}): use numbers, strings, lists and dicts"
@@ -115,7 +115,7 @@ def _of_dicts(lines: Iterable[Mapping[str, Any]], fields: Fields, order: str) ->
     return parse_history(f"[{','.join(texts)}]".encode(), "json", order=order, fields=fields)
 
 
-def _plain(value: Any) -> Any:
+def _to_json(value: Any) -> Any:
     """Convert the sets, dates and decimals that database clients return to JSON values."""
     if isinstance(value, set | frozenset):
         return sorted(value, key=lambda member: show(freeze(member)))
@@ -125,9 +125,9 @@ def _plain(value: Any) -> Any:
         plain = number(str(value))
         if not isinstance(plain, Decimal):
             return plain
-    raise TypeError(f"{_text(value)} is a value of type {type(value).__name__}")
+    raise TypeError(f"{_short_repr(value)} is a value of type {type(value).__name__}")
 
 
-def _text(value: Any) -> str:
+def _short_repr(value: Any) -> str:
     text = repr(value)
-    return text if len(text) <= _SHOWN else f"{text[:_SHOWN]}..."
+    return text if len(text) <= _REPR_CHARS_MAX else f"{text[:_REPR_CHARS_MAX]}..."

@@ -18,7 +18,7 @@ from splitbrain.checkers.history import READS, Op, is_transaction
 KEYED = (
     "every value is a [key, value] pair, as in Jepsen's independent tests, so each key is checked separately"
 )
-#: The name in ``--field ignore=`` that leaves the pairs as they are, and that option.
+#: The name in ``--field ignore=`` that leaves pairs unsplit, and the whole value of that option.
 PAIRS = "pairs"
 WHOLE_VALUES = f"ignore={PAIRS}"
 _WITHOUT_ARGUMENT = frozenset({"acquire", "release", "lock", "unlock", "dequeue", "pop", "drain", "generate"})
@@ -26,7 +26,7 @@ _WITHOUT_ARGUMENT = frozenset({"acquire", "release", "lock", "unlock", "dequeue"
 
 def by_key(lines: Sequence[Op]) -> list[Op] | None:
     """Return the events with their keys split off; None if the values do not carry keys."""
-    telling = False
+    has_evidence = False
     for op in lines:
         if type(op.process) is not int:
             continue
@@ -34,15 +34,15 @@ def by_key(lines: Sequence[Op]) -> list[Op] | None:
             return None
         if op.type != "invoke":
             continue
-        tells = _must_be_keyed(op)
-        if tells is None:
+        must_be_keyed = _must_be_keyed(op)
+        if must_be_keyed is None:
             return None
-        telling = telling or tells
-    return [apart(op) if type(op.process) is int else op for op in lines] if telling else None
+        has_evidence = has_evidence or must_be_keyed
+    return [apart(op) if type(op.process) is int else op for op in lines] if has_evidence else None
 
 
 def _must_be_keyed(op: Op) -> bool | None:
-    """Whether the value must be a key and a value; None where it cannot be."""
+    """Whether an invocation's value must be a pair of key and value; None if it cannot be one."""
     value = op.value
     if op.f == "cas" and _is_list(value, 3):
         return True

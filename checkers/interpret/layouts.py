@@ -1,8 +1,10 @@
 """Turns the records that `checkers.compiled.layout_scanner` has collected into events, one layout at a time.
 
-Each layout becomes one record with a placeholder for each piece of data. The general reader takes that record as it
-takes any other, so the rules for fields exist once. Where the placeholders end up is the template for all records of
-the layout. A value that the reader computes from a placeholder contains `_MARK`, and sends the file to that reader.
+A *layout* is the shape that records share: their field names, the types of their data, and the values of fields such as
+``type`` and ``f``. Each layout becomes one record with a placeholder for each piece of data. The general reader takes
+that record like any other, so the rules for fields exist once. The resulting event, with its placeholders, is the
+*template* for all records of the layout. A value that the reader computes from a placeholder contains `_MARK`, and
+sends the whole file to the general reader.
 """
 
 from __future__ import annotations
@@ -67,6 +69,7 @@ from splitbrain.checkers.interpret.span_times import (
 from splitbrain.checkers.interpret.times import holds_times
 from splitbrain.checkers.interpret.vocabulary import is_annotation, leaf, outcome_of
 
+#: The digits of every placeholder, which real data are unlikely to contain.
 _MARK = "730198645271"
 _OUTPUTS = (*RESPONSES, "answer")
 

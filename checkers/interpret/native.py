@@ -44,7 +44,7 @@ def read_native(data: bytes, source: str) -> Reading | None:
     header, body, first_line = split_header(data, source)
     body, truncation = drop_cut_line(body, first_line, source)
     nesting.check_json_lines(body, source, first_line)
-    lines = _own_lines(body)
+    lines = _decode_native(body)
     if lines is None:
         return None
     where = line_numbers(body, first_line, len(lines))
@@ -60,17 +60,17 @@ def events_of_run(data: bytes, source: str) -> Sequence[Op] | None:
     return events if invoking == {int} and all(op.index == place for place, op in enumerate(events)) else None
 
 
-def _own_lines(body: bytes) -> list[Op] | None:
+def _decode_native(body: bytes) -> list[Op] | None:
     """Decode all lines at once; None unless they are as splitbrain writes them."""
     try:
         _known_names_decoder.decode_lines(body)
         lines: list[Op] = _op_decoder.decode_lines(body)
     except UNREADABLE:
         return None
-    return lines if len(lines) == _filled(body) and not _as_elsewhere(lines) else None
+    return lines if len(lines) == _count_nonblank(body) and not _needs_normalizing(lines) else None
 
 
-def _filled(body: bytes) -> int:
+def _count_nonblank(body: bytes) -> int:
     """Count the non-empty lines, since msgspec accepts two objects on one line, or one across two."""
     count = body.count(b"\n") + (not body.endswith(b"\n") and body != b"")
     return (
@@ -80,8 +80,8 @@ def _filled(body: bytes) -> int:
     )
 
 
-def _as_elsewhere(lines: Sequence[Op | Line]) -> bool:
-    """Whether a process is a number in quotes, which is no name, or a word is padded or a keyword of EDN."""
+def _needs_normalizing(lines: Sequence[Op | Line]) -> bool:
+    """Whether the lines need normalizing: a process is a quoted number, or a word is padded or begins with a colon."""
     words = {word for line in lines for word in (line.process, line.f, line.error, line.node)}
     return any(
         type(process) is str and process.isdecimal() for process in {line.process for line in lines}
@@ -90,20 +90,20 @@ def _as_elsewhere(lines: Sequence[Op | Line]) -> bool:
 
 def _op_of(line: Line, place: int) -> Op:
     index = place if line.index is None else line.index
-    told = (line.key, line.value, line.error, line.node, line.revision, line.final)
-    return Op(index, line.time_ns or 0, line.process, line.type, line.f, *told)
+    rest = (line.key, line.value, line.error, line.node, line.revision, line.final)
+    return Op(index, line.time_ns or 0, line.process, line.type, line.f, *rest)
 
 
 def decode_line(
     raw: bytes, number: int, source: str, place: int, mapping: FieldMapping = NO_MAPPING
 ) -> tuple[Op, bool]:
-    """The operation on one line, and whether the line has a time.
+    """Return the event on one line, and whether the line has a ``time_ns``.
 
     Args:
         raw: the line.
-        number: of the line, for messages.
-        source: name of the file, for messages.
-        place: index of the operation where the line has none.
+        number: its line number, for messages.
+        source: the name of the file, for messages.
+        place: the index of the event, if the line has none.
         mapping: the user's names of fields.
 
     Raises:
@@ -142,13 +142,13 @@ def decode_usual_line(
         line, record = line_decoder.decode(raw), any_decoder.decode(raw)
     except UNREADABLE:
         return None
-    if not has_only(record, FIELDS - {"time"}, annotations) or _as_elsewhere([line]):
+    if not has_only(record, FIELDS - {"time"}, annotations) or _needs_normalizing([line]):
         return None
     return _op_of(line, place), line.index is not None, line.time_ns is not None
 
 
 def extra_fields(raw: bytes, mapping: FieldMapping) -> dict[str, Any]:
-    """The fields of a line that `decode_line` has read, other than those of `Op`."""
+    """Return the fields of a line that `Op` lacks, and its ``time``."""
     if not mapping.needs_records and b'"time"' not in raw and _has_known_names(raw):
         return {}
     fields = plain(mapping.renamed(object_on(raw, 0, "")))

@@ -1,4 +1,8 @@
-"""Conversions between the objects of the general readers and the operands and codes of `checkers.compiled.layouts`."""
+"""Converts Python values and events into the integers of `checkers.compiled.layouts`.
+
+A *code* stands for a value in an `EventTable`. An *operand* says how to build a value from the fields of a record. A
+*label* packs an event's type, operation name, error and node.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ _TYPES = {"invoke": events.INVOKE, "ok": events.OK, "fail": events.FAIL, "info":
 
 
 class UnusualError(Exception):
-    """The text is for the general reader."""
+    """A scanner cannot handle the text, so the general reader must take it."""
 
 
 class CodedColumn(Sequence[Any]):

@@ -168,6 +168,7 @@ class FileOrder:
         return counting(0, len(self._lines))
 
     def _unmoved(self, *assumptions: Assumption) -> Ordered:
+        """Return the events in the order of their lines."""
         if not self._repeats_indexes:
             return Ordered(self._lines, self._timed, (), assumptions)
         if assumptions or min(self._indexes) == max(
@@ -213,6 +214,7 @@ class FileOrder:
         return moved._replace(notes=(self._note("index", self._field("index"), fall),))
 
     def _on_index(self, read_times: Callable[[], Sequence[int | None]]) -> tuple[Assumption, ...]:
+        """Return an assumption if the times show logs that were numbered after joining (rule 1)."""
         try:
             times: Any = _with_notes(self._lines, read_times())
         except HistoryError:  # the index does not need them
@@ -235,6 +237,7 @@ class FileOrder:
         )
 
     def _by_time(self, times: Sequence[int], *, is_chosen: bool) -> Ordered:
+        """Order events that all have a time; `is_chosen` means that the user gave ``--order time``."""
         keys = _comparable(times)
         fall = first_fall(keys)
         if fall < 0 and is_chosen and (self._repeats_indexes or not self._timed):
@@ -320,7 +323,7 @@ class FileOrder:
         return split_processes(keys, self._processes, self._labels, max(self._processes) + 1)
 
     def _on_ties(self, keys: Column, times: Sequence[int]) -> Iterator[Assumption]:
-        """The order of the lines is the stricter one, so a pass under it holds for both."""
+        """Yield an assumption if equal times could be concurrent. The lines' order is stricter, so a pass stands."""
         if self._timed or keys[0] == keys[-1] or is_rising(keys, 1):
             return
         if (tie := first_tie(keys, self._processes, self._labels)) >= 0:
@@ -365,8 +368,8 @@ class FileOrder:
         ]
         known, without = [time for _, time in timed], self._where(times.index(None))
         part = FileOrder([op for op, _ in timed], self._source, self._where, numbered=False, timed=False)
-        found = part.ordered("auto", lambda: known)
-        if found.timed or any(one.overturns == EITHER for one in found.assumptions):
+        ordered = part.ordered("auto", lambda: known)
+        if ordered.timed or any(assumption.overturns == EITHER for assumption in ordered.assumptions):
             fall = first_fall(_comparable(known))
             raise HistoryError(
                 f"{self._source}: the lines are not in time order (time {known[fall - 1]} comes before time "
@@ -426,13 +429,13 @@ def _codes(values: Iterable[Hashable]) -> Column:
 
 
 def _with_notes(lines: Sequence[Op], times: Sequence[int | None]) -> Sequence[int | None]:
-    """The times, where a line that is no client's and has none gets that of the line before it."""
+    """Return the times, in which a non-client event without one gets that of the line before it."""
     if isinstance(times, array) or None not in times:
         return times
-    told = list(times)
+    filled = list(times)
     last = next((time for time in times if time is not None), None)
     for place, op in enumerate(lines):
-        if told[place] is None and not is_client(op):
-            told[place] = last
-        last = last if told[place] is None else told[place]
-    return told
+        if filled[place] is None and not is_client(op):
+            filled[place] = last
+        last = last if filled[place] is None else filled[place]
+    return filled

@@ -1,4 +1,4 @@
-"""The events that the transactions of Plume's format stand for.
+"""Turns the transactions of a file in Plume's format into events.
 
 Rules of this module
     1. Every key starts at 0. The transaction -1 holds the writes that were aborted.

@@ -1,4 +1,7 @@
-"""The general reader of each format: its parser, and then the interpretation of its records."""
+"""The general reader of each format: its parser, and then the interpretation of its records.
+
+It accepts every valid file and reports every error, whereas the scanners (`checkers.interpret.scanning`) are faster.
+"""
 
 from __future__ import annotations
 

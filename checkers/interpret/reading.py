@@ -36,14 +36,14 @@ from splitbrain.checkers.interpret.recorded import may_have_keys, with_keys
 from splitbrain.checkers.interpret.records import complete, is_client, named_txn
 from splitbrain.checkers.interpret.times import NoTimeError, moments
 
-#: Processes are left out on all lines of clients or on none, so the first lines tell.
+#: Processes are left out on all lines of clients or on none, so a sample of this size shows which.
 _SAMPLE = 100
 _Locator = Callable[[int, str], str | None]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Metadata:
-    """The settings in a file; it `is_native` if it has splitbrain's header."""
+    """The settings that a file states. It `is_native` if it has splitbrain's header."""
 
     model: str | None = None
     initial: Any = None
@@ -53,22 +53,21 @@ class Metadata:
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """The operations as they stood in a file.
+    """The events of a file, before they are interpreted and ordered.
 
     Attributes:
-        lines: the operations; a process may be missing, see `checkers.interpret.records.complete`.
+        lines: the events; a process may be missing, see `checkers.interpret.records.complete`.
         format: one of `checkers.interpret.files.FORMATS`.
-        times: of each line, as it was written; None where they are in the lines already, or nowhere.
-        unit: nanoseconds of the unit of plain numbers among the times, 0 where nothing names it.
-        where: what to call the line of a place in messages.
+        times: the time of each line as it was written; None if the events already have theirs, or there are none.
+        unit: the unit of plain numbers among the times, in nanoseconds; 0 if the file names none.
+        where: names the record at a place, for messages.
         timed: whether equal ``time_ns`` are concurrent.
         numbered: whether each line had an index.
-        regular: the reader has looked: the lines are complete and in the order of their index, and no value has a key
-            in it.
+        regular: whether the events need no further step: they are complete and in order, and no value holds a key.
         bare_mismatch: see `History`.
         notes: see `History`.
         truncated: see `History`.
-        told: the rest.
+        told: the settings that the file states.
         extras: the fields that are not those of `Op`, for `checkers.interpret.extras`.
         is_whole: whether an invocation and its completion come from one record.
         names_processes: see `History`.
@@ -233,16 +232,16 @@ class Reading:
     def ordered(self, source: str, order: str) -> tuple[Reading, _Locator]:
         """Return the reading in the order of events, and the function that finds an event in the file."""
         in_file = FileOrder(self.lines, source, self.where, numbered=self.numbered, timed=self.timed)
-        found, where = in_file.ordered(order, partial(self._moments, source)), self.where
+        result, where = in_file.ordered(order, partial(self._moments, source)), self.where
         reading = replace(
             self,
-            lines=found.lines,
-            timed=found.timed,
-            is_joined=self.is_joined or found.is_joined,
-            notes=(*self.notes, *found.notes),
-            assumptions=(*self.assumptions, *found.assumptions),
+            lines=result.lines,
+            timed=result.timed,
+            is_joined=self.is_joined or result.is_joined,
+            notes=(*self.notes, *result.notes),
+            assumptions=(*self.assumptions, *result.assumptions),
         )
-        is_by_place = found.is_renumbered or (
+        is_by_place = result.is_renumbered or (
             isinstance(self.lines, Events) and not (self.numbered or self.is_whole)
         )
         return reading, (lambda index, _type: where(index)) if is_by_place else self._locator()
@@ -259,7 +258,7 @@ class Reading:
         return replace(self, lines=lines, notes=(*self.notes, *notes))
 
     def _moments(self, source: str) -> Sequence[int | None]:
-        """When each line was, None where it does not say.
+        """Return the time of each line in nanoseconds; None for a line without one.
 
         Raises:
             HistoryError: a time cannot be read.

@@ -1,8 +1,8 @@
-"""The names, inputs and outputs of operations as they were recorded, for a user-defined model.
+"""Extracts the names, inputs and outputs of operations as they were recorded, for a user-defined model.
 
 Rules of this module
-    1. Nothing depends on what an operation is called.
-    2. The argument is the record's input, and the result is its output. Where operations of one name have only a field
+    1. No rule depends on the name of an operation.
+    2. The argument is the record's input, and the result is its output. If the operations of one name have only a field
        ``value``, that is both.
     3. Three shorthands apply only if the model's code does not mention what they replace (`ModelTerms`): the usual
        spelling of a name, the ``Value`` of a key-value record in place of the whole input or output, and words such as
@@ -88,7 +88,7 @@ def take_from_spans(
     for f, name in sorted(spellings.items()):
         notes[f"the model got the operation {f} as {name}{_OPT_OUT}"] = None
     paired = {f for row, f in zip(rows, names, strict=True) if _has_pair(row)}
-    found = []
+    values = []
     for row, f in zip(rows, names, strict=True):
         key_path, key = find(row, REQUESTS, ("key",))
         name_path = name_field(row)[0]
@@ -98,8 +98,8 @@ def take_from_spans(
         )
         result = outputs.take(row, f, argument if is_shared else None, is_whole=is_whole)
         _remove(row, key_path, name_path)
-        found.append(Values(spellings.get(f, f), key, argument, result))
-    return found
+        values.append(Values(spellings.get(f, f), key, argument, result))
+    return values
 
 
 def move_to_values(rows: Sequence[Row], terms: ModelTerms, form: str) -> None:
@@ -250,7 +250,7 @@ def may_have_keys(lines: Sequence[Op]) -> bool:
 
 
 def with_keys(lines: Sequence[Op]) -> list[Op] | None:
-    """Like `checkers.interpret.keyed_values.by_key`, by the shapes of the values alone."""
+    """Split keys off values like `checkers.interpret.keyed_values.by_key`, but without using the operations' names."""
     invocations = (op for op in lines if op.type == "invoke" and type(op.process) is int)
     if not may_have_keys(lines):
         return None
@@ -261,8 +261,13 @@ def with_keys(lines: Sequence[Op]) -> list[Op] | None:
     for op in lines:
         if op.type == "invoke" and type(op.process) is int:
             invoked[op.process] = op.value
-        asked, value = invoked.get(op.process), op.value
-        if asked and isinstance(value, list) and len(value) == len(asked) and same(value[0], asked[0]):
+        argument, value = invoked.get(op.process), op.value
+        if (
+            argument
+            and isinstance(value, list)
+            and len(value) == len(argument)
+            and same(value[0], argument[0])
+        ):
             split.append(replace(op, key=value[0], value=value[1] if len(value) == 2 else value[1:]))
         else:
             split.append(op)

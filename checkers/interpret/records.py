@@ -80,18 +80,20 @@ OUTCOMES: dict[str, OpType] = {
     ),
 }
 FIELDS = frozenset((*Op.__struct_fields__, "time"))
-_WHOLE = ("index", "time_ns", "revision")
+_INTEGER_FIELDS = ("index", "time_ns", "revision")
 #: The placeholder for a missing process, which `complete` replaces.
 _NO_PROCESS = ""
+#: The note on a history that has only completions.
 ALONE = (
     "the history has no invoke events, so start times are unknown. Each operation is assumed to begin "
     "when its process finished the previous one. The check will miss most violations of real-time order"
 )
 
 TRANSACTIONS_ALONE = f"{ALONE}; transactions are checked with that limitation"
-_SINGLE = frozenset({"r", "read", "w", "write", "append"})
+#: Names that some tests give to a transaction with only one kind of step.
+_STEP_NAMES = frozenset({"r", "read", "w", "write", "append"})
 
-#: Operations that put a value somewhere.
+#: Operations that store their argument.
 TAKE_VALUES = frozenset({"write", "put", "append", "add", "enqueue", "offer", "push"})
 
 Record = Mapping[Any, Any]
@@ -104,8 +106,8 @@ def field_of(name: Any) -> str:
 
 @lru_cache(1 << 10)
 def _normalize_name(name: str) -> str:
-    plainly = name.strip().removeprefix(":").lower()
-    return plainly if plainly.isalpha() else plainly.replace(" ", "_").replace("-", "_")
+    lowered = name.strip().removeprefix(":").lower()
+    return lowered if lowered.isalpha() else lowered.replace(" ", "_").replace("-", "_")
 
 
 def plain(record: Record) -> dict[str, Any]:
@@ -134,18 +136,18 @@ def operation(fields: dict[str, Any], place: int, where: Position | str) -> Op:
         f = "txn"
     if kind is None or f is None:
         missing = "type" if kind is None else "f"
-        what = NoHistoryError if place == 0 else HistoryError  # results of Jepsen are maps, too
-        raise what(f"{where} has no :{missing}: each operation needs :process, :type and :f")
+        error_type = NoHistoryError if place == 0 else HistoryError  # results of Jepsen are maps, too
+        raise error_type(f"{where} has no :{missing}: each operation needs :process, :type and :f")
     if kind not in TYPES:
         kind = kind.lower()
     if kind not in TYPES:
         raise HistoryError(f"{where} has the type {kind!r}: use one of {', '.join(TYPES)}")
-    whole = {name: _integer(fields.get(name), name, where) for name in _WHOLE}
+    integers = {name: _integer(fields.get(name), name, where) for name in _INTEGER_FIELDS}
     time = fields.get("time")
     error = fields.get("error")
     return Op(
-        index=place if whole["index"] is None else whole["index"],
-        time_ns=whole["time_ns"] or (time if type(time) is int else 0),
+        index=place if integers["index"] is None else integers["index"],
+        time_ns=integers["time_ns"] or (time if type(time) is int else 0),
         process=_NO_PROCESS if process is None else process_of(process),
         type=TYPES[kind],
         f=str(word_of(f)),
@@ -153,7 +155,7 @@ def operation(fields: dict[str, Any], place: int, where: Position | str) -> Op:
         value=value,
         error=None if error is None else str(error).removeprefix(":"),
         node=None if fields.get("node") is None else str(word_of(fields["node"])),
-        revision=whole["revision"],
+        revision=integers["revision"],
         final=fields.get("final") is True,
     )
 
@@ -177,7 +179,7 @@ def _integer(value: Any, name: str, where: Position | str) -> int | None:
 
 
 def says_nothing(value: Any) -> bool:
-    """Whether there is no number where one should be: null, or a word such as ``n/a``."""
+    """Whether a numeric field is empty: null, or a text without digits such as ``n/a``."""
     if value is None or type(value) is int or isinstance(value, float):
         return value is None
     return not any(map(str.isdigit, str(value)))
@@ -194,7 +196,7 @@ def process_of(value: Any) -> int | str:
 
 
 def is_client(op: Op) -> bool:
-    """Whether the line is of a client, whose process may have been left out."""
+    """Whether the event is a client's; its process may be missing."""
     return type(op.process) is int or op.process == _NO_PROCESS
 
 
@@ -207,7 +209,7 @@ def complete(history: History) -> tuple[Sequence[Op], tuple[str, ...]]:
     lines = history.lines
     nameless = [op for op in lines if op.process == _NO_PROCESS]
     clients = [op for op in lines if op.process == _NO_PROCESS or type(op.process) is int]
-    alone = all(op.type != "invoke" for op in clients) and (
+    lacks_invocations = all(op.type != "invoke" for op in clients) and (
         len(clients) > 1 or (len(clients) == 1 and is_transaction(clients[0].value))
     )
     if nameless and len(nameless) < len(clients):
@@ -215,9 +217,9 @@ def complete(history: History) -> tuple[Sequence[Op], tuple[str, ...]]:
             f"{history.where(nameless[0].index, nameless[0].type)} has no process, but other lines do: give each "
             "line its process"
         )
-    if alone:
-        only = all(is_transaction(op.value) for op in clients)
-        return _with_invocations(lines), (TRANSACTIONS_ALONE if only else ALONE,)
+    if lacks_invocations:
+        has_only_transactions = all(is_transaction(op.value) for op in clients)
+        return _with_invocations(lines), (TRANSACTIONS_ALONE if has_only_transactions else ALONE,)
     return (_with_processes(history) if nameless else lines), ()
 
 
@@ -229,37 +231,39 @@ def named_txn(lines: Sequence[Op]) -> Sequence[Op]:
     for op in lines:
         if op.type == "invoke" and type(op.process) is int and not is_transaction(op.value):
             return lines
-    if not any(op.type == "invoke" and op.f in _SINGLE for op in lines):
+    if not any(op.type == "invoke" and op.f in _STEP_NAMES for op in lines):
         return lines
     return [
-        msgspec.structs.replace(op, f="txn") if op.f in _SINGLE and type(op.process) is int else op
+        msgspec.structs.replace(op, f="txn") if op.f in _STEP_NAMES and type(op.process) is int else op
         for op in lines
     ]
 
 
 def _with_invocations(lines: Sequence[Op]) -> list[Op]:
     """Insert each completion's invocation after its process's previous completion, or at the start."""
-    own = [
+    completions = [
         msgspec.structs.replace(op, process=place) if op.process == _NO_PROCESS else op
         for place, op in enumerate(lines)
     ]
     following: dict[int, int] = {}  # the position of the same process's next completion
     last: dict[int | str, int] = {}
     first: list[int] = []
-    for place, op in enumerate(own):
+    for place, op in enumerate(completions):
         if type(op.process) is int:
             if op.process in last:
                 following[last[op.process]] = place
             else:
                 first.append(place)
             last[op.process] = place
-    keyed = all(_is_pair(op.value) for op in own if type(op.process) is int and op.f in READS | WRITES)
-    made = [_invocation_of(own[place], own[0].time_ns, keyed=keyed) for place in first]
-    for place, op in enumerate(own):
-        made.append(op)
+    keyed = all(
+        _is_pair(op.value) for op in completions if type(op.process) is int and op.f in READS | WRITES
+    )
+    events = [_invocation_of(completions[place], completions[0].time_ns, keyed=keyed) for place in first]
+    for place, op in enumerate(completions):
+        events.append(op)
         if place in following:
-            made.append(_invocation_of(own[following[place]], op.time_ns, keyed=keyed))
-    return made
+            events.append(_invocation_of(completions[following[place]], op.time_ns, keyed=keyed))
+    return events
 
 
 def _invocation_of(answer: Op, time_ns: int, *, keyed: bool) -> Op:
@@ -278,15 +282,15 @@ def _is_pair(value: Any) -> bool:
 
 def _with_processes(history: History) -> list[Op]:
     """Assign processes, by matching each completion with the only pending invocation of its ``f`` and value."""
-    made: list[Op] = []
-    open_: dict[int, Op] = {}
+    events: list[Op] = []
+    pending: dict[int, Op] = {}
     free: list[int] = []
     just_freed: list[int] = []  # reusing one at the same time would invent an order between two clients
     time_ns = 0
     count = 0
     for op in history.lines:
         if op.process != _NO_PROCESS:
-            made.append(op)
+            events.append(op)
             continue
         if op.time_ns != time_ns or not history.timed:
             free += just_freed
@@ -294,23 +298,23 @@ def _with_processes(history: History) -> list[Op]:
         if op.type == "invoke":
             process = free.pop() if free else count
             count = max(count, process + 1)
-            open_[process] = op
+            pending[process] = op
         else:
-            fits = [process for process, asked in open_.items() if asked.f == op.f]
+            fits = [process for process, invocation in pending.items() if invocation.f == op.f]
             if len(fits) > 1:
                 fits = [
-                    process for process in fits if freeze(open_[process].value) == freeze(op.value)
+                    process for process in fits if freeze(pending[process].value) == freeze(op.value)
                 ] or fits
             if len(fits) != 1:
-                what = "more than one pending invocation" if fits else "no pending invocation"
+                matched = "more than one pending invocation" if fits else "no pending invocation"
                 raise HistoryError(
-                    f"{history.where(op.index, op.type)}: this completion of {op.f} matches {what}, "
+                    f"{history.where(op.index, op.type)}: this completion of {op.f} matches {matched}, "
                     "and the history has no process field to pair events by; add a process to each "
                     "line"
                 )
             process = fits[0]
-            del open_[process]
+            del pending[process]
             if op.type != "info":
                 just_freed.append(process)
-        made.append(msgspec.structs.replace(op, process=process))
-    return made
+        events.append(msgspec.structs.replace(op, process=process))
+    return events

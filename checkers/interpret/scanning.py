@@ -1,15 +1,15 @@
 """Streams JSON, EDN, CSV and Plume's format into columns (`checkers.history.events`), in bounded buffers.
 
-The result is the one that the general reader of the format would give. Where that is not certain, there is none: the
-general reader then takes the whole file, and handles it or says what is wrong. A single record that the scanner does
-not read, such as an event of the nemesis, goes through the general reader and joins the columns.
+A *scanner* is a fast path: it returns what the general reader of the format would return, or gives up. The general
+reader then takes the whole file, and reads it or reports the error. A single record that the scanner skips, such as an
+event of the nemesis, goes through the general reader and is added to the columns.
 
 Extra fields are first *skimmed*: only their names are kept. That is enough for annotations, such as a server or a
 latency, which cannot change a verdict, and for fields that the user ignores.
 
 All other files go to the scanner for any layout (`checkers.interpret.layouts`): those with other fields or a mapping,
-records of whole operations, and JSON arrays. It needs a code for every value. EDN that has other values, such as sets,
-is scanned once more, with the values of its extra fields.
+records of whole operations, and JSON arrays. It needs an integer code for every value. EDN with values that have none,
+such as sets, is scanned once more, keeping the values of its extra fields.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ BUFFER_BYTES = 1 << 16
 #: The next reader is tried once so many records, and more than a quarter of all, were not scanned.
 _UNSCANNED_MAX = 1000
 _EDN_MAP = re.compile(rb"(?:#[A-Za-z][\w./]*+\s*+)?\{")
-#: The next reader takes the file after these. The general one has the message.
+#: These errors pass the file on to the next reader. The general reader reports them to the user.
 _GIVING_UP = (UnusualError, ValueError, OverflowError, RecursionError, msgspec.DecodeError)
 _CLOSERS = {b"[": b"]", b"(": b")"}
 
@@ -98,7 +98,7 @@ def _readers(form: str, where: Where, mapping: FieldMapping, order: str) -> Iter
 
 
 def _read_header(file: IO[bytes]) -> Header:
-    """Pass the header of JSON lines, if there is one."""
+    """Read the header of JSON lines, if there is one, and leave the file positioned after it."""
     start = file.tell()
     first = file.readline(BUFFER_BYTES)
     header, _, first_line = jsonl.split_header(first, "")
@@ -120,7 +120,7 @@ def _parse_edn_string(literal: bytes) -> Any:
 
 
 class _Reader:
-    """The loop over buffers."""
+    """The base of all scanners, which feeds them one buffer at a time."""
 
     scan: Callable[[bytes, int], int]
 
@@ -134,9 +134,8 @@ class _Reader:
 
     def read_buffers(self, read: Callable[[int], bytes]) -> Reading:
         head, rest, is_last = b"", b"", False
-        line_bytes = (
-            0  # the scanner consumes blanks and whole records, so `rest` may be shorter than the line
-        )
+        # The scanner consumes blanks and whole records, so `rest` may be shorter than the line.
+        line_bytes = 0
         while not is_last:
             if len(rest) > LINE_BYTES_MAX:
                 raise UnusualError
@@ -185,6 +184,8 @@ class _PlumeReader(_Reader):
 
 
 class _LayoutReader(_Reader):
+    """The scanner for records of any layout."""
+
     def __init__(self, where: Where, form: str, mapping: FieldMapping) -> None:
         from splitbrain.checkers.interpret.layouts import ScannedRecords  # noqa: PLC0415 - most files do not need it
 
@@ -221,6 +222,8 @@ class _LayoutReader(_Reader):
 
 
 class _TableReader(_LayoutReader):
+    """The scanner for CSV, whose rows are translated to JSON."""
+
     def __init__(self, where: Where, mapping: FieldMapping) -> None:
         super().__init__(where, "csv", mapping)
         self.mapping = mapping
@@ -257,7 +260,7 @@ class _TableReader(_LayoutReader):
 
 
 class _MapReader(_Reader):
-    """The part that JSON lines and EDN share."""
+    """The base of the scanners for events with the standard field names, in JSON lines or EDN."""
 
     def __init__(self, where: Where, form: str, ignored: frozenset[str], *, skims: bool) -> None:
         super().__init__(where)

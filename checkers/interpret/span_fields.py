@@ -27,7 +27,7 @@ ValuesOf = Callable[[int, Any], list[Any]]
 
 
 def only_value(_place: int, value: Any) -> list[Any]:
-    """The `ValuesOf` for rows that are single records."""
+    """Return the value alone; this is the `ValuesOf` for rows that are single records."""
     return [value]
 
 
@@ -89,6 +89,7 @@ def expect_usual_codes(
 
 
 def _unlike_usual_codes(arguments: Mapping[int, list[Any]], results: list[Any], *, is_porcupine: bool) -> str:
+    """Return a reason to doubt that the codes mean get, put and append; "" if there is none."""
     gets, puts, appends = (arguments.get(code, []) for code in range(len(CODES)))
     if any(gets):
         return "an operation with the code 0 has an argument"

@@ -1,4 +1,4 @@
-"""The times of an operation that is one record: its call, and its return or its duration."""
+"""Reads the times of a record that is a whole operation: its call, and its return or its duration."""
 
 from __future__ import annotations
 
@@ -87,9 +87,8 @@ def duration_units(
     epoch_unit = next((10**n for n in (0, 3, 6, 9) if start * 10**n // SECOND in _EPOCH_SECONDS), 0)
     if not call and not duration and (kinds[0] is kinds[1] or not epoch_unit):
         call = duration = SECOND if float in kinds else 1
-    elif (
-        epoch_unit == SECOND and kinds[0] is int
-    ):  # also the magnitude of nanoseconds since the start of a test
+    elif epoch_unit == SECOND and kinds[0] is int:
+        # Nanoseconds since the start of a test have this magnitude too.
         epoch_unit = 0
     call = call or epoch_unit
     unknown = [("call", written.call_field)] * (not call) + [("duration", written.duration_field)] * (
@@ -173,14 +172,15 @@ def decode_times(written: RecordedTimes, source: str, where: Where) -> tuple[lis
     known = [time for time in both if time is not None]
     if len(known) < len(both):
         place = both.index(None)
-        what, told = "call" if place < len(called) else "return", show(freeze(times[place]), 40)
+        missing, recorded = "call" if place < len(called) else "return", show(freeze(times[place]), 40)
         raise HistoryError(
-            f"{source}: {where(place % len(called))} has no {what} time (it has {told}); give each "
+            f"{source}: {where(place % len(called))} has no {missing} time (it has {recorded}); give each "
             "operation a call time, and leave its return time empty only if it never returned"
         )
     calls, ends = known[: len(called)], known[len(called) :]
     rets = [
-        None if told is None or end >= NO_RETURN else end for told, end in zip(returned, ends, strict=True)
+        None if recorded is None or end >= NO_RETURN else end
+        for recorded, end in zip(returned, ends, strict=True)
     ]
     for place, (call, ret) in enumerate(zip(calls, rets, strict=True)):
         if ret is not None and ret < call:
@@ -193,7 +193,7 @@ def decode_times(written: RecordedTimes, source: str, where: Where) -> tuple[lis
 
 
 def _columns(names: Iterable[str], *, is_call: bool) -> tuple[list[str], int]:
-    """The names of those with the times of calls, or of returns, the one that counts first, and its unit."""
+    """Return the names of the fields with call times, or with return times, in order of precedence, and their unit."""
     found = [(end, name) for name in names if (end := end_of(name)) is not None and end.is_call == is_call]
     found.sort(key=lambda one: one[0].rank)
     unit = found[0][0].unit if found else 0

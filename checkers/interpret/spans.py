@@ -114,7 +114,7 @@ class Span(NamedTuple):
 
 
 def is_span(record: Record) -> bool:
-    """Whether the record is a whole operation, rather than its begin or its end."""
+    """Whether the record is a whole operation, rather than one event."""
     fields = {field_of(name): value for name, value in record.items()}
     ends = {end.is_call for end in map(end_of, fields) if end is not None}
     has_end = False in ends or any(map(duration_of, fields))
@@ -122,7 +122,7 @@ def is_span(record: Record) -> bool:
 
 
 def is_known(name: str) -> bool:
-    """Whether a field of that name says anything, of an operation or of its begin or end."""
+    """Whether a field of this name has a standard meaning, in a span or in an event."""
     return name in _KNOWN or column_of(name) is not None or end_of(name) is not None
 
 
@@ -192,7 +192,7 @@ def take_spans(
 
 
 def _flatten(row: Mapping[str, Any]) -> dict[str, Any]:
-    """The fields of a record, except its client and times, with those of its request and response by their paths."""
+    """Return the fields of a record except its client and times; those of its request and response get their paths."""
     fields: dict[str, Any] = {}
     client = next((name for name in CLIENTS if row.get(name) is not None), None)
     for name, value in row.items():
@@ -214,7 +214,7 @@ def _flatten(row: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def extra_columns(rests: Sequence[Mapping[str, Any]], lines: Sequence[Op]) -> Columns:
-    """The fields left by `_take_span`: those of a request on the invocation, those of a response on the completion."""
+    """Return the fields that `_take_span` left: a request's go on the invocation, a response's on the completion."""
     columns: dict[str, list[Any]] = {}
     filled = {
         (op.f, name) for op in lines if op.type == "ok" for name, value in rests[op.index].items() if value
@@ -334,18 +334,20 @@ def _is_outcome(path: str, value: Any, written: set[str]) -> bool:
 
 
 def _ending(fields: dict[str, Any], where: Position) -> tuple[OpType, str | None]:
-    """Whether it happened: as a word says, else as an error does, after which nobody knows."""
+    """Remove and return the outcome and the error. Without a status, an error makes the outcome unknown."""
     state = _state(fields, where)
     errors = [
         fields.pop(path) for path in _ERROR_PATHS if path in fields and _may_be_error(path, fields[path])
     ]
-    error = next((one for one in errors if one not in ("", False, 0) and outcome_of(one) != "ok"), None)
-    told = None if error is None else str(error)
+    error = next(
+        (value for value in errors if value not in ("", False, 0) and outcome_of(value) != "ok"), None
+    )
+    error_text = None if error is None else str(error)
     if state in OUTCOMES and state not in _VAGUE_FAILURES:
-        return OUTCOMES[state], told
+        return OUTCOMES[state], error_text
     if state in {"absent", "mismatch"}:
         return "info", "not_found" if state == "absent" else state
-    return ("info" if told is not None else OUTCOMES.get(state, "ok")), told
+    return ("info" if error_text is not None else OUTCOMES.get(state, "ok")), error_text
 
 
 def _states_failure(fields: Mapping[str, Any]) -> bool:
@@ -360,16 +362,16 @@ def _may_be_error(path: str, value: Any) -> bool:
 
 
 def _state(fields: dict[str, Any], where: Position) -> str:
-    """The word that says how the operation ended: one of `OUTCOMES`, ``absent``, ``mismatch``, or empty.
+    """Remove the status, and return it as one of `OUTCOMES`, ``absent``, ``mismatch``, or empty.
 
     Raises:
         HistoryError: the status is not a known outcome.
     """
     for name in _STATES:
-        told = fields.get(name)
-        if told is None:
+        status = fields.get(name)
+        if status is None:
             continue
-        word = field_of(str(told))
+        word = field_of(str(status))
         if name == "success":
             word = {"1": "true", "0": "false"}.get(word, word)
         if word.isdecimal() and word[:1] == "2" and len(word) == 3:  # of HTTP
@@ -380,7 +382,7 @@ def _state(fields: dict[str, Any], where: Position) -> str:
             return state
         if word and name != "type":  # `type` may name the operation instead
             raise HistoryError(
-                f"{where} has the {name} {show(freeze(told), 40)}, which is not a known outcome: write ok, fail "
+                f"{where} has the {name} {show(freeze(status), 40)}, which is not a known outcome: write ok, fail "
                 "(it definitely had no effect) or info (unknown), or say which it is: "
                 f"{field_options([f'outcome={name}:{word}=info'])}"
             )
@@ -393,7 +395,7 @@ def _lines(
     calls: Sequence[int],
     returns: Sequence[int | None],
 ) -> list[Op]:
-    """Invocations and completions in the order of their times."""
+    """Return the invocations and completions in the order of their times."""
     # The kernel gets ranks and indexes, since times and clients need not fit into 64 bits.
     times = sorted({*calls, *(ret for ret in returns if ret is not None)})
     ranks: dict[int | None, int] = {time: rank for rank, time in enumerate(times)}

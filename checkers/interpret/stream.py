@@ -1,8 +1,8 @@
-"""Lines of a ``jsonl`` history, read one at a time for `checkers.linear.online`.
+"""Decodes the lines of a ``jsonl`` history one at a time, for `checkers.linear.online`.
 
 Rules of this module
-    1. A line means what it means in a stored history. Where that depends on lines that are still to come or are
-       forgotten, the stream is refused: lines out of order, keys in values, and extra fields that could matter.
+    1. A line has the same meaning as in a stored history. If that meaning depends on later lines, or on ones that were
+       discarded, the stream is rejected: for lines out of order, keys in values, and extra fields that could matter.
 """
 
 from __future__ import annotations

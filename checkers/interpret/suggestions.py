@@ -1,4 +1,4 @@
-"""Field mappings that an error message suggests, found by the shape of the values. They are never applied unasked."""
+"""Infers field mappings from the shape of the values. Error messages suggest them; only the user applies them."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _Columns = Mapping[str, Sequence[Any]]
 
 
 def suggest_layout(records: Sequence[Record]) -> list[str]:
-    """Suggest the fields that say what was asked and when, for records that lack them.
+    """Suggest the fields that hold the operation's name, and its type or times, for records that lack them.
 
     >>> suggest_layout([{"cmd": "put", "t0": 1, "t1": 4}, {"cmd": "get", "t0": 5, "t1": 6}])
     ['f=cmd', 'call=t0', 'return=t1']
@@ -65,7 +65,7 @@ def _type(columns: _Columns) -> list[str]:
 
 
 def _times(columns: _Columns) -> list[str]:
-    """The two numeric fields of which the second follows the first most closely, relative to their range."""
+    """Suggest call and return times: the two numeric fields that lie closest together, relative to their range."""
     if any(map(duration_of, columns)) and (times := columns_in(columns)):
         return [f"call={times[0].name}"]
     numeric = {

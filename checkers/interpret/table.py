@@ -1,11 +1,11 @@
-"""Histories as tables: CSV with a header, as spreadsheets, databases and pandas write it.
+"""Reads histories from tables: CSV with a header, as spreadsheets, databases and pandas write it.
 
 Rules of this module
-    1. The separator is the one that makes the header's names ours; lines above the header are skipped, and so are
-       empty rows and the further headers of concatenated tables.
-    2. Words such as ``nil`` and ``NULL`` are null, unless an operation writes just that word.
-    3. A last row without a newline may have lost its end. It counts only where it has as many cells as another one, and
-       its value is closed by a bracket or is known from before, and no longer one begins with it.
+    1. The separator is the one that splits the header into known field names. Lines above the header, empty rows and
+       the repeated headers of concatenated tables are skipped.
+    2. Words such as ``nil`` and ``NULL`` are null, unless an operation writes exactly that word.
+    3. A last row without a newline may be truncated. It counts only if another row has as many cells, and its value
+       either ends in a bracket or quote, or occurs earlier and begins no longer value.
 """
 
 from __future__ import annotations
@@ -31,29 +31,29 @@ from splitbrain.checkers.interpret.suggestions import suggest_layout
 from splitbrain.checkers.verdict.words import counted
 
 _SEPARATORS = ",;\t|"
-_HEADER_LINES = 20
-_NEEDED = 3
+_HEADER_LINES = 20  # the header is sought among so many lines
+_KNOWN_FIELDS_MIN = 3  # known fields in a header
 
 
 def header_of(text: str, mapping: FieldMapping = NO_MAPPING) -> tuple[int, str] | None:
-    """The line of the header, from 0, and its separator; None where the text is no table of operations."""
+    """Return the header's line, counted from 0, and its separator; None if the text is no table of operations."""
     for place, line in enumerate(text.split("\n", _HEADER_LINES)[:_HEADER_LINES]):
         for separator in _SEPARATORS:
             roles = {source.path: source.role for source in mapping.sources}
             names = [roles.get(name, name) for name in names_in(line, separator)]
-            ours = FIELDS.intersection(names)
-            events = len(ours) >= _NEEDED and "type" in ours and bool(ours & {"f", "value"})
+            known = FIELDS.intersection(names)
+            has_events = len(known) >= _KNOWN_FIELDS_MIN and "type" in known and bool(known & {"f", "value"})
             if (
-                events
+                has_events
                 or may_be_event_list(names)
-                or (len(set(names)) > _NEEDED and is_span(dict.fromkeys(names, "")))
+                or (len(set(names)) > _KNOWN_FIELDS_MIN and is_span(dict.fromkeys(names, "")))
             ):
                 return place, separator
     return None
 
 
 def suggest_columns(text: str) -> list[str]:
-    """Suggest a mapping for a table whose header has names of its own."""
+    """Suggest a mapping for a table whose header has unknown names."""
     head = text.split("\n")[:-1]
     separator = max(_SEPARATORS, key=head[0].count) if head else ","
     try:
@@ -66,7 +66,9 @@ def suggest_columns(text: str) -> list[str]:
 def is_row(line: str) -> bool:
     """Whether the line may be a row of a table of operations: one of its cells is a type."""
     rows = (line.split(separator) for separator in _SEPARATORS)
-    return any(len(row) >= _NEEDED and TYPES.keys() & {cell.strip(' ":') for cell in row} for row in rows)
+    return any(
+        len(row) >= _KNOWN_FIELDS_MIN and TYPES.keys() & {cell.strip(' ":') for cell in row} for row in rows
+    )
 
 
 def names_in(line: str, separator: str) -> list[str]:
@@ -83,7 +85,7 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
     """Return the records of a table.
 
     Raises:
-        HistoryError: it is none; with the row.
+        HistoryError: it has no header, or is malformed.
     """
     text = text_of(data, source)
     found = header_of(text, mapping)
@@ -112,7 +114,7 @@ def parse_table(data: bytes, source: str, mapping: FieldMapping = NO_MAPPING) ->
     for line, row in filled:
         if any(map(is_too_deep, row)):
             raise nesting.too_deep(source, line)
-    names = _each_once(names, filled, source)
+    names = _without_duplicates(names, filled, source)
     records = _records(names, [row for _, row in filled], mapping)
     numbers = [line for line, _ in filled]
     return Parsed(records, "csv", lambda place: f"row {numbers[place]}", truncation=truncation)
@@ -126,15 +128,17 @@ def row_in_table(data: bytes, mapping: FieldMapping, place: int) -> str:
     return f"row {next(itertools.islice(rows, place, None))[0]}"
 
 
-def _each_once(names: Sequence[str], rows: Sequence[tuple[int, Sequence[str]]], source: str) -> list[str]:
-    """The names, without that of a column that another one has as well, where one says all that both say.
+def _without_duplicates(
+    names: Sequence[str], rows: Sequence[tuple[int, Sequence[str]]], source: str
+) -> list[str]:
+    """Blank the name of a repeated column that is empty, or equal to the other one.
 
     Raises:
-        HistoryError: two columns of one name say different things.
+        HistoryError: two columns of one name have different values.
     """
-    once = list(names)
+    unique = list(names)
     for at, name in enumerate(names):
-        before = once.index(name)
+        before = unique.index(name)
         if before == at or not is_known(name):
             continue
         cells = [
@@ -142,16 +146,16 @@ def _each_once(names: Sequence[str], rows: Sequence[tuple[int, Sequence[str]]], 
         ]
         other = next((cell for cell in cells if cell[1] != cell[2]), None)
         if other is None or not any(cell[2] for cell in cells):
-            once[at] = ""
+            unique[at] = ""
         elif not any(cell[1] for cell in cells):
-            once[before] = ""
+            unique[before] = ""
         else:
-            number, one, two = other
+            number, first, second = other
             raise HistoryError(
-                f"{source}: the column {name} appears twice, and row {number} has {one!r} in one and {two!r} in "
+                f"{source}: the column {name} appears twice, and row {number} has {first!r} in one and {second!r} in "
                 "the other: remove or rename one of them"
             )
-    return once
+    return unique
 
 
 def ends_whole(names: Sequence[str], rows: Iterable[Sequence[str]], last: Sequence[str]) -> bool:
@@ -159,7 +163,7 @@ def ends_whole(names: Sequence[str], rows: Iterable[Sequence[str]], last: Sequen
     before, at = (row for row, _ in itertools.pairwise(rows)), len(last) - 1
     if at >= len(names) or names[at] != "value" or last[at][-1:] in {"]", "}", '"'}:
         return any(len(row) == len(last) for row in before)
-    if not last[at]:  # so that only those that ask and answer alike tell
+    if not last[at]:  # an empty value is whole if an earlier row of the same type and f has one
         alike = [at, *(n for n, name in enumerate(names[:at]) if name in {"type", "f"})]
         return any(len(row) == len(last) and all(row[n] == last[n] for n in alike) for row in before)
     similar = {(row[at], len(row)) for row in before if len(row) > at and row[at].startswith(last[at])}
@@ -172,7 +176,9 @@ def _records(
     records = [{name: value_of(cell) for name, cell in zip(names, row, strict=False)} for row in rows]
     having = (record for record in records if any(map(_is_null_word, record.values())))
     written = {
-        one["value"] for one in map(mapping.renamed, having) if _is_null_word(one.get("value")) and _asks(one)
+        one["value"]
+        for one in map(mapping.renamed, having)
+        if _is_null_word(one.get("value")) and _writes_value(one)
     }
     for record in records:
         for name, value in record.items():
@@ -185,7 +191,8 @@ def _is_null_word(value: Any) -> bool:
     return isinstance(value, str) and value in NULL_WORDS
 
 
-def _asks(record: Record) -> bool:
+def _writes_value(record: Record) -> bool:
+    """Whether the ``value`` of a record is the argument of an operation that may store it."""
     is_invocation = field_of(str(record.get("type", "invoke"))) == "invoke" and not is_return(record)
     is_argument = find(record, REQUESTS, ARGUMENTS)[0] == "value"
     return is_invocation and is_argument and may_write(field_of(name_field(record)[1]))

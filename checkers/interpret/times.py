@@ -2,10 +2,10 @@
 
 Rules of this module
     1. Whole numbers are nanoseconds and numbers with a fraction are seconds, unless the name of the column has a unit.
-    2. Dates and times of day are read as ISO 8601 has them, and as spreadsheets and logs do. Durations may have units.
+    2. Dates and times of day may be in ISO 8601, or in the formats of spreadsheets and logs. Durations may have units.
     3. An ambiguous spelling, such as ``01/02/2026`` or ``1,005``, is read in one way for the whole column. If several
        ways remain possible, they must give the same order.
-    4. Times of day without a date may pass midnight, where the history took less than half a day.
+    4. Times of day without a date may pass midnight, if the history took less than half a day.
     5. An unreadable time is an error, and a missing one is None.
 """
 
@@ -41,8 +41,8 @@ _EXPONENT_MAX = 100
 _UNIT_OF_NAME = rf"(?:[\W_]+(?:in_)?({_ANY_UNIT})\W*|(ns|us|ms|millis|nanos|micros))?"
 _COLUMN = re.compile(rf"({'|'.join(_NAMES)}){_UNIT_OF_NAME}")
 
-#: The same for whole operations: ``call``, ``start_ms``, ``completedAt``, ``End time (s)``. Where a record has several,
-#: the first of these words counts.
+#: The names of call and return times: ``call``, ``start_ms``, ``completedAt``, ``End time (s)``. If a record has
+#: several, the one that is listed first is used.
 _CALLS = ("call", "called", "start", "started", "begin", "began", "invoke", "invoked")
 _RETURNS = (
     "return", "returned", "ret", "end", "ended", "complete", "completed", "finish", "finished", "respond", "responded",
@@ -70,7 +70,7 @@ _DATE = re.compile(r"([0-9]{1,4})([-/.])([0-9]{1,2})\2([0-9]{1,4})")
 _DAYS = re.compile(r"([0-9]{1,6}) days?")
 _MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 _WEEKDAYS = frozenset({"mon", "tue", "wed", "thu", "fri", "sat", "sun"})
-#: Digits of a fraction that `datetime` would lose, and the length from which on a time may have them.
+#: The digits of a fraction that `datetime` would drop, and the shortest date that can have them.
 _FINE = re.compile(r"[.,][0-9]{6}([0-9]{1,3})")
 _FINE_CHARS = 23
 
@@ -84,19 +84,19 @@ class NoTimeError(ValueError):
 
 
 class Column(NamedTuple):
-    """The name of a column of times, and the nanoseconds of its unit, 0 where it names none."""
+    """The name of a column of times, and its unit in nanoseconds; 0 if the name has no unit."""
 
     name: str
     unit: int = 0
 
 
 class End(NamedTuple):
-    """A column with the times of calls, or of returns.
+    """A column with the times of calls or of returns.
 
     Attributes:
-        is_call: else it has the returns.
-        rank: of several columns the one with the lowest counts.
-        unit: nanoseconds of its unit, 0 where it names none.
+        is_call: whether it has the calls.
+        rank: its precedence among such columns; the lowest is used.
+        unit: in nanoseconds; 0 if the name has no unit.
     """
 
     is_call: bool
@@ -155,7 +155,7 @@ def holds_times(name: str) -> bool:
 
 
 def _unit_of(match: re.Match[str]) -> int:
-    """Nanoseconds of the unit in the name of a column, 0 where it has none."""
+    """Return the unit in a column's name, in nanoseconds; 0 if it has none."""
     return _UNITS.get(match.group(2) or match.group(3), 0)
 
 
@@ -169,30 +169,30 @@ def moments(times: Sequence[Any], unit: int = 0) -> Sequence[int | None]:
     """Convert a column of times to nanoseconds; a missing time gives None.
 
     Args:
-        times: as they were written.
-        unit: nanoseconds of the unit of plain numbers; 0 by rule 1.
+        times: the values in the file.
+        unit: the unit of plain numbers, in nanoseconds; 0 to infer it by rule 1.
 
     Raises:
         NoTimeError: one cannot be read.
     """
     if isinstance(times, array) or all(type(time) is int for time in times):
         return [time * unit for time in times] if unit else times
-    told = list(map(as_number, times))
-    for place, time in enumerate(told):
+    values = list(map(as_number, times))
+    for place, time in enumerate(values):
         if (
             type(time) is Decimal and time.adjusted() > _EXPONENT_MAX
         ):  # as an integer it would fill the memory
             raise NoTimeError(place, f"has the time {_shown(time)}, which is too large")
-    if all(type(time) in (int, float, Decimal) for time in told):
+    if all(type(time) in (int, float, Decimal) for time in values):
         try:
-            return _scaled(told, unit)
+            return _scaled(values, unit)
         except (ValueError, ArithmeticError):  # not a number, or an infinite one
             pass
-    quick = _iso(told)
-    if quick is not None:
-        return quick
+    dates = _iso(values)
+    if dates is not None:
+        return dates
     with collector_paused():
-        return _parse_each(told, unit)
+        return _parse_each(values, unit)
 
 
 def as_number(time: Any) -> Any:
@@ -202,10 +202,10 @@ def as_number(time: Any) -> Any:
 
 def _scaled(numbers: Sequence[Any], unit: int) -> list[int | None]:
     """Convert numbers to nanoseconds, inferring a missing unit by rule 1."""
-    known = [one for one in numbers if one is not None]
+    known = [value for value in numbers if value is not None]
     if not unit:
-        unit = 1 if all(one == int(one) for one in known) else 10**9
-    return [None if one is None else _billionths(one) * unit // 10**9 for one in numbers]
+        unit = 1 if all(value == int(value) for value in known) else 10**9
+    return [None if value is None else _billionths(value) * unit // 10**9 for value in numbers]
 
 
 def _billionths(value: float | Decimal) -> int:
@@ -214,19 +214,19 @@ def _billionths(value: float | Decimal) -> int:
 
 
 def _iso(times: Sequence[Any]) -> list[int | None] | None:
-    """The fast path for a column of ISO 8601 dates; None for any other column."""
+    """Parse a column of ISO 8601 dates quickly; return None for any other column."""
     try:
         parsed = [dt.datetime.fromisoformat(time.strip()) for time in times]
         first = parsed[0]
-        told: list[int | None] = [(time - first) // _MICROSECOND * 1000 for time in parsed]
+        nanoseconds: list[int | None] = [(time - first) // _MICROSECOND * 1000 for time in parsed]
         if max(map(len, times)) < _FINE_CHARS:
-            return told
+            return nanoseconds
         rests = [_FINE.search(time) for time in times]
         if not any(rests):
-            return told
+            return nanoseconds
         return [
-            one if one is None or rest is None else one + int(rest.group(1).ljust(3, "0"))
-            for one, rest in zip(told, rests, strict=True)
+            time_ns if time_ns is None or rest is None else time_ns + int(rest.group(1).ljust(3, "0"))
+            for time_ns, rest in zip(nanoseconds, rests, strict=True)
         ]
     except (AttributeError, ValueError, TypeError, IndexError):  # TypeError: some have no time zone
         return None
@@ -234,59 +234,63 @@ def _iso(times: Sequence[Any]) -> list[int | None] | None:
 
 def _parse_each(times: Sequence[Any], unit: int) -> Sequence[int | None]:
     """Parse times of any supported spelling, one by one."""
-    read = {place: one for place, time in enumerate(times) if (one := _read(time, place)) is not None}
-    if not read:
+    parsed = {place: value for place, time in enumerate(times) if (value := _read(time, place)) is not None}
+    if not parsed:
         return [None] * len(times)
-    _expect_one_kind(read, times)
-    told = _resolve_ambiguity(read, times)
-    kind, first = next((one.kind, told[place]) for place, one in read.items())
-    found = [told.get(place) for place in range(len(times))]
+    _expect_one_kind(parsed, times)
+    resolved = _resolve_ambiguity(parsed, times)
+    kind, first = next((value.kind, resolved[place]) for place, value in parsed.items())
+    values = [resolved.get(place) for place in range(len(times))]
     if kind == "number":
-        return _scaled(found, unit)
+        return _scaled(values, unit)
     if kind == "clock":
-        return _over_midnight(found, times)
-    return found if kind == "duration" else [None if one is None else one - first for one in found]
+        return _over_midnight(values, times)
+    return values if kind == "duration" else [None if value is None else value - first for value in values]
 
 
-def _expect_one_kind(read: Mapping[int, _Time], times: Sequence[Any]) -> None:
+def _expect_one_kind(parsed: Mapping[int, _Time], times: Sequence[Any]) -> None:
     """Reject times that cannot be compared: of different kinds, or in different zones without offsets."""
-    zones = {one.zone for one in read.values()}
-    told: list[tuple[str, dict[int, Any]]] = [
-        ("has a different format from", {place: one.kind for place, one in read.items()})
+    zones = {value.zone for value in parsed.values()}
+    comparisons: list[tuple[str, dict[int, Any]]] = [
+        ("has a different format from", {place: value.kind for place, value in parsed.items()})
     ]
     if len(zones) > 1 and not all(type(zone) is int for zone in zones):
-        told.append(("has a different time zone from", {place: one.zone for place, one in read.items()}))
-    for what, said in told:
-        usual = Counter(said.values()).most_common(1)[0][0]
-        odd = next((place for place, one in said.items() if one != usual), None)
+        comparisons.append(
+            ("has a different time zone from", {place: value.zone for place, value in parsed.items()})
+        )
+    for complaint, traits in comparisons:
+        usual = Counter(traits.values()).most_common(1)[0][0]
+        odd = next((place for place, value in traits.items() if value != usual), None)
         if odd is not None:
-            other = next(place for place, one in said.items() if one == usual)
-            raise NoTimeError(odd, f"has the time {_shown(times[odd])}, which {what} {_shown(times[other])}")
+            other = next(place for place, value in traits.items() if value == usual)
+            raise NoTimeError(
+                odd, f"has the time {_shown(times[odd])}, which {complaint} {_shown(times[other])}"
+            )
 
 
-def _resolve_ambiguity(read: Mapping[int, _Time], times: Sequence[Any]) -> dict[int, Any]:
+def _resolve_ambiguity(parsed: Mapping[int, _Time], times: Sequence[Any]) -> dict[int, Any]:
     """Choose one reading for the whole column (rule 3)."""
     ways: list[dict[int, Any]] = []
-    for way in range(max(len(one.readings) for one in read.values())):
-        found = {place: one.readings[way % len(one.readings)] for place, one in read.items()}
-        if found not in ways:
-            ways.append(found)
-    possible = [found for found in ways if None not in found.values()]
+    for way in range(max(len(value.readings) for value in parsed.values())):
+        reading = {place: value.readings[way % len(value.readings)] for place, value in parsed.items()}
+        if reading not in ways:
+            ways.append(reading)
+    possible = [reading for reading in ways if None not in reading.values()]
     if not possible:
-        best = max(ways, key=lambda found: sum(one is not None for one in found.values()))
-        odd = next(place for place, one in best.items() if one is None)
+        best = max(ways, key=lambda reading: sum(value is not None for value in reading.values()))
+        odd = next(place for place, value in best.items() if value is None)
         raise NoTimeError(
             odd, f"has the time {_shown(times[odd])}, which has a different format from the other times"
         )
-    orders = [sorted(found, key=lambda place, found=found: found[place]) for found in possible]  # type: ignore[misc]
+    orders = [sorted(reading, key=lambda place, reading=reading: reading[place]) for reading in possible]  # type: ignore[misc]
     if any(order != orders[0] for order in orders):
-        odd = next(place for place, one in read.items() if len(set(one.readings) - {None}) > 1)
+        odd = next(place for place, value in parsed.items() if len(set(value.readings) - {None}) > 1)
         raise NoTimeError(odd, f"has the time {_shown(times[odd])}, which can be read in more than one way")
     return possible[0]
 
 
 def _read(time: Any, place: int) -> _Time | None:
-    """One time; None where there is none."""
+    """Parse one time; return None if it is missing."""
     if says_nothing(time) or time != time:  # noqa: PLR0124  (not a number)
         return None
     if isinstance(time, int | float | Decimal) and abs(time) != float("inf"):
@@ -316,7 +320,7 @@ def _read_text(text: str) -> _Time | None:
 
 
 def _read_clock(clock: re.Match[str], text: str) -> _Time | None:
-    """A time of day, with a date before it or without one."""
+    """Parse a time of day, with or without a date before it."""
     days, after = _days(text[: clock.start()]), _zone(text[clock.end() :])
     if days is None or after is None:
         return None
@@ -347,15 +351,15 @@ def _days(text: str) -> tuple[int | None, ...] | None:
     date = _DATE.fullmatch(text)
     if date is None:
         return _named_month(text)
-    one, sign, two, three = date.groups()
-    if len(one) == 4:
-        found = [_start_of_day(one, two, three)]
+    first, sign, second, third = date.groups()
+    if len(first) == 4:
+        starts = [_start_of_day(first, second, third)]
     elif sign == ".":
-        found = [_start_of_day(three, two, one)]
+        starts = [_start_of_day(third, second, first)]
     else:
-        found = [_start_of_day(three, two, one), _start_of_day(three, one, two)]
-        found += [_start_of_day(one, two, three)] if len(three) <= 2 else [None]
-    return tuple(found) if any(day is not None for day in found) else None
+        starts = [_start_of_day(third, second, first), _start_of_day(third, first, second)]
+        starts += [_start_of_day(first, second, third)] if len(third) <= 2 else [None]
+    return tuple(starts) if any(day is not None for day in starts) else None
 
 
 def _named_month(text: str) -> tuple[int | None, ...] | None:
@@ -397,14 +401,16 @@ def _zone(text: str) -> tuple[int | None, int | str | None] | None:
 def _over_midnight(clocks: Sequence[int | None], times: Sequence[Any]) -> Sequence[int | None]:
     """Move the times below the widest gap to the next day, if the history passes midnight (rule 4)."""
     places = [place for place, clock in enumerate(clocks) if clock is not None]
-    told = [clock for clock in clocks if clock is not None]
-    ordered = sorted(set(told))
-    if ordered[-1] - ordered[0] < _DAY // 2 or all(map(operator.le, told, told[1:])):
+    known = [clock for clock in clocks if clock is not None]
+    ordered = sorted(set(known))
+    if ordered[-1] - ordered[0] < _DAY // 2 or all(map(operator.le, known, known[1:])):
         return clocks
-    gap, last = max((two - one, one) for one, two in itertools.pairwise(ordered))
+    gap, last = max((later - earlier, earlier) for earlier, later in itertools.pairwise(ordered))
     if gap > _DAY // 2:
         return [None if clock is None else clock + _DAY * (clock <= last) for clock in clocks]
-    odd = next(places[n + 1] for n, (one, two) in enumerate(itertools.pairwise(told)) if one > two)
+    odd = next(
+        places[n + 1] for n, (earlier, later) in enumerate(itertools.pairwise(known)) if earlier > later
+    )
     raise NoTimeError(
         odd,
         f"has the time {_shown(times[odd])} without a date, and the history may span more than one day",

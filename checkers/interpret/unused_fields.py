@@ -163,27 +163,33 @@ class UnusedFields(FieldTable):
     ) -> list[list[str]]:
         """Return each set of a field's values that may mean a failure. The value of a read with an answer does not."""
         lines = self.lines
-        good = {
-            one for place, one in words.items() if lines[place].f in READS and lines[place].value not in EMPTY
+        success_words = {
+            spelling
+            for place, spelling in words.items()
+            if lines[place].f in READS and lines[place].value not in EMPTY
         }
-        good |= {one for one, outcome in known.items() if outcome == "ok"}
+        success_words |= {spelling for spelling, outcome in known.items() if outcome == "ok"}
         counts: Counter[str] = Counter()
-        for place, one in words.items():
-            if one not in good:
-                counts[one] += self.weight(place)
+        for place, spelling in words.items():
+            if spelling not in success_words:
+                counts[spelling] += self.weight(place)
         total = sum(map(self.weight, words))
-        has_success_word = bool(good - {"null", ""})
-        if len(good - {"null", ""}) > 1 or not counts:
+        has_success_word = bool(success_words - {"null", ""})
+        if len(success_words - {"null", ""}) > 1 or not counts:
             return []
         if counts.keys() <= {"true", "false"}:
             is_usual = "false" not in counts or counts.total() >= min(total, _CONSTANT_FROM)
             is_constant = len(counts) == 1 and is_usual and not has_success_word and self._is_uniform(words)
-            return [] if is_constant else [[one] for one in ("false", "true") if one in counts]
-        is_suspect = any(known[one] or suggests_failure(one) for one in counts)
+            return [] if is_constant else [[spelling] for spelling in ("false", "true") if spelling in counts]
+        is_suspect = any(known[spelling] or suggests_failure(spelling) for spelling in counts)
         if self._is_uniform(words) and not is_suspect and not is_status_name(name):
             return []
-        if not has_success_word and self._covers_an_operation(words, good):
-            harmless = (one for one, _ in counts.most_common() if not (known[one] or suggests_failure(one)))
+        if not has_success_word and self._covers_an_operation(words, success_words):
+            harmless = (
+                spelling
+                for spelling, _ in counts.most_common()
+                if not (known[spelling] or suggests_failure(spelling))
+            )
             del counts[next(harmless, "")]
         is_rare = 2 * counts.total() <= total or is_suspect or is_status_name(name)
         return [list(counts)] if counts and is_rare else []
@@ -199,6 +205,7 @@ class UnusedFields(FieldTable):
         return fs != {self.lines[place].f for place, one in words.items() if one in good}
 
     def _as_answer(self, name: str, answered: Sequence[int]) -> list[str]:
+        """Return the mapping that takes the field for the results of reads, if it may hold them."""
         column = self.columns[name]
         has_answers = any(
             column[place] not in (None, "") and self.lines[place].f in TAKERS for place in answered
@@ -208,7 +215,7 @@ class UnusedFields(FieldTable):
         return [f"result={name}"] if is_candidate and not is_flag and not self.is_known_early(column) else []
 
     def _as_result_of_updates(self, name: str, answered: Sequence[int]) -> list[str]:
-        """The field may hold a key's previous value, whether an update changed anything, or a queue's length."""
+        """Return the mapping for a field that may hold a previous value, a flag for a change, or a queue's length."""
         column = self.columns[name]
         having = [place for place in answered if column[place] is not None]
         fs = {self.lines[place].f for place in having}
@@ -221,22 +228,22 @@ class UnusedFields(FieldTable):
         return [f"result={name}"] if having and fits else []
 
     def _as_argument(self, name: str) -> list[str]:
-        """The field may hold the value that a write expects, the owner of a lock, or the amount of an addition."""
+        """Return the mapping for a field that may hold a write's expected value, a lock's owner, or an amount."""
         column = self.columns[name]
-        asked = [
+        invocations = [
             (self.lines[place], column[place]) for place in self.clients if self.lines[place].type == "invoke"
         ]
-        having = [(op, value) for op, value in asked if value not in (None, "")]
-        if vocabulary.is_old_name(name) and any(op.f in WRITES for op, _ in having):
+        filled = [(op, value) for op, value in invocations if value not in (None, "")]
+        if vocabulary.is_old_name(name) and any(op.f in WRITES for op, _ in filled):
             return [f"old={name}"]
-        if not having or any(op.value is not None for op, _ in having):
+        if not filled or any(op.value is not None for op, _ in filled):
             return []
-        is_owner = vocabulary.is_owner_name(name) and all(op.f in _LOCKING for op, _ in having)
-        is_amount = all(op.f in _COUNTING and type(value) is int for op, value in having)
+        is_owner = vocabulary.is_owner_name(name) and all(op.f in _LOCKING for op, _ in filled)
+        is_amount = all(op.f in _COUNTING and type(value) is int for op, value in filled)
         return [f"argument={name}"] if is_owner or is_amount else []
 
     def _as_count(self, name: str, answered: Sequence[int]) -> list[str]:
-        """The field may hold the number that an addition returns, or a fencing token."""
+        """Return the mapping for a field that may hold the number that an addition returns, or a fencing token."""
         column = self.columns[name]
         having = [place for place in answered if column[place] is not None and column[place] != 0]
         fs = {self.lines[place].f for place in having}
@@ -248,7 +255,7 @@ class UnusedFields(FieldTable):
         return [f"result={name}"] if fits and is_number and not is_asked else []
 
     def _as_version(self, name: str) -> list[str]:
-        """A put that succeeds with version 0 expected that version: the one that it creates is higher."""
+        """Return the mapping for a field that may hold the version that a put expects. No put creates version 0."""
         column = self.columns[name]
         puts = [
             column[p] for p in self.clients if self.lines[p].type == "invoke" and self.lines[p].f in WRITES
@@ -257,9 +264,9 @@ class UnusedFields(FieldTable):
         return [f"version={name}"] if is_version and 0 in puts else []
 
     def _could_be_key(self, name: str) -> bool:
-        asked = [place for place in self.clients if self.lines[place].type == "invoke"] or self.clients
-        keys = [self.columns[name][place] for place in asked]
-        has_keys = any(self.lines[place].key is not None for place in asked)
+        invocations = [place for place in self.clients if self.lines[place].type == "invoke"] or self.clients
+        keys = [self.columns[name][place] for place in invocations]
+        has_keys = any(self.lines[place].key is not None for place in invocations)
         if (has_keys and not vocabulary.is_scope_name(name)) or any(
             type(key) not in {int, str} for key in keys
         ):

@@ -34,7 +34,8 @@ _MISMATCH = re.compile(
         "(?:cas|compare|value|version|revision|etag)*mismatch(?:ed)?|(?:failed)?precondition(?:failed)?|errversion"
     )
 )
-_TELLING = re.compile("key|found|exist|enoent|mismatch|precondition|version|nil|result|miss")
+#: A text without one of these fragments names neither an absent key nor a mismatch.
+_KEYWORDS = re.compile("key|found|exist|enoent|mismatch|precondition|version|nil|result|miss")
 #: The name of a key inside a message: a quoted text, a word with a digit, or one between "key" and "not".
 _DATA = re.compile(r"""(?<![a-z])'[^']*'|"[^"]*"|[a-z]*\d[a-z\d]*|(?<=key_)[^_]+(?=_(?:not|does))""")
 _COMPONENT = (
@@ -57,6 +58,7 @@ _NOT_ABOUT_DATA = re.compile(
     rf"{_TRANSIENT}|(?:such|find|missing|expected)_?(?:the_|a_)?{_COMPONENT}|no_{_COMPONENT}|"
     rf"{_COMPONENT}(?:_?(?:id|version|is|was|does)|_[a-z]*\d+)*_?(?:not|n't|mis|nil|null|differ)"
 )
+#: For each meaning of an error, the words that suggest it without proving it.
 _HINTS = {
     "absent": re.compile(
         r"found|find|(?:not|n'?t|non)_?(?:exist|present)|(?<![a-z])(?:miss|nil|null)|missing|absent|such|empty|"
@@ -123,7 +125,7 @@ def _outcome_of_word(text: str) -> str | None:
         return None if name in {"true", "false", "invoke"} else OUTCOMES[name]
     if name in {"404", "412"}:
         return "absent" if name == "404" else "mismatch"
-    if not _TELLING.search(name):  # most texts are data
+    if not _KEYWORDS.search(name):  # most texts are data
         return None
     clauses = [re.sub("[^a-z]", "", clause) for clause in re.split("[:=,;(]", _DATA.sub("", name))]
     if any(map(_NO_KEY.fullmatch, clauses)) or _NOT_FOUND.fullmatch("".join(clauses)):

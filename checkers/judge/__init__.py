@@ -1,1 +1,1 @@
-"""From a history to its verdict: the choice of a model or checker, and the trial of every assumption."""
+"""From a history to its verdict: chooses a model or checker, runs it, and tests every assumption."""

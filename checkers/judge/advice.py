@@ -1,4 +1,4 @@
-"""Notes on other guarantees than the one that was chosen. They never change a verdict."""
+"""Notes on *rivals*: weaker or stricter guarantees than the chosen one. These notes never change a verdict."""
 
 from __future__ import annotations
 
@@ -24,10 +24,17 @@ def advice_on(
 ) -> list[str]:
     """Name the first alternative that disagrees, and the first that could not be decided in the time for a note."""
     deadline_s = now_s() + min(request.budget.seconds_left(), _RIVAL_SECONDS)
-    relevant = (one for one in assumptions if one.is_advice and verdict.valid in one.overturns)
+    relevant = (
+        assumption
+        for assumption in assumptions
+        if assumption.is_advice and verdict.valid in assumption.overturns
+    )
     notes: list[str] = []
     for rival in (
-        rival for one in relevant for rival in one.alternatives if not _is_ruled_out(rival, verdict)
+        rival
+        for assumption in relevant
+        for rival in assumption.alternatives
+        if not _is_ruled_out(rival, verdict)
     ):
         seconds, validity = (deadline_s - now_s()) / 2, "unknown"
         if seconds > 0 and len(history) <= RIVAL_LINES_MAX:

@@ -1,14 +1,14 @@
-"""Every checker that is not a model's, by name: what a history's header or `splitbrain check --checker` may ask for.
+"""The checkers that are not models, by the names that a history's header and ``check --checker`` use.
 
 Rules of this module
-    1. A checker is a pure function from a history and its options to a `Verdict`. A malformed history is a
-       `HistoryError`. So is a response of an unknown form in a file; in a run, that makes the verdict ``unknown``.
-    2. Nothing that was checked is never a pass: a history without the operations that a checker needs is ``unknown``.
-    3. What a checker does not know may have changed what it judges: where such an operation did not fail, the answer is
-       ``unknown``. The option ``ignore`` of every checker has the names of operations that change nothing, joined by
-       ``+``: they are left out. For transactions, the name of an anomaly there means the same as in ``allow``.
-    4. The value that a history begins with is where registers and counters begin; for objects that begin empty the
-       answer is then ``unknown``.
+    1. A checker is a pure function from a history and its options to a `Verdict`. A malformed history raises a
+       `HistoryError`. So does a response of an unknown form in a file; in a run, that makes the verdict ``unknown``.
+    2. A history without the operations that a checker needs is ``unknown``, since nothing was checked.
+    3. An operation that the checker does not know may have changed the state, so the verdict is ``unknown`` unless it
+       failed. Every checker has the option ``ignore``, which lists operations to leave out, joined by ``+``. For
+       transactions, the name of an anomaly there means the same as in ``allow``.
+    4. Registers and counters start at the history's initial value. If there is one, checkers of objects that start
+       empty return ``unknown``.
 """
 
 from __future__ import annotations
@@ -41,19 +41,19 @@ __all__ = ["CHECKERS", "CheckerCall", "CheckerEntry", "checkers_that_know", "run
 
 @dataclass(frozen=True, slots=True)
 class CheckerEntry:
-    """A checker.
+    """The description of a built-in checker.
 
     Attributes:
-        summary: what it finds.
+        summary: the property that it checks.
         check: the function.
         options: its options with their defaults.
-        knows: the operations that it knows by their names.
-        any_name: whether it takes others too: it looks at their values, and raises for what is no transaction.
-        needs: operations without which it decides nothing.
+        knows: the names of the operations that it supports.
+        any_name: whether it accepts operations of any name, and goes by their values.
+        needs: the operations without which it cannot decide.
         is_linearizability: whether it checks linearizability, and so takes the argument ``confirm``.
         uses_real_time: whether it needs to know when operations began.
-        uses: the parts of operations that it looks at, where it leaves some out (`checkers.judge.usage`).
-        inferred: options whose default it does not assume: it takes them from the history, or asks for them.
+        uses: the parts of operations that it checks, if it ignores some (`checkers.judge.usage`).
+        inferred: the options whose default is not passed, because it infers them from the history or requires them.
         is_search: whether it searches for an order of its own, and so takes the argument ``budget``.
         judges_prefixes: whether no later operation can undo a violation, so that a run may stop at it.
     """
@@ -306,7 +306,7 @@ _BEGIN_EMPTY = frozenset(
         "long-fork",
     }
 )
-_KINDS = {bool: "true or false", int: "an integer", float: "a number", str: "a word"}
+_TYPE_DESCRIPTIONS = {bool: "true or false", int: "an integer", float: "a number", str: "a word"}
 
 
 def run_checker(
@@ -328,9 +328,8 @@ def run_checker(
     entry = CHECKERS.get(call.name)
     try:
         if entry is not None and (entry.is_linearizability or entry.is_search):
-            return _run(
-                call, history, confirm, budget or Budget()
-            )  # it guards itself, and not its counterexample
+            # It enforces the budget itself, so that the budget does not interrupt its counterexample.
+            return _run(call, history, confirm, budget or Budget())
         budget = (budget or Budget(seconds=seconds)).started()
         with guarded(budget, len(history)):
             return _run(call, history, confirm, budget)
@@ -356,7 +355,7 @@ def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget
         history = _without(history, names)
     if not entry.any_name or "allow" in entry.options:
         history = in_terms_of(history, entry.knows, fs)
-    cause = _not_known(call.name, entry, history) or _not_empty(call.name, history)
+    cause = _unsupported_operation(call.name, entry, history) or _unsupported_initial(call.name, history)
     if cause:
         return Verdict(valid="unknown", checker=call.name, cause=cause)
     if entry.is_linearizability:
@@ -367,9 +366,9 @@ def _run(call: CheckerCall, history: History, confirm: ConfirmationScope, budget
         options["seconds"] = budget.seconds_left()
     defaults = {name: value for name, value in entry.options.items() if name not in entry.inferred}
     verdict = _checked(entry, history, defaults | options, budget)
-    idle = sorted(names - fs) if fs else []
-    note = f"ignore={'+'.join(idle)} has no effect, because the history has no operation with such a name"
-    return replace(verdict, notes=(*verdict.notes, note)) if idle else verdict
+    absent = sorted(names - fs) if fs else []
+    note = f"ignore={'+'.join(absent)} has no effect, because the history has no operation with such a name"
+    return replace(verdict, notes=(*verdict.notes, note)) if absent else verdict
 
 
 def _checked(entry: CheckerEntry, history: History, options: dict[str, Any], budget: Budget) -> Verdict:
@@ -404,7 +403,7 @@ def _options(call: CheckerCall, entry: CheckerEntry) -> tuple[dict[str, Any], fr
             raise CheckerCallError(f"checker {call.name} has no option {name!r}; its options are {known}")
         expected = float if name == "total" else type(entry.options[name])
         if type(value) is not expected and not (expected is float and type(value) is int):
-            kind = _KINDS[expected]
+            kind = _TYPE_DESCRIPTIONS[expected]
             raise CheckerCallError(f"option {name} of checker {call.name} is {value!r}; give {kind}")
     names = frozenset(filter(None, ignored.split("+")))
     if "allow" in entry.options and names & ANOMALIES:
@@ -414,44 +413,47 @@ def _options(call: CheckerCall, entry: CheckerEntry) -> tuple[dict[str, Any], fr
 
 
 def checkers_that_know(operations: Iterable[str]) -> tuple[str, ...]:
-    """The checkers that know all these operations by their names.
+    """Return the checkers that support all these operations, and need no others.
 
     >>> checkers_that_know(["generate"])
     ('unique-ids',)
     """
-    asked = frozenset(operations)
+    wanted = frozenset(operations)
     return tuple(
         name
         for name, entry in CHECKERS.items()
-        if asked and asked.issubset(entry.knows) and asked.issuperset(entry.needs)
+        if wanted and wanted.issubset(entry.knows) and wanted.issuperset(entry.needs)
     )
 
 
 def _without(history: History, ignored: frozenset[str]) -> History:
-    """The history without these operations of clients."""
+    """Return the history without the client operations of these names."""
     return history.with_lines(
         [op for op in history.lines if op.f not in ignored or type(op.process) is not int]
     )
 
 
-def _not_known(checker: str, entry: CheckerEntry, history: History) -> str:
-    """A sentence about the first operation that the checker does not know and that may have happened."""
-    there = history.client_fs()
-    if entry.any_name or there.issubset(entry.knows):
+def _unsupported_operation(checker: str, entry: CheckerEntry, history: History) -> str:
+    """Describe the first unsupported operation that may have taken effect; return "" if there is none."""
+    fs = history.client_fs()
+    if entry.any_name or fs.issubset(entry.knows):
         return ""
-    strange = next((c for c in calls_of(history) if c.f not in entry.knows and c.status != "fail"), None)
-    if strange is None:
+    unknown = next(
+        (call for call in calls_of(history) if call.f not in entry.knows and call.status != "fail"), None
+    )
+    if unknown is None:
         return ""
-    known, ignore = ", ".join(entry.knows), f"{checker}:ignore={strange.f}"
-    names = ", ".join(checkers_that_know(there))
+    known, ignore = ", ".join(entry.knows), f"{checker}:ignore={unknown.f}"
+    names = ", ".join(checkers_that_know(fs))
     advice = f"These checkers support all operations of the history: {names}. " if names else ""
     return (
-        f"checker {checker} supports only these operations: {known}. Operation {strange.span} is {strange.f!r}. "
-        f"{advice}If {strange.f!r} does not change the state, you can skip it with --checker {ignore}"
+        f"checker {checker} supports only these operations: {known}. Operation {unknown.span} is {unknown.f!r}. "
+        f"{advice}If {unknown.f!r} does not change the state, you can skip it with --checker {ignore}"
     )
 
 
-def _not_empty(checker: str, history: History) -> str:
+def _unsupported_initial(checker: str, history: History) -> str:
+    """Explain that the checker cannot use the history's initial value; return "" if that does not apply."""
     if checker not in _BEGIN_EMPTY or history.initial in (None, [], ()):
         return ""
     return (

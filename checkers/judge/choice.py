@@ -1,12 +1,12 @@
-"""The choice of a model or checker for a history whose user names none.
+"""Chooses a model or checker, the *target*, for a history whose user names none.
 
 Rules of this module
-    1. The evidence is, in this order: the header, the test that is stored beside the history, and the shape of the
-       operations.
-    2. Where the evidence leaves the guarantee open, the strictest usual one is chosen, and the weaker ones are its
-       rivals: a note names the first that holds.
-    3. Where it leaves the meaning of an operation open, the rival is *decisive*: if it disagrees, the history is
-       refused.
+    1. The evidence is, in this order: the header, the Jepsen test that is stored beside the history, and the shape of
+       the operations.
+    2. If the evidence leaves the guarantee open, the strictest usual one is chosen. The weaker ones are its *rivals*,
+       and a note names the first that holds.
+    3. If it leaves the meaning of an operation open, the rival is *decisive*: if that disagrees, the history is
+       rejected.
 """
 
 from __future__ import annotations
@@ -164,9 +164,9 @@ def default_model(history: History) -> tuple[str, str]:
         return choice.target, choice.why
     if choice.target.name == "rw-register":
         return "strict-multi-register", _fits("strict-multi-register", sorted(history.client_fs()))
-    there = ", ".join(sorted(history.client_fs()))
+    listed = ", ".join(sorted(history.client_fs()))
     raise HistoryError(
-        f"{_file(history)}no linearizability model fits the operations in this history ({there}); use "
+        f"{_file(history)}no linearizability model fits the operations in this history ({listed}); use "
         f"{option_of(choice.target)}"
     )
 
@@ -229,6 +229,8 @@ def _usual_names(names: set[str]) -> set[str]:
 
 
 class _Shape:
+    """The names and values of a history's operations, from which a target is inferred."""
+
     def __init__(self, history: History) -> None:
         self.history = history
         self.fs = sorted(history.client_fs())
@@ -264,7 +266,7 @@ class _Shape:
         return replace(choice, rivals=(*self._empty_objects(), *choice.rivals)) if names <= READS else choice
 
     def _empty_objects(self) -> Iterator[Assumption]:
-        """Without updates, nothing shows that the object is a register: a new counter is 0, and a new set is empty."""
+        """Yield a rival for a history of only reads, whose 0 or empty list may come from a new counter or set."""
         results = (op.value for op in self._sample() if op.type == "ok" and op.value is not None)
         first = next(results, None)
         if first is not False and first in (0, [], (), frozenset()):
@@ -302,7 +304,7 @@ class _Shape:
         )
 
     def _sends(self) -> bool:
-        """Whether transactions are of Kafka's workload."""
+        """Whether the transactions belong to the Kafka workload."""
         steps = (step for op in _invocations(self.history) if isinstance(op.value, list) for step in op.value)
         return any(
             isinstance(step, list) and step[:1] in (["send"], [":send"], ["poll"], [":poll"])
@@ -359,7 +361,7 @@ class _Shape:
         return any(step[-1] is None for steps in answers for step in steps)
 
     def _register(self, model: str) -> Choice:
-        """Knossos takes a read of nil for one that says nothing; other recorders mean an absent key."""
+        """Choose the meaning of a read of null: any value, as in Knossos, or an absent key, as elsewhere."""
         if self.history.format not in {"edn", "jepsen-log"}:
             lenient = _rival(model, "if a read of null and a failed cas say nothing about the value")
             return self._plain(
@@ -404,7 +406,7 @@ class _Shape:
         return self._plain("append-list" if "append" in self.names else "kv")
 
     def _sample(self) -> Iterator[Op]:
-        """The sample events of clients."""
+        """Yield the sample events of clients."""
         return (op for op in self.history.samples if type(op.process) is int)
 
     def _unused_parts(self, model: str) -> list[UnusedPart]:
@@ -444,7 +446,7 @@ class _Shape:
         return self._plain(model, "", _rival("unordered-queue", "if the order of elements does not matter"))
 
     def _collection(self, model: str) -> Choice:
-        """Tell sets from counters, which both have ``add`` and ``read``."""
+        """Choose between sets and counters, which both have ``add`` and ``read``."""
         reads = (op.value for op in self._sample() if op.f in {*READS, FINAL_READ} and op.type == "ok")
         read = next((value for value in reads if value is not None), None)
         if isinstance(read, dict) and self.fs == ["inc", "read"]:  # Jepsen's monotonic workload
@@ -483,7 +485,7 @@ class _Shape:
         return FINAL_READ in self.names or any(op.final for op in self.history.samples)
 
     def _looks_like_elements(self) -> bool:
-        """Without a read: whether the additions are not those of a counter."""
+        """Whether the additions are those of a set rather than a counter, in a history without reads."""
         if "add" not in self.fs or any(
             not isinstance(op.value, int | float | None) for op in _invocations(self.history)
         ):
@@ -542,7 +544,7 @@ def _isolation_of(test: StoredTest, checker: str) -> CheckerCall | None:
 
 
 def _collection_checker(test: StoredTest, shape: _Shape) -> CheckerCall | None:
-    """Jepsen's checkers of sets, counters and queues are known by the keys of their results."""
+    """Return the checker of sets, counters or queues that the test used, which the keys of its results identify."""
     if shape.names <= {"enqueue", "dequeue", "drain"}:
         return CheckerCall("total-queue") if test.reports(":recovered") else None
     if not shape.names <= {"add", "broadcast", "read"}:

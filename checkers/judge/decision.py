@@ -44,8 +44,9 @@ from splitbrain.checkers.verdict import ConfirmationScope, Verdict, merge
 if TYPE_CHECKING:
     from splitbrain.checkers.linear.commit_log import LoggedRequest
 
-#: Checkers that a run names in its header beside those of its workload: told where they alone find something.
+#: Checkers that a run's header adds to those of its workload. They are reported only if the others find no violation.
 BESIDE = frozenset({"revisions"})
+#: The anomalies of at most so many failing keys are named.
 _CLASSIFIED_KEYS = 4
 
 
@@ -159,7 +160,7 @@ def _one_reading(history: History, request: Request) -> Judgement:
     model, checkers = request.model, request.checkers
     calls = checkers or (() if model is not None else history.checkers)
     if not checkers and any(call.name in BESIDE for call in calls) and not history.has_revisions():
-        # As where every read found nothing.
+        # No response has a revision, for example because every read found an absent key.
         calls = tuple(call for call in calls if call.name not in BESIDE) or calls
     parts = [_by_call(history, call, request) for call in calls]
     if not parts and model is None and history.model is None:
@@ -251,7 +252,7 @@ def _decided(history: History, choice: Choice, request: Request) -> Judgement:
 
 
 def _with_initial_of_test(history: History, choice: Choice, judged: Judgement, request: Request) -> Judgement:
-    """Jepsen does not store a register's initial value. If Knossos passed the run, it is the value never written."""
+    """Check again with an inferred initial value, if Knossos passed the run; Jepsen does not store that value."""
     test = choice.test
     if (
         judged.verdicts[0].valid != "invalid"
@@ -323,11 +324,11 @@ def _as_checker(request: Request, name: str, history: History) -> Request:
 
 
 def _reported(verdicts: Sequence[Verdict]) -> list[Verdict]:
-    """Without those beside, unless they alone have found something."""
-    others = [one for one in verdicts if one.checker not in BESIDE]
+    """Drop the verdicts of the `BESIDE` checkers, unless they did not pass and no other checker found a violation."""
+    others = [verdict for verdict in verdicts if verdict.checker not in BESIDE]
     if others and merge(others).valid == "invalid":
         return others
-    return [one for one in verdicts if one in others or one.valid != "valid"] or [*verdicts]
+    return [verdict for verdict in verdicts if verdict in others or verdict.valid != "valid"] or [*verdicts]
 
 
 def loaded(model: str | Model | None) -> str | Model | None:
@@ -338,14 +339,14 @@ def loaded(model: str | Model | None) -> str | Model | None:
 
 
 def own_model(place: str) -> Model:
-    """The user's model at FILE.py:CLASS: an object, or a class that can be called without arguments.
+    """Load the user's model at FILE.py:CLASS: an object, or a class that can be called without arguments.
 
     Raises:
-        ValueError: there is nothing like that; the message names the place, the fault and the remedy.
+        ValueError: there is no such model. The message names the import spec, the problem and the remedy.
     """
-    found = made("--model", place, "docs/own-model.md")
+    model = made("--model", place, "docs/own-model.md")
     try:
-        return validate_model(found)
+        return validate_model(model)
     except Exception as error:
         raise ValueError(
             f"--model {place}: {type(error).__name__}: {error}; give a class without arguments in its "

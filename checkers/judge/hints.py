@@ -1,8 +1,8 @@
 """Notes on common recording mistakes that would explain an invalid verdict.
 
 Rules of this module
-    1. A hint never changes a verdict. It says what would, where one of the usual mistakes explains the finding.
-    2. It examines only an excerpt of a long history (`checkers.verdict.excerpts`).
+    1. A hint never changes a verdict. It names a correction that would, if a usual mistake explains the violation.
+    2. Only an excerpt of a long history is examined (`checkers.verdict.excerpts`).
 """
 
 from __future__ import annotations
@@ -23,9 +23,9 @@ from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.excerpts import EVENTS_MAX, excerpt_of, values_seen, values_written
 
 LINES_MAX = EVENTS_MAX  # its released name
-_SECONDS = 5.0
-_SHOWN, _KEYS_MAX = 3, 20
-_CHARS = 40
+_SECONDS = 5.0  # for the check with another initial value
+_SHOWN, _KEYS_MAX = 3, 20  # the failed writes that are reported, and the keys that are examined
+_CHARS = 40  # of a value in a note
 
 
 def hints(
@@ -44,33 +44,33 @@ def hints(
         return ()
     calls = calls_of(excerpt.history)
     readers = [call for call in calls if excerpt.readers is None or call.invoke.index in excerpt.readers]
-    found = [*_read_though_failed(calls, readers, bare=history.bare_mismatch)]
+    notes = [*_read_though_failed(calls, readers, bare=history.bare_mismatch)]
     if model is not None and history.initial is None:
         initial = other_initial(history, model, excerpt.history)
-        found += [] if initial is None else [_on_initial(initial)]
+        notes += [] if initial is None else [_on_initial(initial)]
     elif history.initial is None:
-        found += _other_initial_of_transactions(history, calls, readers)
-    return tuple(found)
+        notes += _other_initial_of_transactions(history, calls, readers)
+    return tuple(notes)
 
 
 def _read_though_failed(calls: Sequence[Call], readers: Sequence[Call], *, bare: bool) -> Iterator[str]:
     """Report reads of values that only a failed operation wrote, as when a timeout is recorded as ``fail``."""
     failed: dict[tuple[Hashable, Hashable], list[Call]] = {}
     for call in sorted(calls, key=_start):
-        for one in values_written(call) if call.status == "fail" else ():
-            failed.setdefault(one, []).append(call)
+        for item in values_written(call) if call.status == "fail" else ():
+            failed.setdefault(item, []).append(call)
     writers = _first_writers(calls, failed) if failed else {}
     reported: set[int] = set()
     for call in readers if failed else ():
-        for one in values_seen(call):
-            earlier = bisect.bisect_left(failed.get(one, ()), call.complete.index, key=_start)
-            writer, known = failed[one][earlier - 1] if earlier else None, writers.get(one, ())
+        for item in values_seen(call):
+            earlier = bisect.bisect_left(failed.get(item, ()), call.complete.index, key=_start)
+            writer, known = failed[item][earlier - 1] if earlier else None, writers.get(item, ())
             if writer is None or writer.invoke.index in reported or len(reported) == _SHOWN:
                 continue
             if any(other is not call and other.invoke.index < call.complete.index for other in known):
                 continue
             reported.add(writer.invoke.index)
-            seen = show(one[1], _CHARS)
+            seen = show(item[1], _CHARS)
             origin = f"{writer.span} wrote, but that write"
             if earlier > 1:
                 origin = f"{earlier} failed operations wrote; the last of them, {writer.span},"
@@ -97,9 +97,9 @@ def _first_writers(
     """Return the first two possible writers of each value. Two are needed, since one may be the reader itself."""
     writers: dict[tuple[Hashable, Hashable], list[Call]] = {}
     for call in calls:
-        for one in values_written(call) if call.status != "fail" else ():
-            if one in values and len(writers.setdefault(one, [])) < WRITERS_MAX:
-                writers[one].append(call)
+        for item in values_written(call) if call.status != "fail" else ():
+            if item in values and len(writers.setdefault(item, [])) < WRITERS_MAX:
+                writers[item].append(call)
     return writers
 
 
@@ -112,18 +112,21 @@ def _on_initial(value: Any) -> str:
 
 
 def other_initial(history: History, model: Model, part: History | None = None) -> Any:
-    """Return the value that the history, or this part of it, reads and never writes, if it is valid starting so."""
+    """Return the only value that is read but never written, if the history is valid with it as the initial value.
+
+    With `part`, an excerpt of the history, the value is sought only there.
+    """
     operations = (history if part is None else part).operations
     codes = [register_code(model, operation) for operation in operations[:1]]
     if not codes or codes[0] is None or model.initial() is not None:
         return None
     written = {hashable(operation.argument) for operation in operations if operation.f not in READS}
-    written |= {o.argument[1] for o in operations if o.f == "cas" and isinstance(o.argument, tuple)}
-    read = (o.result for o in operations if o.f in READS and o.status == "ok" and o.result is not None)
-    strange = list(itertools.islice(dict.fromkeys(value for value in read if value not in written), 2))
-    expected = [o.argument[0] for o in operations if o.f == "cas" and isinstance(o.argument, tuple)]
+    written |= {op.argument[1] for op in operations if op.f == "cas" and isinstance(op.argument, tuple)}
+    read = (op.result for op in operations if op.f in READS and op.status == "ok" and op.result is not None)
+    unwritten = list(itertools.islice(dict.fromkeys(value for value in read if value not in written), 2))
+    expected = [op.argument[0] for op in operations if op.f == "cas" and isinstance(op.argument, tuple)]
     candidates: list[Any] = (
-        strange or [value for value in dict.fromkeys(expected) if value not in written][:1]
+        unwritten or [value for value in dict.fromkeys(expected) if value not in written][:1]
     )
     if len(candidates) != 1 or candidates[0] is None:
         return None
@@ -139,12 +142,12 @@ def _other_initial_of_transactions(
     if not calls or not all(is_transaction(call.argument) for call in calls):
         return
     written = {pair for call in calls for pair in values_written(call)}
-    strange = {pair[1] for call in readers for pair in values_seen(call) if pair not in written}
-    if len(strange) != 1 or None in strange or transaction_checker(history) != "rw-register":
+    unwritten = {pair[1] for call in readers for pair in values_seen(call) if pair not in written}
+    if len(unwritten) != 1 or None in unwritten or transaction_checker(history) != "rw-register":
         return
     from splitbrain.checkers.transactions.rw_register import check_rw_register  # noqa: PLC0415 - only for these
 
     other = history.with_lines(history.lines)
-    other.initial = strange.pop()
+    other.initial = unwritten.pop()
     if check_rw_register(other, seconds=_SECONDS).valid == "valid":
         yield _on_initial(other.initial)

@@ -40,8 +40,8 @@ class Judgement:
     """The verdicts on a history.
 
     Attributes:
-        verdicts: of the model first, where there is one, then of the checkers.
-        model: the one that it was checked with.
+        verdicts: that of the model, if there is one, and then those of the checkers.
+        model: the model that was used.
         why: the reason for that choice, if the user did not name it.
         history: as the model saw it, with the model's names for the operations.
         is_requested: whether the user named the model or the checkers.
@@ -58,19 +58,19 @@ class Judgement:
     trials: tuple[Trial, ...] = ()
 
     def noting(self, notes: Sequence[str]) -> Judgement:
-        """Return the same with notes added to the first verdict."""
+        """Return a copy with these notes added to the first verdict."""
         first, *others = self.verdicts
         return replace(self, verdicts=[replace(first, notes=(*first.notes, *notes)), *others])
 
     def verdict(self, history: History, *, needs_reads: bool = True) -> Verdict:
-        """All of them together, as far as the history tells enough, with what the run said of itself.
+        """Merge the verdicts with those that the run stored. A pass with too little evidence becomes ``unknown``.
 
-        With `needs_reads`, a history whose reads never succeeded is not valid.
+        With `needs_reads`, that includes a history whose reads never succeeded.
         """
-        verdicts = [as_known(one, history) for one in self.verdicts]
+        verdicts = [as_known(verdict, history) for verdict in self.verdicts]
         if (
             needs_reads
-            and all(one.valid == "valid" for one in verdicts)
+            and all(verdict.valid == "valid" for verdict in verdicts)
             and (
                 cause := why_unobserved(
                     self.history or history, by_names=not isinstance(self.model, UserModel)
@@ -94,10 +94,10 @@ class Judgement:
 
 
 def as_known(verdict: Verdict, history: History) -> Verdict:
-    """The verdict, as far as the history tells enough for it.
+    """Turn a pass into ``unknown`` if the history has too little evidence for it.
 
-    The beginning of a history that is cut off may be wrong, and then the whole is, but never valid. Neither is one that
-    does not say when its operations began, if the check needs that, nor one in which nothing was answered.
+    That is so if it is truncated, if it lacks the start times that the check needs, or if no operation succeeded. A
+    violation stands in all these cases.
     """
     if verdict.valid != "valid":
         return verdict

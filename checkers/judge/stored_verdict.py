@@ -1,7 +1,7 @@
-"""What a run of splitbrain has found out about itself, which its history alone does not tell.
+"""Adds the verdicts that a run has stored, which its history alone cannot show.
 
-A history that fits its model is no pass where the run was interrupted, a fault was not healed, or the nodes broke an
-invariant of their protocol. `splitbrain run` has said so, and `splitbrain check` of the same run says so again.
+A history that fits its model does not pass if the run was interrupted, a fault was not healed, or the nodes broke an
+invariant of their protocol. `splitbrain run` reported that, and `splitbrain check` of the same run repeats it.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ if TYPE_CHECKING:
 
 _HISTORY, _RESULTS = "history.jsonl", "results.json"
 _VALIDITIES: dict[Any, Validity] = {True: "valid", False: "invalid"}
-_LINES = 20
+_LINES = 20  # of a stored check that are quoted
 
 
 def verdicts_of_run(
     source: str, repeated: Sequence[Verdict] = (), *, is_requested: bool = False
 ) -> Iterator[Verdict]:
-    """Yield the stored checks that did not pass, of the run whose history is this file; none if it is of no run.
+    """Yield the stored checks that did not pass, if this file is the history of a stored run.
 
     Every stored check counts, whatever its name. Repeating a check may decide what was unknown, but it overturns a
     stored violation only if the user chose how to repeat it.
@@ -70,9 +70,8 @@ def _read_verdicts(file: Place) -> list[Verdict]:
 
 
 def _verdict_of(name: str, check: Mapping[str, Any]) -> Verdict:
-    if check.get("confirmation", {}).get(
-        "is_disagreement"
-    ):  # repeating one of the two checkers settles nothing
+    # Repeating one of two checkers that disagreed settles nothing.
+    if check.get("confirmation", {}).get("is_disagreement"):
         name = "confirmation"
     lines = [str(line).partition(BEFORE)[0].strip() for line in check.get("lines", ())[:_LINES]]
     cause = f"reported by the run: {'; '.join(lines)}" if lines else None
@@ -80,7 +79,7 @@ def _verdict_of(name: str, check: Mapping[str, Any]) -> Verdict:
 
 
 def compared_with_test(verdict: Verdict, test: StoredTest) -> Verdict:
-    """Set a verdict beside the one that Jepsen recorded. A history that did not pass there does not pass here."""
+    """Compare a verdict with the one that Jepsen recorded. A history that did not pass there does not pass here."""
     recorded, failed = test.recorded()
     if recorded == verdict.valid == "valid" and failed:
         note = (

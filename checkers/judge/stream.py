@@ -36,9 +36,9 @@ from splitbrain.checkers.linear.online import Online
 from splitbrain.checkers.models import Register, model_by_name
 from splitbrain.checkers.verdict import Verdict
 
-#: So many lines at time 0 are a history without times.
+#: If so many lines have the time 0, the history is taken to have no times.
 _HELD_MAX = 1_000
-#: As for a stored history of reads and writes in JSON lines.
+#: The model that the judge chooses for reads and writes in JSON lines.
 _DEFAULT_MODEL = "etcd-register"
 _OF_REGISTERS = READS | WRITES | {"cas"}
 _ROLES = ("process", "type", "f", "key", "value", "index", "time", "node", "revision")
@@ -53,20 +53,20 @@ def check_stream(
     fields: Sequence[str] = (),
     is_finite: bool = False,
 ) -> Verdict:
-    """Checks lines of a ``jsonl`` history as they come, up to the first violation.
+    """Check the lines of a ``jsonl`` history as they arrive, up to the first violation.
 
     Args:
-        lines: of which the first may be a header, whose model and initial value count where none is given here.
-        source: what to call them in messages.
-        model: name of a register; the default is that of a stored history.
-        initial: what every key holds before.
+        lines: the first may be a header, which supplies the defaults of `model` and `initial`.
+        source: their name in messages.
+        model: the name of a register model; the default is the same as for a stored history.
+        initial: the initial value of every key.
         fields: as for `checkers.read_history`, without the roles that need all lines.
-        is_finite: whether the lines end. After a violation, the rest is then read to see that none belongs before it.
+        is_finite: whether the lines end. If so, the rest is read after a violation, in case a line belongs before it.
 
     Raises:
-        HistoryError: for a line that is none, lines that do not pair or are out of order, fields that could change the
-            verdict, or a model that is no register.
-        ValueError: for a model that there is not.
+        HistoryError: a line is malformed, unpaired or out of order, a field could change the verdict, or the
+            model is no register.
+        ValueError: the model is unknown.
     """
     mapping = NO_MAPPING.extended(fields)
     role = next((one.role for one in mapping.sources if one.role not in _ROLES), None)
@@ -85,10 +85,13 @@ def check_stream(
 
 @dataclass(slots=True)
 class _Stream:
-    """Lines on their way to `Online`.
+    """Validates events and passes them to `Online`.
 
     Attributes:
-        check: where they go, once it is known whether they have times; until then they are ``held``.
+        check: the checker. It is created once it is known whether events have times; until then they are ``held``.
+        before: the last event that the checker got.
+        headed: whether the stream has a header.
+        running: the pending invocation of each process.
         doubts: for a verdict, the message about the first line that could overturn it.
     """
 
@@ -107,7 +110,7 @@ class _Stream:
     read_types: set[str] = field(default_factory=set)
 
     def take(self, number: int, line: bytes) -> None:
-        """The next line."""
+        """Process the next line."""
         if number == 1:
             header, line, first = split_header(line, self.source)
             self.headed = first > 1
@@ -153,7 +156,7 @@ class _Stream:
             )
 
     def _note_kind(self, op: Op, number: int) -> None:
-        """Without a model the object is taken for a register, although its first reads fit a counter too."""
+        """Note an operation that a register lacks. Without a model, one is assumed, but reads fit a counter too."""
         self.has_writes = self.has_writes or op.f in WRITES
         if self.model is None and op.f not in _OF_REGISTERS and "invalid" not in self.doubts:
             self.doubts["invalid"] = (
@@ -172,17 +175,17 @@ class _Stream:
         elif not self.headed and returns_null_word(op):
             part = SENTINELS
         if part and part not in self.reader.mapping.ignored:
-            what = (
+            shown = (
                 f"error {show(op.error, 60)}" if part == REASONS else f"result {show(freeze(op.value), 30)}"
             )
             self.doubts.setdefault(
                 "invalid" if part == SENTINELS else "valid",
-                f"{self.source}: line {number} has a {op.f} with the {what}, which could change the verdict: check the "
-                f"history without --online, or give --field ignore={part}",
+                f"{self.source}: line {number} has a {op.f} with the {shown}, which could change the verdict: "
+                f"check the history without --online, or give --field ignore={part}",
             )
 
     def _pair(self, op: Op, number: int) -> None:
-        """Refuse a line that does not pair, in the words of a stored history."""
+        """Pair a completion with its invocation, and raise the same errors as for a stored history."""
         invocation = self.running.pop(op.process, None)
         if op.type == "invoke" and invocation is None:
             self.running[op.process] = op

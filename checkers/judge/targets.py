@@ -1,4 +1,4 @@
-"""The check of one reading of a history with one model or checker. The judge reaches the algorithms only through it."""
+"""Checks one reading of a history with one *target*: a model or a checker. The judge calls the algorithms only here."""
 
 from __future__ import annotations
 

@@ -33,14 +33,18 @@ def settle(
         AmbiguousHistoryError: the verdict depends on an assumption. The message names the options that decide.
     """
     outcomes = _Outcomes(history, assumptions, validity, recheck)
-    doubts = [one for one in assumptions if validity in one.overturns and not one.is_advice]
+    doubts = [
+        assumption
+        for assumption in assumptions
+        if validity in assumption.overturns and not assumption.is_advice
+    ]
     for doubt in doubts:
         if not doubt.alternatives or (
             doubt.needs_one and validity not in map(outcomes.of, doubt.alternatives)
         ):
             raise outcomes.disagreement([doubt])
     for count, (involved, alternative) in enumerate(
-        _combinations([one for one in doubts if not one.needs_one])
+        _combinations([assumption for assumption in doubts if not assumption.needs_one])
     ):
         if count == READINGS_MAX:
             remedies = "; ".join(doubt.remedy for doubt in doubts)

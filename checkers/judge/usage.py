@@ -3,10 +3,13 @@
 A model declares what it uses in its attribute ``uses``; without that, it is taken to use everything. The other results
 of the operations of one name are of one of three kinds:
 
-    acknowledgments   null, the argument, or a constant such as "OK". They say nothing.
+    acknowledgments   null, the argument, or a constant such as "OK". They carry no information.
     receipts          unrelated to the written values, such as revisions, or the value of a concurrent write in
                       place of a write's own. No model checks them; a note names them. Lengths must be possible.
     observations      all others. A pass stands only if a model that checks them confirms it.
+
+Some results fit two kinds, such as a 1 from every enqueue. They count as observations unless they contradict the
+object's state at least `_CONVENTION_MIN` times.
 """
 
 from __future__ import annotations
@@ -192,7 +195,7 @@ def _answers(history: History, *fs: str) -> list[_Answer]:
 
 
 def _unused_arguments(history: History, uses: Mapping[str, Use]) -> list[UnusedPart]:
-    """A constant carries no information. Recorders often fill the argument of a read, so that does not count."""
+    """Return the ignored arguments, unless they are constant or those of reads, which recorders often fill."""
     unread = {f for f, use in uses.items() if use is Use.NOTHING}
     if not any(op.f in unread and op.type == "invoke" and op.value is not None for op in history.samples):
         return []
@@ -219,13 +222,15 @@ def _says_nothing(result: Any, *, may_report: bool) -> bool:
 def _unused_results(history: History, answers: Sequence[_Answer], *, may_report: bool) -> list[UnusedPart]:
     """Classify results; with `may_report`, true and 1 may mean that the operation changed something."""
     others = [
-        one
-        for one in answers
-        if not one.is_silent and not _says_nothing(one.completion.value, may_report=may_report)
+        answer
+        for answer in answers
+        if not answer.is_silent and not _says_nothing(answer.completion.value, may_report=may_report)
     ]
-    if not others or all(one.returns_operand(1) for one in answers):
+    if not others or all(answer.returns_operand(1) for answer in answers):
         return []
-    if failed := next((one.completion for one in others if _reports_failure(one.completion.value)), None):
+    if failed := next(
+        (answer.completion for answer in others if _reports_failure(answer.completion.value)), None
+    ):
         return [UnusedPart("results", failed, is_failure=True)]
     return _informative_results(history, answers, others, may_report=may_report)
 
@@ -234,7 +239,7 @@ def _informative_results(
     history: History, answers: Sequence[_Answer], others: Sequence[_Answer], *, may_report: bool
 ) -> list[UnusedPart]:
     """Classify results of which some, the `others`, are no plain acknowledgments."""
-    distinct, first = {hashable(one.completion.value) for one in answers}, others[0].completion
+    distinct, first = {hashable(answer.completion.value) for answer in answers}, others[0].completion
     written = _written(history)
     if len(distinct) == 1 and _is_status(history, others, written, may_report=may_report):
         may_be_length = first.f in {*_PUTS, "append"} and type(first.value) is int
@@ -254,13 +259,15 @@ def _informative_results(
 
 def _flags(answers: Sequence[_Answer], written: set[Hashable]) -> dict[Hashable, bool]:
     """Return the truth value of each result, if they are flags. For a write, true means that the key existed."""
-    results = {hashable(one.completion.value) for one in answers}
+    results = {hashable(answer.completion.value) for answer in answers}
     is_write = answers[0].completion.f in WRITES
     if is_write and (len(results) != 2 or results <= written or None in results):
         return {}
     if results <= {0, 1} or results <= {TRUE, FALSE, None}:
         # Stores differ in whether a write reports a new key or an existing one. The first write of a key shows which.
-        firsts = {hashable(one.invocation.key): bool(one.completion.value) for one in reversed(answers)}
+        firsts = {
+            hashable(answer.invocation.key): bool(answer.completion.value) for answer in reversed(answers)
+        }
         is_inverted = is_write and 2 * sum(firsts.values()) > len(firsts)
         return {result: bool(result) != is_inverted for result in results - {None}}
     negative = {
@@ -276,6 +283,7 @@ def _flags(answers: Sequence[_Answer], written: set[Hashable]) -> dict[Hashable,
 
 
 def _written(history: History) -> set[Hashable]:
+    """Return the initial value and all values that operations try to store."""
     values = (
         op.value[-1] if op.f == "cas" and isinstance(op.value, list | tuple) and op.value else op.value
         for op in history.lines
@@ -321,21 +329,23 @@ def _idle_removals(updates: Sequence[_Answer]) -> int:
 def _are_receipts(
     history: History, answers: Sequence[_Answer], others: Sequence[_Answer], written: set[Hashable]
 ) -> bool:
-    """Whether all results have one type, and most differ from each other and from the written values."""
-    f, kinds = answers[0].completion.f, {type(one.completion.value) for one in answers}
-    if kinds == {dict} and all(hashable(one.completion.value) not in written for one in answers):
+    """Whether results are receipts: revisions or IDs that differ from each other and the written values, or lengths."""
+    f, kinds = answers[0].completion.f, {type(answer.completion.value) for answer in answers}
+    if kinds == {dict} and all(hashable(answer.completion.value) not in written for answer in answers):
         return True
     if f in {*WRITES, "delete", "cas"} and len(answers) == 1:  # too few to show a pattern of their own
-        answers = [one for one in _answers(history, *WRITES, "delete", "cas") if not one.is_plain_swap]
+        answers = [
+            answer for answer in _answers(history, *WRITES, "delete", "cas") if not answer.is_plain_swap
+        ]
         others, kinds = (
-            [one for one in answers if not one.is_silent],
-            {type(one.completion.value) for one in answers},
+            [answer for answer in answers if not answer.is_silent],
+            {type(answer.completion.value) for answer in answers},
         )
     if len(answers) < 2 or len(kinds) > 1 or 2 * len(others) <= len(answers):
         return False
-    results = {(hashable(one.invocation.key), hashable(one.completion.value)) for one in answers}
+    results = {(hashable(answer.invocation.key), hashable(answer.completion.value)) for answer in answers}
     if kinds == {int} and f in {*_PUTS, "append"}:
-        if min(one.completion.value for one in answers) < 0:
+        if min(answer.completion.value for answer in answers) < 0:
             return False
         if f == "append" and not _has_only_appends(history):  # a write or a removal resets the length
             return True
@@ -359,11 +369,11 @@ def _are_offsets_or_ids(history: History, answers: Sequence[_Answer]) -> bool:
     """Whether the distinct numbers that puts or appends return differ too much from lengths to be wrong ones."""
     f = answers[0].completion.f
     longest = _initial_length(history) + sum(op.f == f and op.type == "invoke" for op in history.lines)
-    if 2 * sum(one.completion.value <= longest for one in answers) <= len(answers):
+    if 2 * sum(answer.completion.value <= longest for answer in answers) <= len(answers):
         return True
     if _has_fall(history, lambda op: op.value if op.f == f else None):
         return False
-    numbers = {(hashable(one.invocation.key), one.completion.value) for one in answers}
+    numbers = {(hashable(answer.invocation.key), answer.completion.value) for answer in answers}
     is_of_text = f == "append" and any(
         op.f in READS and isinstance(op.value, str) for op in history.samples
     )  # its length is not the number of appends
@@ -531,7 +541,7 @@ def _plain_results(
     answers: Sequence[_Answer], flags: Mapping[Hashable, bool], observed: set[str]
 ) -> list[Any]:
     """Return the results of the operations of one name; `observed` are the names whose results are observations."""
-    results = [one.completion.value for one in answers]
+    results = [answer.completion.value for answer in answers]
     f = answers[0].completion.f if answers else ""
     is_of_set = f in {"add", "remove"}
     if flags or is_of_set:
@@ -539,9 +549,9 @@ def _plain_results(
     if f not in observed and (observed or f == "cas" or any(result is not None for result in results)):
         return [NO_RESULT] * len(results)
     if f == "cas" and not any(
-        one.returns_operand(0) for one in answers
+        answer.returns_operand(0) for answer in answers
     ):  # then it returns the value afterwards
-        return [NO_RESULT if one.returns_operand(1) else one.completion.value for one in answers]
+        return [NO_RESULT if answer.returns_operand(1) else answer.completion.value for answer in answers]
     if f in WRITES and None not in results:  # runs record the argument in place of null
-        return [NO_RESULT if one.is_silent else one.completion.value for one in answers]
+        return [NO_RESULT if answer.is_silent else answer.completion.value for answer in answers]
     return results

@@ -1,4 +1,4 @@
-"""`splitbrain check`: check stored histories: one, all below a folder, or one while it grows."""
+"""`splitbrain check`: checks one history, all histories below a folder, or a stream."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from splitbrain.harness.commands.check import one
 from splitbrain.harness.commands.check.folder import check_folder, check_several
 from splitbrain.harness.errors import ConfigError
 
-#: Where a run keeps its history (`harness.record.store`, which is not imported for that).
+#: The name of a run's history. It repeats `harness.record.store`, to avoid importing that.
 _RUN_HISTORY = "history.jsonl"
 _LATEST = Path("latest")
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options."""
+    """Add the command's options."""
     add = parser.add_argument
     add(
         "file",
@@ -92,7 +92,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def add_reading_options(parser: argparse.ArgumentParser) -> None:
-    """The options that say how a history is read and checked; `splitbrain report` has them too."""
+    """Add the options for reading and checking a history, which `splitbrain report` shares."""
     add = parser.add_argument
     add(
         "--model",
@@ -179,7 +179,7 @@ def _seconds(text: str) -> float:
 
 
 def main(args: argparse.Namespace) -> int:
-    """Read, check, explain."""
+    """Run the command, and return its exit code."""
     paths = [
         Path("store", path) if path == _LATEST and not path.exists() else path
         for path in (args.file, *args.more)

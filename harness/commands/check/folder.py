@@ -1,4 +1,4 @@
-"""Every history below a folder or in an archive: a line each, the details of what is not valid, and a total."""
+"""Checks several histories, such as all below a folder, and prints a line for each, the failures, and a total."""
 
 from __future__ import annotations
 
@@ -26,13 +26,13 @@ _EXPECTED = {"linearizable": "valid", "nonlinearizable": "invalid", "valid": "va
 
 
 def check_folder(args: argparse.Namespace, path: Path) -> int:
-    """Check them all; returns the exit code."""
-    tasks = list(_tasks(args, path))  # a fault of the table is told before anything is checked
+    """Check every history in a folder or archive, and return the exit code."""
+    tasks = list(_tasks(args, path))  # an error in the table of --expect is reported before any check
     return _check_all(args, tasks, path)
 
 
 def check_several(args: argparse.Namespace, paths: Sequence[Path]) -> int:
-    """Check each of these files, and the histories in each of these folders; returns the exit code.
+    """Check each of these files, and the histories in each of these folders; return the exit code.
 
     Raises:
         ConfigError: an option is for one history only, or a folder holds none.
@@ -103,7 +103,7 @@ def _check_all(args: argparse.Namespace, tasks: Sequence[Task], folder: Path | N
             "surprises": surprises,
         }
         sys.stdout.write(json.dumps({**summary, **total}) + "\n")
-    return _code_of(done, expected=args.expect is not None, faulty=bool(faulty), surprised=bool(surprises))
+    return _exit_code(done, expected=args.expect is not None, faulty=bool(faulty), surprised=bool(surprises))
 
 
 def _may_be_part(checked: Checked) -> bool:
@@ -126,14 +126,14 @@ def _may_skip(task: Task) -> bool:
 
 
 def _new_notes(checked: Checked, noted: set[str]) -> list[str]:
-    """The choice and the notes of a valid history that no earlier one had."""
+    """Return the choice and the notes of a valid history that are not yet in `noted`, and add them to it."""
     notes = [note for note in (checked.why, *checked.verdict.notes) if note and note not in noted]
     noted.update(notes)
     return notes
 
 
-def _code_of(done: Sequence[Checked], *, expected: bool, faulty: bool, surprised: bool) -> int:
-    """An internal error counts most, then a violation, then what could not be read."""
+def _exit_code(done: Sequence[Checked], *, expected: bool, faulty: bool, surprised: bool) -> int:
+    """Return the exit code. An internal error takes precedence, then a violation, then unreadable input."""
     if any(checked.verdict.has_disagreement for checked in done):
         return EXIT_INTERNAL
     if any(checked.cut_short for checked in done) and (

@@ -42,12 +42,12 @@ DRAWINGS = (".svg", ".dot", ".graphml")
 #: For longer histories, the user is told if the kernels are not compiled.
 _SLOW_EVENTS = 100_000
 _RUN_LOG = "log.jsonl"
-#: So many operations of an order are shown of each key, and of so many keys.
+#: The limits of --show-order: operations for each key, and keys.
 _ORDER_SHOWN, _KEYS_SHOWN = 1000, 20
 
 
 class Task(msgspec.Struct, frozen=True):
-    """A history to check, with what a list of expectations says about it.
+    """A history to check.
 
     Attributes:
         path: its name in messages.
@@ -65,7 +65,13 @@ class Task(msgspec.Struct, frozen=True):
 
 
 class Checked(msgspec.Struct, frozen=True):
-    """A history's verdict. One that was cut short is bad input: the intact part may be wrong, but not valid."""
+    """A history with its verdict.
+
+    Attributes:
+        why: the reason for the choice of its model or checker, if the user named none.
+        order: the lines that ``--show-order`` prints.
+        explanation: the lines that ``--explain`` prints.
+    """
 
     path: Path
     history: History
@@ -78,7 +84,7 @@ class Checked(msgspec.Struct, frozen=True):
 
     @property
     def cut_short(self) -> bool:
-        """Whether the file lacks something without which nothing can be called valid."""
+        """Whether a pass is impossible because the file is truncated or lacks invocations. That counts as bad input."""
         lacking = self.history.truncated or lacks_real_time(self.verdict, self.history)
         return lacking and self.verdict.valid != "invalid"
 
@@ -188,18 +194,18 @@ def _read(args: argparse.Namespace, task: Task, model: str | Model | None) -> Hi
 
 def _hinted(verdicts: Sequence[Verdict], history: History, model: Model | None) -> list[Verdict]:
     """Add notes on possible recording mistakes to the first invalid verdict."""
-    wrong = next((verdict for verdict in verdicts if verdict.valid == "invalid"), None)
-    if wrong is None:
+    invalid = next((verdict for verdict in verdicts if verdict.valid == "invalid"), None)
+    if invalid is None:
         return list(verdicts)
     from splitbrain.checkers.judge.hints import hints  # noqa: PLC0415 - only for these
 
-    keys = wrong.failing_keys if wrong.checker == "linearizable" and wrong.keys > 1 else ()
-    found = hints(history, model, keys, wrong)
-    return [replace(one, notes=(*one.notes, *found)) if one is wrong else one for one in verdicts]
+    keys = invalid.failing_keys if invalid.checker == "linearizable" and invalid.keys > 1 else ()
+    notes = hints(history, model, keys, invalid)
+    return [replace(one, notes=(*one.notes, *notes)) if one is invalid else one for one in verdicts]
 
 
 def _order(history: History, model: Model | None, budget: Budget) -> Iterator[str]:
-    """The order that proves the history valid, key by key."""
+    """Yield the lines of a linearization of each key, for ``--show-order``."""
     if model is None:
         raise ConfigError(
             "--show-order works only with a model, not with --checker; remove one of the two options"
@@ -274,7 +280,7 @@ def _with_log(args: argparse.Namespace, history: History, model: Model | None, b
 
 
 def json_value(text: str | None) -> Any:
-    """The value of --initial.
+    """Parse the value of ``--initial``.
 
     Raises:
         ConfigError: it is not JSON.
@@ -290,12 +296,12 @@ def json_value(text: str | None) -> Any:
 
 
 def tell(checked: Checked, *, to_stderr: bool) -> None:
-    """Write the verdict for people."""
+    """Print the verdict and its notes as text."""
     stream = sys.stderr if to_stderr else sys.stdout
     lines = checked.verdict.lines()
-    told = "\n".join(lines)
+    text = "\n".join(lines)
     for note in (*checked.history.notes, checked.why):
-        if note and one_line(note) not in told:
+        if note and one_line(note) not in text:
             stream.write(f"note: {one_line(note)}\n")
     stream.writelines(f"{one_line(line)}\n" for line in (*lines, *checked.order))
 
@@ -321,7 +327,7 @@ def draw(path: Path, checked: Checked) -> None:
 
 
 def write_page(checked: Checked, file: Path | None) -> Path:
-    """Write the page of the history, by default next to it or else in the current directory; returns the file.
+    """Write the HTML report, by default next to the history or else in the current directory; return its path.
 
     Raises:
         SetupError: the file cannot be written.

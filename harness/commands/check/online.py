@@ -19,7 +19,7 @@ from splitbrain.harness.errors import EXIT_CODES, ConfigError
 
 def check_online(args: argparse.Namespace, path: Path) -> int | None:
     """Check up to the first violation and return the exit code; None for a file that must be checked as a whole."""
-    other = {
+    incompatible = {
         "--checker": args.checker is not None,
         "--join": args.join,
         "--explain": args.explain,
@@ -32,7 +32,7 @@ def check_online(args: argparse.Namespace, path: Path) -> int | None:
         "--order": args.order != "auto",
         "--format": args.format not in {"auto", "jsonl"},
     }
-    given = ", ".join(option for option, there in other.items() if there)
+    given = ", ".join(option for option, is_given in incompatible.items() if is_given)
     if given:
         raise ConfigError(
             f"--online cannot be combined with {given}; it accepts only --model, --initial, --field and --json"
