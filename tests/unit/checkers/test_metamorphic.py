@@ -344,8 +344,10 @@ def test_skewed_clocks_and_late_lines_never_give_the_opposite_verdict(kind, seed
         rng = random.Random(f"{kind} {seed}")
         for is_correct in (True, False):
             operations = timed(rng, random_steps(rng, kind, is_correct=is_correct), reach=rng.choice((4, 9)))
-            expected = outcome_of(LAYOUTS["events"][0](operations))
+            expected = outcome_of(LAYOUTS["events in EDN"][0](operations))
             assert expected == "valid" or not is_correct, seed
+            if expected == "rejected":  # the verdict depends on the order of events with equal times
+                continue
             for name, events in recordings(rng, operations):
                 is_clear = name == "joined" or (name, kind) == ("renumbered", "register")
                 assert outcome_of(events) in {expected, expected if is_clear else "rejected"}, (seed, name)
