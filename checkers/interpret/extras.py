@@ -48,7 +48,7 @@ from splitbrain.checkers.interpret.field_table import (
     outcome_of_flag,
 )
 from splitbrain.checkers.interpret.fields import EXTRA_ROLES, MEANINGS, RESERVED, FieldMapping, Source, word
-from splitbrain.checkers.interpret.increments import INCREMENTS
+from splitbrain.checkers.interpret.only_values import INCREMENTS
 from splitbrain.checkers.interpret.records import TAKE_VALUES
 from splitbrain.checkers.interpret.unused_fields import UnusedFields
 from splitbrain.checkers.interpret.vocabulary import OPERATIONS, leaf, outcome_of
@@ -207,7 +207,7 @@ class _Fields(FieldTable):
         }
         for source in sorted(sources, key=lambda source: ("error", *EXTRA_ROLES).index(source.role)):
             if (source.role, source.path) == ("result", "value") and source.path not in self.columns:
-                continue  # a trial of `checkers.interpret.increments`; the completions have the value already
+                continue  # a trial of `checkers.interpret.only_values`; the completions have the value already
             column = self.columns.get(source.path, [None] * len(self.lines))
             if source.words or source.role in {"outcome", "error", "found"}:
                 self.need_all_values(source.path)

@@ -29,8 +29,8 @@ from splitbrain.checkers.interpret.errors import (
 from splitbrain.checkers.interpret.extras import Interpretation, interpret
 from splitbrain.checkers.interpret.field_table import Columns
 from splitbrain.checkers.interpret.fields import NO_MAPPING, RESERVED, FieldMapping
-from splitbrain.checkers.interpret.increments import assumptions_on_amounts, without_amounts
 from splitbrain.checkers.interpret.keyed_values import KEYED, PAIRS, apart, by_key
+from splitbrain.checkers.interpret.only_values import assumptions_on_only_values, without_arguments
 from splitbrain.checkers.interpret.order import FileOrder, assumptions_on_times
 from splitbrain.checkers.interpret.recorded import may_have_keys, with_keys
 from splitbrain.checkers.interpret.records import complete, is_client, named_txn
@@ -109,10 +109,10 @@ class Reading:
             reading, locator = reading.ordered(source, order)
             is_usual = mapping.terms is None and PAIRS not in mapping.ignored
             reading = (is_usual and reading.as_regular()) or reading.completed(source, mapping, locator)
-        has_amounts = self.is_whole and mapping.terms is None
+        has_only_values = self.is_whole and mapping.terms is None
         history = History(
             with_stated_meanings(
-                without_amounts(reading.lines, mapping) if has_amounts else reading.lines, mapping
+                without_arguments(reading.lines, mapping) if has_only_values else reading.lines, mapping
             ),
             source=source,
             timed=reading.timed,
@@ -134,7 +134,7 @@ class Reading:
             op.process != "" for op in self.lines[:_SAMPLE]
         )
         history.assumptions += tuple(self._assumptions_on_answers(history, mapping))
-        history.assumptions += tuple(assumptions_on_amounts(history, mapping)) if has_amounts else ()
+        history.assumptions += tuple(assumptions_on_only_values(history, mapping)) if has_only_values else ()
         if reading.is_joined and reading.timed:
             history.assumptions += tuple(assumptions_on_pauses(history))
             history.find_skew = skew_in_logs

@@ -20,6 +20,7 @@ from splitbrain.checkers.history.assumptions import (
     by_fields,
     field_options,
 )
+from splitbrain.checkers.history.calls import hashable
 from splitbrain.checkers.history.synonyms import REMOVALS
 from splitbrain.checkers.history.values import same
 from splitbrain.checkers.interpret import vocabulary
@@ -58,8 +59,8 @@ class UnusedFields(FieldTable):
             if vocabulary.is_annotation(name) or self._is_constant(name):
                 yield Assumption(f'the field "{name}"')
                 continue
-            if (condition := self._condition_on_writes(name)) is not None:
-                yield condition
+            if doubt := self._condition_on_writes(name) or self._repeated_creation(name, answered):
+                yield doubt
                 continue
             place, mappings = self._as_outcome(name, answered)
             results = self._as_result_of_updates(name, answered)
@@ -100,6 +101,23 @@ class UnusedFields(FieldTable):
             f"record a conditional write as a cas with the value [old, new], or give --field ignore={name}"
         )
         return None if place is None else Assumption(self.subject(name, place), EITHER, remedy=remedy)
+
+    def _repeated_creation(self, name: str, answered: Sequence[int]) -> Assumption | None:
+        """Return an assumption if all writes claim to have created their key, though one key is written twice.
+
+        A trial of the field as their result would take the constant for an acknowledgment.
+        """
+        column, lines = self.columns[name], self.lines
+        if leaf(name) != "created" or any(op.f in REMOVALS for op in lines):
+            return None
+        writes = [place for place in answered if lines[place].f in WRITES]
+        is_repeated = len({hashable(lines[place].key) for place in writes}) < len(writes)
+        if not is_repeated or not all(column[place] is True for place in writes):
+            return None
+        remedy = (
+            f"a key is created only once, so give --field ignore={name} if the field means something else"
+        )
+        return Assumption(self.subject(name, writes[-1]), VALID, remedy=remedy)
 
     def _is_constant(self, name: str) -> bool:
         """Whether every line has the same text or number, and the name does not suggest an error or a version."""

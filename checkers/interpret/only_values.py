@@ -1,0 +1,67 @@
+"""Records of updates that have only a ``value``, which may be their argument or their result.
+
+For an increment, that is its amount or the counter; for a delete, padding or the deleted value. It is taken for the
+argument, and the other reading is tried if the values suggest it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Hashable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from splitbrain.checkers.history import WRITES, History, Op
+from splitbrain.checkers.history.assumptions import INVALID, VALID, Alternative, Assumption
+from splitbrain.checkers.history.calls import hashable
+from splitbrain.checkers.history.synonyms import REMOVALS
+from splitbrain.checkers.interpret.fields import FieldMapping
+
+#: Operations of this name usually return the counter, unlike ``add``.
+INCREMENTS = frozenset({"increment", "incr", "inc", "incrby", "decrement", "decr", "dec", "decrby"})
+#: The values are examined in so many events at the start.
+_EVENTS_SAMPLE = 1000
+
+
+def _roles_of_value(mapping: FieldMapping) -> set[str]:
+    return {source.role for source in mapping.sources if source.path == "value"}
+
+
+def without_arguments(lines: Sequence[Op], mapping: FieldMapping) -> Sequence[Op]:
+    """Apply ``--field result=value`` to invocations of increments and deletes, unless a field has their arguments."""
+    if "result" not in _roles_of_value(mapping) or any(one.role == "argument" for one in mapping.sources):
+        return lines
+    has_keys = any(op.f in WRITES for op in lines)  # the removal from a set has an argument
+    fs = INCREMENTS | REMOVALS if has_keys else INCREMENTS
+    return [replace(op, value=None) if op.type == "invoke" and op.f in fs else op for op in lines]
+
+
+def assumptions_on_only_values(history: History, mapping: FieldMapping) -> Iterator[Assumption]:
+    """Yield an assumption for increments with different values, and for deletes with null or a written value."""
+    is_stated = not _roles_of_value(mapping).isdisjoint(("result", "argument"))
+    if is_stated or history.client_fs().isdisjoint(INCREMENTS | REMOVALS):
+        return
+    events = history.lines[:_EVENTS_SAMPLE]
+    if len(_only_values(events, INCREMENTS) - {None}) > 1:
+        yield _assumption("increment", INVALID, "the counter that the operation returned")
+    written = {hashable(op.value) for op in events if op.type == "invoke" and op.f in WRITES}
+    deleted = _only_values(events, REMOVALS)
+    if None in deleted and len(deleted) > 1 and deleted - {None} <= written:
+        # The puts of such a file have no field for a result either.
+        yield _assumption("delete", VALID, "the value that was deleted", "ignore=nulls")
+
+
+def _only_values(events: Sequence[Op], fs: Collection[str]) -> set[Hashable]:
+    """Return the values of the successful operations of these names; none if one has a result beside its value."""
+    arguments = {
+        op.index: hashable(op.value) for op in events if op.type == "invoke"
+    }  # by the place of the record
+    results = {op.index: hashable(op.value) for op in events if op.type == "ok" and op.f in fs}
+    return set(results.values()) if results.items() <= arguments.items() else set()
+
+
+def _assumption(operation: str, overturns: tuple[str, ...], result: str, *fields: str) -> Assumption:
+    alternative = Alternative(("result=value", *fields), meaning=f"if it is {result}")
+    subject = f"the value of each {operation}"
+    return Assumption(
+        subject, overturns, (alternative,), "--field argument=value", "was taken for its argument"
+    )
