@@ -5,8 +5,10 @@ random numbers (`Plan.reseed`), and each start and end of a fault that is still 
 length. The operations stay. A rerun counts only if its history equals the original's up to that time. It fails if it
 has the same anomaly on the same key, at most `SLACK_MS` later.
 
-Two binary searches share their samples: one for the last time at which the failure is rare, and one for the first at
-which it is certain. Both assume that its probability grows with time, which the stored counts let a reader verify.
+The symptom is the event that reveals the failure. A sample is a batch of reruns from one time, with the count of those
+that failed. Two binary searches share their samples: one for the last time from which reruns rarely fail, and one for
+the first from which they are certain to fail (`harness.record.inevitability` has the thresholds). Both assume that the
+probability of failing grows with time, which the stored counts let a reader verify.
 """
 
 from __future__ import annotations
@@ -31,7 +33,9 @@ from splitbrain.harness.subjects.base import Rerun
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
 SLACK_MS = 1_000
-GRID_POINTS = 64  # evenly spaced candidates, for the gaps between the events of the history
+GRID_POINTS = (
+    64  # evenly spaced candidate times, in addition to the time just after each event of the history
+)
 
 
 class Bisection:
@@ -53,7 +57,7 @@ class Bisection:
         self._subject, self._tries = subject_of(plan.config), tries
         self._subject.validate(plan)
         original = self._subject.rerun(plan)
-        recorded = divergence.history_bytes(run_dir).partition(b"\n")[2]
+        recorded = divergence.history_bytes(run_dir).partition(b"\n")[2]  # without the header line
         if not same_values(recorded, original.history):
             raise ConfigError(
                 f"run {run_dir}: it does not replay exactly; `splitbrain replay` shows where it diverges, and stores a "
@@ -64,15 +68,16 @@ class Bisection:
                 f"run {run_dir}: it does not fail; give a run that is invalid or in which a node crashed"
             )
         self.failure, self._history = original.failures[0], original.history
-        self._is_in_final_reads = (
-            self.failure.time_ns > plan.config.time_limit_s * 1e9
-        )  # they have no fixed time
+        # Final reads have no fixed time, so `SLACK_MS` does not apply to a failure in them.
+        self._is_in_final_reads = self.failure.time_ns > plan.config.time_limit_s * 1e9
         self._plan = self._shortened(plan)
         self.result = Inevitability(self.failure.time_ns / 1e9)
         symptom_us = self.failure.time_ns // 1000
         after_events = (time_ns // 1000 + 1 for time_ns in divergence.event_times_ns(self._history))
         grid = (symptom_us * point // GRID_POINTS for point in range(GRID_POINTS))
-        self._times_us = sorted({0, *(at_us for at_us in (*after_events, *grid) if 0 < at_us < symptom_us)})
+        self._candidate_times_us = sorted(
+            {0, *(at_us for at_us in (*after_events, *grid) if 0 < at_us < symptom_us)}
+        )
 
     def _shortened(self, plan: Plan) -> Plan:
         """Remove what is planned after the symptom, unless that changes the run."""
@@ -82,7 +87,9 @@ class Bisection:
         shorter = replace(edits.until(edits.without_liveness_check(plan), end_ms), final=())
         rerun = self._subject.rerun(shorter)
         return (
-            shorter if self._is_branch(rerun, self.failure.time_ns // 1000) and self._fails(rerun) else plan
+            shorter
+            if self._has_same_prefix(rerun, self.failure.time_ns // 1000) and self._fails(rerun)
+            else plan
         )
 
     def search(self, report: Callable[[Sample], None]) -> None:
@@ -91,16 +98,20 @@ class Bisection:
             sample = self._sample(at_us)
             if sample is None:
                 return
-            samples = sorted((*self.result.samples, sample), key=lambda one: one.at_s)
+            samples = sorted((*self.result.samples, sample), key=lambda sample: sample.at_s)
             self.result = replace(self.result, samples=tuple(samples))
             report(sample)
         self.result = replace(self.result, is_complete=True)
 
     def _next_time_us(self) -> int | None:
-        """Return the middle candidate of the wider gap: after the last rare sample, or before the first certain."""
+        """Return the next time to sample, or None if both searches are done.
+
+        Each search has a gap between two sampled times: one gap follows the last rarely failing sample, and the other
+        precedes the first certain one. The result is the middle candidate time of the gap that has more of them.
+        """
         if not self.result.samples:
             return 0
-        sampled_us = [round(one.at_s * 1e6) for one in self.result.samples]
+        sampled_us = [round(sample.at_s * 1e6) for sample in self.result.samples]
         rare_us, certain_us = (round(at_s * 1e6) for at_s in self.result.interval_s)
         gaps = [(max((at_us for at_us in sampled_us if at_us < certain_us), default=certain_us), certain_us)]
         if self.result.rare is not None:
@@ -108,7 +119,8 @@ class Bisection:
                 (rare_us, min((at_us for at_us in sampled_us if at_us > rare_us), default=certain_us))
             )
         candidates = max(
-            ([at_us for at_us in self._times_us if low < at_us < high] for low, high in gaps), key=len
+            ([at_us for at_us in self._candidate_times_us if low < at_us < high] for low, high in gaps),
+            key=len,
         )
         return candidates[len(candidates) // 2] if candidates else None
 
@@ -120,11 +132,12 @@ class Bisection:
             if time.monotonic() > self._deadline_s:
                 return None
             rerun = self._subject.rerun(branch(self._plan, at_us, rng))
-            if self._is_branch(rerun, at_us):
+            if self._has_same_prefix(rerun, at_us):
                 runs, failures = runs + 1, failures + self._fails(rerun)
         return Sample(at_us / 1e6, runs, failures)
 
-    def _is_branch(self, rerun: Rerun, at_us: int) -> bool:
+    def _has_same_prefix(self, rerun: Rerun, at_us: int) -> bool:
+        """Whether a rerun's history equals the original's up to this time."""
         return divergence.before(rerun.history, at_us / 1e6) == divergence.before(self._history, at_us / 1e6)
 
     def _fails(self, rerun: Rerun) -> bool:
@@ -140,9 +153,9 @@ def branch(plan: Plan, at_us: int, rng: random.Random) -> Plan:
     now_ms = at_us // 1000 + 1
     limit_ms = max((edits.limit_ms(plan), *(event.stop_ms for event in plan.faults)))
 
-    def moved(time_ms: int, reach_ms: int, earliest_ms: int) -> int:
-        low_ms = max(earliest_ms, time_ms - reach_ms)
-        return round(between(rng, low_ms, max(low_ms, min(limit_ms, time_ms + reach_ms))))
+    def moved(time_ms: int, shift_max_ms: int, earliest_ms: int) -> int:
+        low_ms = max(earliest_ms, time_ms - shift_max_ms)
+        return round(between(rng, low_ms, max(low_ms, min(limit_ms, time_ms + shift_max_ms))))
 
     def redrawn(event: FaultEvent) -> FaultEvent:
         if event.stop_ms * 1000 < at_us:

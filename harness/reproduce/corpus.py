@@ -1,14 +1,18 @@
 """The regression corpus: a folder for each saved failure, to be put under version control.
 
     failures/registers-linearizable-stale-read-raft-seed17/
-        failure.json     what failed, where and since when, the evidence so far, and whether it is fixed
+        failure.json     what failed, where and since when, the counts of its trials, and whether it is fixed
         plan.json        the best reproduction: shrunk, and replaced when it stops failing and another is found
         original.json    the plan with which it was first found
         story.txt        the timeline or the counterexample
         still-fails      an empty file, left if the failure showed and `failure.json` could not be written
 
+Nightly runs save failures here and recheck them. A trial is a rerun with varied timing; it is clean if the check that
+had failed passes. A sighting is any run that shows the failure. A signature identifies a kind of failure, as in
+"linearizable: stale read (raft)": the check, the anomaly and the system.
+
 Each file is written atomically, `failure.json` last. Paths in them are relative. A folder that cannot be read is
-reported with the file and the remedy, and does not end the night.
+reported with the file and the remedy, and does not end the nightly run.
 """
 
 from __future__ import annotations
@@ -36,9 +40,9 @@ from splitbrain.harness.verdict.signature import Signature
 
 #: In version 1 a signature named neither the anomaly nor the system, and one passing run made a failure fixed.
 VERSION = 2
-NAME_CHARS = 40
-SAME_NAME_MAX = 1_000
-#: A full disk usually has room for an empty file, and git keeps it, unlike an empty folder.
+NAME_CHARS = 40  # of the signature in a folder's name
+SAME_NAME_MAX = 1_000  # folders whose names differ only in a numeric suffix
+#: The marker is an empty file because a full disk usually has room for one, and git keeps it, unlike an empty folder.
 STILL_FAILS = "still-fails"
 _FOLDER_NAME = re.compile(r".+-seed\d+(-\d+)?")
 
@@ -52,12 +56,12 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
         since: the day on which it was found.
         found_by: the version of splitbrain that found it.
         state: `open`, or `fixed` once the evidence is sufficient.
-        fixed: the day on which it became so.
-        commit: what was tested when it was found, if that is known.
-        server_version: of the system at that time, if it reports one.
-        evidence: its trials, over all nights.
+        fixed: the day on which it was marked as fixed.
+        commit: the commit that was tested when it was found, if that is known.
+        server_version: the system's version at that time, if it reports one.
+        evidence: the counts of its trials, over all nightly runs.
         next_trial: the number of the first trial that has not been run.
-        version: of the format; 1 until the signature has been migrated, which takes a run that fails.
+        version: the format's version. An old record stays at 1 until a failing run supplies its new signature.
         last_seen: when a recheck last showed it, in ISO 8601 and UTC; "" if none has.
         real_cluster: for a failure of the virtual cluster, the result of its tries on a real one; "" before those.
         programs: for such a failure, the digest of each image and program with which it was found.
@@ -127,7 +131,10 @@ class FailureRecord(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Saved(NamedTuple):
-    """A failure with its plans, in its folder; an earlier release saved no original."""
+    """A saved failure: its folder, its record, its best reproduction and the plan with which it was first found.
+
+    `original` is None in a folder that an early release wrote.
+    """
 
     directory: Path
     failure: FailureRecord
@@ -180,15 +187,15 @@ def read(directory: Path) -> Saved:
 
 def read_all(folder: Path) -> Iterator[Saved | str]:
     """Yield the saved failures by name, and an error message for each that cannot be read."""
-    for directory in sorted(filter(_is_of_failure, folder.glob("*"))):
+    for directory in sorted(filter(_is_failure_folder, folder.glob("*"))):
         try:
             yield read(directory)
         except ConfigError as error:
             yield str(error)
 
 
-def _is_of_failure(directory: Path) -> bool:
-    """Whether a night made this folder, even if it could write nothing into it."""
+def _is_failure_folder(directory: Path) -> bool:
+    """Whether a nightly run created this folder for a failure, even if it could write nothing into it."""
     if not directory.is_dir():
         return False
     has_files = any(file for name in (PLAN, FAILURE, ORIGINAL) for file in directory.glob(name))
@@ -221,6 +228,7 @@ def update(saved: Saved, plan: Plan, story: str = "") -> Saved:
             _write_plan(directory / ORIGINAL, saved.plan)
         _write_plan(directory / PLAN, plan)
         if story:
+            # Make paths relative to the parent of the corpus, unless that parent is the root directory.
             text = (
                 story.replace(f"{directory.resolve().parents[1]}/", "")
                 if len(directory.resolve().parts) > 3
@@ -243,7 +251,7 @@ def mark(saved: Saved, failure: FailureRecord) -> Saved:
 
 
 def _write_plan(file: Path, plan: Plan) -> None:
-    # These belong to one machine and its user; a night takes them from its suite.
+    # Reset the paths that belong to one machine and its user; a nightly run takes them from the suite.
     defaults = {name: row.default for name, row in SETTINGS.items() if row.owner == "machine" and row.path}
     config = replace(plan.config, **defaults)
     write_whole(file, plans.encode_for(replace(plan, config=config), file.parent))
@@ -251,6 +259,7 @@ def _write_plan(file: Path, plan: Plan) -> None:
 
 @contextlib.contextmanager
 def _writing(folder: Path, *, is_failing: bool = False) -> Iterator[None]:
+    """Turn an `OSError` into a `SetupError`. With `is_failing`, also try to leave the `STILL_FAILS` marker."""
     try:
         yield
     except OSError as error:

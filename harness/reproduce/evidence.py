@@ -1,19 +1,21 @@
 """How many clean trials show that a failure is fixed.
 
-A trial is a run that had a fair chance to show the failure (`harness.reproduce.trials`). While the bug is there, trials
-measure how often it shows: `reproduced` times in `trials`. Afterwards, `clean` counts trials without it.
+A trial is a rerun that had a fair chance to show the failure (`harness.reproduce.trials`). It is clean if the check
+that had failed passes. While the bug is there, trials measure how often it shows: `reproduced` times in `trials`.
+`clean` counts the clean trials since the failure last showed.
 
 Suppose the bug is still there, with an unknown rate. After k reproductions in n trials, the chance that the next N
 trials are all clean is
 
     n (n-1) ... (n-k+1) / ((n+N) (n+N-1) ... (n+N-k+1))
 
-whatever the rate is. If the rate was hardly measured, that calls for thousands of trials. So N is capped at what finds
-a bug of a stated lowest rate, or at six times the measured trials if that is more.
+whatever the rate is. The failure counts as fixed at the first N for which this chance is below an accepted risk. If
+the rate was hardly measured, that takes thousands of trials. So N has a cap: the number of trials that would find a bug
+of rate `RATE_MIN` with the same risk, or `CAP_FACTOR` times n if that is more.
 
-A live bug gets a new chance to be called fixed after each reproduction, so the 5 % risk is divided. Half is for the
-trials before the first reproduction. After the k-th, the formula and the cap get 1.25 % / (k (k+1)) each, which sums to
-the other half.
+The total risk of calling a live bug fixed is 5 %. Each reproduction restarts the count, and so gives another chance
+for that mistake; therefore the 5 % are divided. The trials before the first reproduction get 2.5 %. After the k-th
+reproduction, the formula and the cap get 1.25 % / (k (k+1)) each. Over all k, these sum to the other 2.5 %.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ import math
 import msgspec
 
 CONFIDENCE = 0.95
-#: The lowest rate that "fixed" rules out when none was measured, for a deterministic subject and for real nodes.
+#: The lowest rate that "fixed" rules out when none was measured: if runs are deterministic (True), and if not (False).
 RATE_MIN = {True: 0.01, False: 0.05}
 #: Simulated trials are cheap, and their rate moves when the code changes; so never trust fewer than these.
 SIMULATED_TRIALS_MIN = 100
@@ -32,7 +34,7 @@ CAP_FACTOR = 6
 
 
 class Evidence(msgspec.Struct, frozen=True):
-    """The trials of a failure, over all nights.
+    """The trials of a failure, over all nightly runs.
 
     Attributes:
         reproduced: in how many of `trials` it showed.
@@ -53,7 +55,10 @@ class Evidence(msgspec.Struct, frozen=True):
         return Evidence(self.reproduced, self.trials, self.clean + 1)
 
     def after_sighting(self, *, is_trial: bool) -> Evidence:
-        """The failure was seen, so the clean trials before it were made with the bug, and count toward its rate."""
+        """Count a run that showed the failure; it adds to `reproduced` only if it was a trial.
+
+        The bug was evidently there during the preceding clean trials, so they move from `clean` to `trials`.
+        """
         return Evidence(self.reproduced + is_trial, self.trials + self.clean + is_trial, 0)
 
     def needed(self, *, is_deterministic: bool) -> int:
@@ -74,4 +79,5 @@ class Evidence(msgspec.Struct, frozen=True):
         return math.exp(self._log_product(self.trials) - self._log_product(self.trials + clean))
 
     def _log_product(self, n: int) -> float:
+        """Return the logarithm of n (n-1) ... (n-k+1), where k is `reproduced`."""
         return math.lgamma(n + 1) - math.lgamma(n - self.reproduced + 1)

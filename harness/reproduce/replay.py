@@ -1,10 +1,15 @@
 """The tries of `splitbrain replay`: which run comes next, which runs are kept, and the verdict.
 
-A failure on real nodes is tried until it shows. So is a saved deterministic failure that no longer fails as it stands,
-with its original plan and then with trials (`harness.reproduce.trials`). Unlike a night, a replay stores no evidence.
+A try is one run that looks for the failure. What follows a miss depends on `Config.repeatability`:
 
-On a virtual cluster the same plan would pass again, so each try after a miss has another seed and nearby timings.
-Any change of a server shifts its timing, so there a failure passes only after `TRIES_REAL` tries.
+    statistical   Real time. The same plan is tried until the failure shows.
+    checked       The virtual cluster (real servers on simulated time). The same plan would pass again, so each later
+                  try has another seed and slightly shifted times. Any change of a server shifts its timing, so the
+                  verdict is valid only after `TRIES_REAL` tries.
+    exact         The simulator. A failure from the regression corpus is next tried with the plan that first found it,
+                  and then with trials, which vary the seed and the times (`harness.reproduce.trials`).
+
+Unlike a nightly run, a replay adds no evidence to the corpus.
 """
 
 from __future__ import annotations
@@ -35,7 +40,7 @@ from splitbrain.harness.subjects.base import CRASH_SIGNATURE, Result
 from splitbrain.harness.subjects.cluster import summarize
 from splitbrain.harness.verdict import stored
 
-#: They show a bug of one run in ten 99 times in 100 on real nodes, and one of 2 % as surely in the simulator.
+#: The default numbers of tries. With 99 % probability, 44 show a bug that fails 10 % of runs, and 228 one of 2 %.
 TRIES_REAL, TRIES_SIMULATED = 44, 228
 UNKNOWN_IN_A_ROW_MAX = 5  # on real nodes, unless the number of tries is given
 
@@ -64,7 +69,9 @@ class Replay:
         is_run: the source is a run directory.
         saved: the failure to look for; with None any failure counts.
         tries_max: the requested number of tries, or else the default for this source.
-        clean: tries that are evidence that it does not fail.
+        tries: how many tries were made.
+        reproduced: how many of them showed the failure.
+        clean: how many of them are evidence against the failure (`trials.is_clean`).
 
     Raises:
         SplitbrainError: the source cannot be read, or its plan cannot run here.
@@ -132,9 +139,12 @@ class Replay:
 
     def _try(self, execute: Callable[[Plan], Execution]) -> Result:
         plan = self._next_plan
-        if self.saved is not None and self._is_deterministic and self.reproduced < self.tries - 1:
-            later = trials.exact_tasks(self.saved)[1:]
-            task = later[0] if later and self.tries == 2 else trials.trial_task(self.saved, self.tries)
+        has_missed = self.reproduced < self.tries - 1
+        if self.saved is not None and self._is_deterministic and has_missed:
+            # Run the candidate without storing it first; most of them pass.
+            original_tasks = trials.exact_tasks(self.saved)[1:]  # empty if the original is the saved plan
+            is_original_next = original_tasks and self.tries == 2
+            task = original_tasks[0] if is_original_next else trials.trial_task(self.saved, self.tries)
             result = run_task(replace(task, keep=False))
             if self._shown is not None and self._rank(result) <= max(self._shown[0], _Rank.UNKNOWN):
                 return result  # no failure, or one like it is stored already
@@ -155,7 +165,7 @@ class Replay:
         return _Rank.REPRODUCTION if is_same else _Rank.OTHER_FAILURE
 
     def _keep(self, rank: _Rank, execution: Execution) -> None:
-        """Show the more relevant of this run and the one shown so far. The other is kept only if it failed."""
+        """Let `shown` be the more relevant of this run and the previous `shown`; delete the other unless it failed."""
         if self._shown is None:
             self._shown = rank, execution
             return
@@ -220,6 +230,7 @@ def _with_options(plan: Plan, options: Mapping[str, Any] | None, image: str | No
 
 
 def _read_plan(source: Path) -> tuple[Plan, Saved | None]:
+    """Read a plan file or a saved failure's folder; return the plan, and the failure to look for if there is one."""
     folder = source if source.is_dir() else source.parent
     if not (folder / files.FAILURE).exists():
         return plans.read(source, allow_code=True), None
@@ -231,6 +242,7 @@ def _read_plan(source: Path) -> tuple[Plan, Saved | None]:
 
 
 def _read_run(run_dir: Path, cluster: str | None) -> tuple[Plan, Saved | None]:
+    """Read a run directory; return the plan that repeats it, and its failure (if any) as a `Saved`."""
     links.require_contained(run_dir)
     plan = plans.read(run_dir / files.PLAN, allow_code=True)
     plan = (

@@ -1,11 +1,15 @@
 """The runs that recheck a saved failure.
 
-A deterministic plan that passes proves little: after a small change of the code the same bug needs other timings. So
-the evidence comes from trials, which are independent of each other and of such changes: the saved plans with another
-seed and nearby timings, and fresh seeds of the same configuration. On real nodes every run differs anyway, so the saved
-plans themselves are trials.
+A saved failure has two plans: its best (shrunk) reproduction, and the original with which it was found. That a
+deterministic plan passes proves little: after a small change of the code the same bug needs other timings. So the
+evidence comes from trials, which are independent of each other and of such changes: the saved plans with another seed
+and slightly shifted times, and newly drawn plans of the same configuration. On real nodes every run differs anyway, so
+the saved plans themselves are trials.
 
-Trial number i of a failure is always the same, and each number is used once, so no night counts a run twice.
+Trial number i of a failure is always the same, and each number is used once, so no run is counted twice.
+
+`Config.repeatability` is "exact" in the simulator, "checked" on the virtual cluster (real servers on simulated time;
+`ClusterKind.is_traced`) and "statistical" on real time.
 """
 
 from __future__ import annotations
@@ -30,62 +34,73 @@ from splitbrain.nemesis.plan.faults import Hold
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
 SEED_MAX = 1_000_000_000
-STRETCH_MAX = 0.1  # of all times of a plan, either way
-SHIFT_SHARE = 0.1  # of a fault's length, by which its start and its end move
-#: Checks that need no answer to a client to have something to look at.
-_INSIDE = ("invariants", "test", "property", "harness")
+STRETCH_MAX = 0.1  # `nearby` scales all times of a plan by up to this fraction, up or down
+SHIFT_SHARE = 0.1  # and moves the start and the end of a fault by up to this fraction of its length
+#: The checks that are meaningful even if no client operation succeeded.
+_CHECKS_WITHOUT_CLIENTS = ("invariants", "test", "property", "harness")
+#: Trials rotate through these variants. On real time, only `shifted best` changes the times of a saved plan.
+_VARIANTS = ("best", "original", "shifted best", "new plan")
 
 
 def exact_tasks(saved: Saved) -> list[Task]:
     """Return the saved plans as they are: the best reproduction, then the original if that is another."""
-    plans = [saved.plan] + [saved.original] * (saved.original not in (None, saved.plan))
-    return [task_of(plan) for plan in plans if plan is not None]
+    if saved.original is None or saved.original == saved.plan:
+        return [task_of(saved.plan)]
+    return [task_of(saved.plan), task_of(saved.original)]
 
 
 def trial_task(saved: Saved, number: int, fresh: Task | None = None) -> Task:
-    """Return a trial. `fresh` is the template of fresh seeds for a failure without an original plan."""
+    """Return the trial with this number. `fresh` is the template for new plans if the failure has no original plan."""
     rng = Streams(number).stream(f"trial/{saved.name}")
     seed = int(rng.random() * SEED_MAX)
     plan, original = saved.plan, saved.original or saved.plan
-    turn = number % 4
-    if turn == 3:
+    variant = _VARIANTS[number % len(_VARIANTS)]
+    if variant == "new plan":
         template = fresh if fresh is not None and saved.original is None else Task(original.config, seed)
         return replace(template, seed=seed, config=waived(template.config))
-    source = original if turn == 1 else plan
-    return task_of(
-        nearby(source, seed, rng) if plan.config.repeatability != "statistical" or turn == 2 else source
-    )
+    source = original if variant == "original" else plan
+    is_shifted = plan.config.repeatability != "statistical" or variant == "shifted best"
+    return task_of(nearby(source, seed, rng) if is_shifted else source)
 
 
 def task_of(plan: Plan) -> Task:
-    """Return the task that runs a saved plan."""
+    """Return the task that runs a saved plan, without the requirement that its faults take effect (`waived`)."""
     config = waived(plan.config)
     return Task(config, plan.seed, plan=for_replay(replace(plan, config=config)))
 
 
 def for_replay(plan: Plan) -> Plan:
-    """Return a saved plan as it is run again. On a virtual cluster any change would give another history."""
+    """Return a saved plan for a rerun. On real time it is marked as a replay, so that all its faults are injected.
+
+    A virtual cluster's plan stays as it is, because any change would give another history.
+    """
     kind = plan.config.cluster_kind
     return plan if kind.is_traced else replace(plan, is_replay=not kind.is_simulated)
 
 
 def reproduction_of(plan: Plan, run_dir: Path) -> Plan:
-    """Return the plan that is most likely to repeat a stored run."""
+    """Return the plan that is most likely to repeat a stored run.
+
+    That is the plan itself if its runs repeat exactly, and else the plan as the run really `performed` it.
+    """
     is_exact = plan.config.repeatability == "checked" and not has_diverged(run_dir)
     return plan if is_exact else performed(plan, run_dir)
 
 
 def destinations(config: Config) -> list[str]:
-    """Return the kinds of cluster that can run the same servers, without further settings."""
-    needed = "compose_file" if config.compose_file else "image" if config.image is not None else None
-    if config.is_scenario or (config.cluster_kind.names_nodes and needed is None):
+    """Return the kinds of cluster that can run the same servers, without further settings.
+
+    An image or a Compose file needs a kind that has that setting. Other servers need a kind that runs local programs.
+    """
+    needed_setting = "compose_file" if config.compose_file else "image" if config.image is not None else None
+    if config.is_scenario or (config.cluster_kind.names_nodes and needed_setting is None):
         return []
     return [
         name
         for name, kind in CLUSTER_KINDS.items()
         if (
-            needed in kind.settings
-            if needed
+            needed_setting in kind.settings
+            if needed_setting
             else not (kind.is_simulated or kind.names_nodes or kind.needs_hosts)
         )
     ]
@@ -110,7 +125,7 @@ def moved(plan: Plan, cluster: str) -> Plan:
 
 
 def _timed(event: FaultEvent) -> FaultEvent:
-    """Replace a fault at a site, which only a virtual cluster has, with one at about the same time."""
+    """Give a fault that a site triggers (a failpoint, which only a virtual cluster has) a fixed time instead."""
     if event.when is None or not event.is_at_site:
         return event
     return replace(event, when=None, stop_ms=min(event.stop_ms, event.start_ms + 1 + int(event.when.hold_ms)))
@@ -140,12 +155,12 @@ def nearby(plan: Plan, seed: int, rng: Random) -> Plan:
 def is_clean(result: Result, check: str) -> bool:
     """Whether a run is evidence that this check passes.
 
-    A shrunk run is often too small for a verdict of all checks. It counts if nothing failed, the harness did all that
-    the plan asks for, and the check had something to look at.
+    A shrunk run is often too small for every check to reach a verdict, and is then unknown. It still counts if no check
+    failed, the harness carried out the whole plan, and this check passed on some input.
     """
     if result.valid != "unknown":
         return result.valid == "valid"
-    has_input = check in _INSIDE or result.answered > 0
+    has_input = check in _CHECKS_WITHOUT_CLIENTS or result.answered > 0
     return (
         not result.broken
         and result.checks.get(check) == result.checks.get("harness") == "valid"

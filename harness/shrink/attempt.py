@@ -1,4 +1,7 @@
-"""A plan run in memory, with the location of its violations. It writes and prints nothing."""
+"""Runs a plan in the simulator, in memory, and locates its violations. Nothing is written or printed.
+
+A violation is a `Failure`: what went wrong, on which key, and at which event of the history.
+"""
 
 from __future__ import annotations
 
@@ -93,7 +96,10 @@ def attempt(plan: Plan, *, wanted: str = "", prepare: Callable[[Cluster], None] 
 def try_candidate(
     plan: Plan, *, wanted: str = "", prepare: Callable[[Cluster], None] | None = None
 ) -> Attempt:
-    """Like `attempt` for the shrinker, which skips a candidate that cannot run or takes long to check."""
+    """Like `attempt`, but for the shrinker's candidates: an exception becomes `Attempt.error`.
+
+    The linearizability search also gets a lower limit, so a candidate that takes long to check counts as passing.
+    """
     try:
         return _run(plan, wanted, prepare, CONFIGURATIONS_MAX)
     except Exception as error:  # noqa: BLE001 - see `Attempt.record`
@@ -101,6 +107,8 @@ def try_candidate(
 
 
 def _run(plan: Plan, wanted: str, prepare: Callable[[Cluster], None] | None, configurations: int) -> Attempt:
+    """Run and check a plan; `configurations` limits the states that the linearizability search may visit."""
+
     def attach(cluster: Cluster) -> None:
         if prepare is not None:
             prepare(cluster)
@@ -112,9 +120,11 @@ def _run(plan: Plan, wanted: str, prepare: Callable[[Cluster], None] | None, con
 
     run = run_in_memory(plan, prepare=attach)
     ops = run.recorder.ops
-    visible = () if run.record.interrupted else violations_of(ops, plan.config, configurations=configurations)
+    history_violations = (
+        () if run.record.interrupted else violations_of(ops, plan.config, configurations=configurations)
+    )
     violations = (
-        *visible,
+        *history_violations,
         *failures_of(check_beside_workload(ops, run.components, run.record), ops, run.record),
     )
     return Attempt(ops, violations, run.record, deaths=tuple(unexcused(run.cluster.exits())))

@@ -1,8 +1,8 @@
 """Small random plans whose operations all arrive at once, with faults just before or after.
 
 In a large run, clients wait for a leader, and then their requests arrive together. Messages overtake each other and
-logs differ by a few entries: the worst moment for the next fault. A plan with few clients and the original times has no
-such moment, so this module builds one:
+logs differ by a few entries: the worst moment for the next fault. Merely removing clients and operations from the
+failing plan (the origin) loses that moment, so this module builds it on purpose, as a candidate for the shrinker:
 
     partition  |------------------|
     operations                  |||
@@ -30,15 +30,25 @@ from splitbrain.harness.shrink.fault_window import (
 from splitbrain.nemesis.plan.faults import Fault, Latency, wants_leader
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
-BEFORE_MS = (20, 60, 150, 400)
-SOON_MS = (0, 1, 2, 5, 10, 20, 50, 150)
-LENGTHS_MS = (20, 100, 300, 600, 1_200)
-JITTERS_MS = (2.0, 10.0, 50.0)
-BURST_US = 2_000
+# One value is drawn from each tuple.
+BEFORE_MS = (20, 60, 150, 400)  # how long before the burst an early fault starts
+SOON_MS = (
+    0,
+    1,
+    2,
+    5,
+    10,
+    20,
+    50,
+    150,
+)  # how soon after the burst an early fault ends, or a late fault starts
+LENGTHS_MS = (20, 100, 300, 600, 1_200)  # of a late fault
+JITTERS_MS = (2.0, 10.0, 50.0)  # of a latency fault
+TAIL_MS = (0, 30, 100, 300)  # from the end of the last fault to the end of the plan
+BURST_AT_MS = 450  # when the burst begins, before the idle start of the plan is cut off
+BURST_US = 2_000  # the length of the burst
 OPS_MIN = 3
 LEADER_PROBABILITY = 0.6  # that a fault after the burst targets the leader
-BURST_AT_MS = 450
-TAIL_MS = (0, 30, 100, 300)
 
 
 def burst(origin: Plan, rng: random.Random) -> Plan:
@@ -68,15 +78,16 @@ def _operations(origin: Plan, rng: random.Random) -> tuple[PlannedOp, ...]:
 
 
 def _fault(origin: Plan, number: int, rng: random.Random) -> FaultEvent:
+    """Draw one of the origin's faults, and time it to end or to start just after the burst."""
     event = pick(rng, origin.faults)
     if rng.random() < 0.5:
         start_ms, stop_ms = BURST_AT_MS - pick(rng, BEFORE_MS), BURST_AT_MS + pick(rng, SOON_MS) + 1
     else:
         start_ms = BURST_AT_MS + pick(rng, SOON_MS)
         stop_ms = start_ms + pick(rng, LENGTHS_MS)
-        leaders = [one for one in origin.faults if wants_leader(one.fault)]
-        if leaders and rng.random() < LEADER_PROBABILITY:
-            event = pick(rng, leaders)
+        leader_faults = [fault_event for fault_event in origin.faults if wants_leader(fault_event.fault)]
+        if leader_faults and rng.random() < LEADER_PROBABILITY:
+            event = pick(rng, leader_faults)
     fault = _with_jitter(event.fault, rng) if rng.random() < 0.5 else event.fault
     return replace(event, id=f"{event.id}-{number}", start_ms=start_ms, stop_ms=stop_ms, fault=fault)
 

@@ -144,7 +144,9 @@ class Shrinker(ABC, Generic[Case, Run]):
         )
 
     def consider(self, candidate: Case) -> bool:
-        """Run a candidate unless it has had its tries. If it fails, it becomes the best case: return True.
+        """Run a candidate, and return whether it reproduced the failure; if so, it becomes the best case.
+
+        A candidate that was already run `tries_allowed` times is skipped.
 
         Raises:
             BudgetSpent: the search is over.
@@ -173,7 +175,7 @@ class Shrinker(ABC, Generic[Case, Run]):
         return any(self.consider(candidate) for candidate in candidates)
 
     def minimize(self, items: Iterable[Item], keep: Callable[[list[Item]], Case]) -> bool:
-        """Remove items by delta debugging; `keep` builds the case for a sublist. Return whether any went."""
+        """Remove items by delta debugging, and return whether any was removed. `keep` builds the case for a sublist."""
         everything = list(items)
         return len(ddmin(everything, lambda kept: self.consider(keep(kept)))) < len(everything)
 

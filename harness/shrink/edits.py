@@ -3,6 +3,11 @@
 The seed stays, so the remaining steps draw from the same streams as before. The result is always a plan that can be
 stored and replayed: a fault that no longer makes sense is removed. Each edit decreases some number, so repeated edits
 terminate.
+
+A plan has the operations of the load (`ops`), faults, and `final` operations that run after the load and a recovery
+time. A step is any operation or fault. A worker is a client, and its home is the node that it connects to. The origin
+is the plan before any shrinking. A plan may end with a liveness check: a majority of nodes (`core`) is healed and must
+answer its clients within `bound_ms`, while the faults on the other nodes (`outside`) remain.
 """
 
 from __future__ import annotations
@@ -44,7 +49,8 @@ from splitbrain.nemesis.plan.schedule import FaultEvent
 
 US_PER_MS = 1_000
 LIMIT_MS_MIN = 1
-DRAWN_AIMS = ("one", "minority", "majority", "all")  # how the nodes were drawn; untrue once some are removed
+# These values of a fault's `aim` say how its nodes were drawn, which is no longer true once some are removed.
+DRAWN_AIMS = ("one", "minority", "majority", "all")
 
 
 class Gap(NamedTuple):
@@ -98,11 +104,11 @@ def without_liveness_check(plan: Plan) -> Plan:
     if liveness is None:
         return plan
     end_ms = math.ceil(plan.config.time_limit_s * 1000)
-    more = tuple(replace(op, at_us=end_ms * US_PER_MS) for op in liveness.ops)
+    liveness_ops = tuple(replace(op, at_us=end_ms * US_PER_MS) for op in liveness.ops)
     config = replace(plan.config, liveness=False, time_limit_s=(end_ms + liveness.bound_ms) / 1000)
     return replace(
         plan,
-        ops=(*plan.ops, *more),
+        ops=(*plan.ops, *liveness_ops),
         faults=(*plan.faults, *liveness.outside),
         liveness=None,
         config=config,
@@ -122,7 +128,7 @@ def _liveness_at_the_end(plan: Plan) -> Plan:
 
 
 def cut_off_end(plan: Plan, history: Sequence[Op], violation: Failure) -> Plan:
-    """Remove all steps after the violation. The earlier ones draw the same numbers, so the violation stays."""
+    """Remove all steps after the violation. The earlier steps draw the same random numbers, so the violation stays."""
     end_ns = violation.time_ns
     if plan.liveness is not None:
         if end_ns > plan.config.time_limit_s * 1e9:
@@ -151,8 +157,9 @@ def _first_of_each_worker(ops: Sequence[PlannedOp], counts: Counter[int]) -> tup
 
 
 def _cut_off_finals(plan: Plan, history: Sequence[Op], index: int) -> Plan:
-    wrong = history[index].key
-    return replace(plan, final=tuple(op for op in plan.final if op.key == wrong))
+    """Keep only the final operations on the key of the history's event at this index."""
+    failing_key = history[index].key
+    return replace(plan, final=tuple(op for op in plan.final if op.key == failing_key))
 
 
 def clipped(plan: Plan, end_ms: int) -> Plan:
@@ -171,7 +178,7 @@ def until(plan: Plan, end_ms: int) -> Plan:
 
 
 def cut_off_start(plan: Plan, cut_ms: int) -> Plan:
-    """Remove the steps that were over at this time, and move the others forward."""
+    """Remove the steps that were over at this time, and make the others earlier by that much."""
     cut_us = cut_ms * US_PER_MS
     ops = tuple(replace(op, at_us=op.at_us - cut_us) for op in plan.ops if op.at_us >= cut_us)
     faults = tuple(
@@ -204,7 +211,8 @@ def without_failed(plan: Plan, history: Sequence[Op]) -> Plan:
 
 def without_untriggered(plan: Plan, records: Sequence[FaultRecord]) -> Plan:
     """Remove the reactive faults that were not triggered in the plan's run."""
-    injected = {one.event.id.rpartition(".")[0] for one in records if one.started_ns is not None}
+    # Each injection of a reactive fault has the fault's id, followed by a dot and a suffix.
+    injected = {record.event.id.rpartition(".")[0] for record in records if record.started_ns is not None}
     return keep_faults(
         plan, [event.id for event in plan.faults if event.when is None or event.id in injected]
     )
@@ -233,16 +241,16 @@ def pack_workers(plan: Plan, *, keep_homes: bool) -> Plan:
     liveness_ops = plan.liveness.ops if plan.liveness is not None else ()
     used = sorted({op.worker for op in (*plan.ops, *plan.final, *liveness_ops)})
     stride = len(plan.nodes) if keep_homes or liveness_ops else 1
-    taken: Counter[int] = Counter()
-    number: dict[int, int] = {}
+    workers_per_home: Counter[int] = Counter()
+    new_numbers: dict[int, int] = {}
     for worker in used:
         home = worker % stride
-        number[worker] = home + stride * taken[home]
-        taken[home] += 1
-    concurrency = max(number.values(), default=0) + 1
+        new_numbers[worker] = home + stride * workers_per_home[home]
+        workers_per_home[home] += 1
+    concurrency = max(new_numbers.values(), default=0) + 1
 
     def renumbered(ops: Sequence[PlannedOp]) -> tuple[PlannedOp, ...]:
-        return tuple(replace(op, worker=number[op.worker]) for op in ops)
+        return tuple(replace(op, worker=new_numbers[op.worker]) for op in ops)
 
     packed = replace(
         plan,
@@ -265,7 +273,7 @@ def swap_homes(plan: Plan, one: str, other: str) -> Plan:
 
 
 def without_roles(plan: Plan) -> Plan:
-    """Aim the faults of a replay at the nodes that they hit, whichever node leads."""
+    """Aim each fault at the very nodes that it hit in the recorded run, instead of following the current leader."""
     faults = []
     for event in plan.faults:
         named = None
@@ -297,14 +305,16 @@ def keep_nodes(plan: Plan, nodes: Sequence[str]) -> Plan:
 def _liveness_on(plan: Plan, nodes: Sequence[str], core: Sequence[str]) -> Plan:
     """Adapt the liveness check to fewer nodes: its clients must still connect to healthy ones."""
     assert plan.liveness is not None, "the caller has checked"
-    workers = [worker for worker in range(plan.config.concurrency) if nodes[worker % len(nodes)] in core] or [
-        nodes.index(core[0])
-    ]
+    healthy_workers = [
+        worker for worker in range(plan.config.concurrency) if nodes[worker % len(nodes)] in core
+    ] or [nodes.index(core[0])]
     clients = list(dict.fromkeys(op.worker for op in plan.liveness.ops))
-    taken = dict(zip(clients, workers, strict=False))
-    ops = tuple(replace(op, worker=taken[op.worker]) for op in plan.liveness.ops if op.worker in taken)
+    new_workers = dict(zip(clients, healthy_workers, strict=False))
+    ops = tuple(
+        replace(op, worker=new_workers[op.worker]) for op in plan.liveness.ops if op.worker in new_workers
+    )
     outside = tuple(event for event in plan.liveness.outside if set(event.fault.nodes) <= {*nodes})
-    config = replace(plan.config, concurrency=max(plan.config.concurrency, workers[0] + 1))
+    config = replace(plan.config, concurrency=max(plan.config.concurrency, healthy_workers[0] + 1))
     return replace(
         plan, config=config, liveness=replace(plan.liveness, core=tuple(core), ops=ops, outside=outside)
     )
@@ -323,27 +333,30 @@ def renamed(plan: Plan, names: Mapping[str, str]) -> Plan:
     if plan.network.links:
         return plan  # link parameters are keyed by node name
 
-    def of(events: Sequence[FaultEvent]) -> tuple[FaultEvent, ...]:
+    def rename(events: Sequence[FaultEvent]) -> tuple[FaultEvent, ...]:
         return tuple(replace(event, fault=_with_names(event.fault, names)) for event in events)
 
     nodes = tuple(names[node] for node in plan.nodes)
-    moved = replace(plan, nodes=nodes, faults=of(plan.faults))
+    moved = replace(plan, nodes=nodes, faults=rename(plan.faults))
     liveness = plan.liveness
     if liveness is None:
         return moved
     core = tuple(names[node] for node in liveness.core)
-    return replace(moved, liveness=replace(liveness, core=core, outside=of(liveness.outside)))
+    return replace(moved, liveness=replace(liveness, core=core, outside=rename(liveness.outside)))
 
 
 def _with_names(fault: Fault, names: Mapping[str, str]) -> Fault:
     nodes = tuple(names[node] for node in fault.nodes)
     if isinstance(fault, Partition) and fault.grudge is not None:
-        grudge = {names[node]: tuple(names[one] for one in lost) for node, lost in fault.grudge.items()}
+        grudge = {
+            names[node]: tuple(names[peer] for peer in cut_off) for node, cut_off in fault.grudge.items()
+        }
         return replace(fault, nodes=nodes, grudge=grudge)
     return replace(fault, nodes=nodes)
 
 
 def _on_nodes(fault: Fault, nodes: Sequence[str]) -> Fault | None:
+    """Restrict a fault to these nodes; return None if no valid fault remains."""
     named = tuple(node for node in fault.nodes if node in nodes)
     aims = (getattr(fault, "topology", None), getattr(fault, "aim", None))
     if not named and (wants_leader(fault) or "trigger" in aims or "others" in aims):
@@ -351,8 +364,8 @@ def _on_nodes(fault: Fault, nodes: Sequence[str]) -> Fault | None:
     changes: dict[str, Any] = {"nodes": named}
     if isinstance(fault, Partition) and fault.grudge is not None:
         changes["grudge"] = {
-            node: tuple(one for one in lost if one in nodes)
-            for node, lost in fault.grudge.items()
+            node: tuple(peer for peer in cut_off if peer in nodes)
+            for node, cut_off in fault.grudge.items()
             if node in nodes
         }
     return _changed(fault, nodes, **changes)
@@ -372,19 +385,23 @@ def _changed(fault: Fault, cluster: Sequence[str], **changes: Any) -> Fault | No
 
 
 def keep_settings(plan: Plan, names: Sequence[str]) -> Plan:
-    """Reset all other settings to their defaults."""
+    """Reset the client settings and system options that are not in `names` to their defaults."""
     defaults = Config()
-    back = {name: getattr(defaults, name) for name in CLIENT_SETTINGS if name not in names}
+    reset = {name: getattr(defaults, name) for name in CLIENT_SETTINGS if name not in names}
     options = {name: value for name, value in plan.config.system_options.items() if name in names}
-    return replace(plan, config=replace(plan.config, system_options=options, **back))
+    return replace(plan, config=replace(plan.config, system_options=options, **reset))
 
 
 def lowest_limits(plan: Plan, *, everywhere: bool = False) -> Plan:
-    """Set the system's numeric options to their lowest values; with `everywhere`, also those at their defaults."""
+    """Lower the system's numeric options to the least of their candidate values, so that a small plan reaches them.
+
+    Only options that the plan sets are lowered; with `everywhere`, also those at their defaults. `tunables` lists the
+    candidate values of each option, the default first.
+    """
     options = dict(plan.config.system_options)
     tunables = getattr(systems.by_name(plan.config.system), "tunables", {}) if options or everywhere else {}
     for name, values in tunables.items():
-        numbers = [one for one in (*values, options.get(name)) if type(one) is int]
+        numbers = [value for value in (*values, options.get(name)) if type(value) is int]
         if numbers and (everywhere or name in options) and min(numbers) != values[0]:
             options[name] = min(numbers)
     return replace(plan, config=replace(plan.config, system_options=options))
@@ -408,7 +425,7 @@ def gaps(plan: Plan) -> list[Gap]:
 
 
 def shorten_gap(plan: Plan, start_ms: int, by_ms: int) -> Plan:
-    """Move all steps after `start_ms` forward."""
+    """Make all steps after `start_ms` earlier by `by_ms`, but no earlier than `start_ms`."""
 
     def moved(at_ms: int) -> int:
         return at_ms if at_ms <= start_ms else max(start_ms, at_ms - by_ms)
@@ -432,16 +449,17 @@ def shorten_gap(plan: Plan, start_ms: int, by_ms: int) -> Plan:
 def round_times(plan: Plan, step_ms: int) -> Plan:
     """Round all times down to multiples of the step; no fault becomes shorter than one step."""
 
-    def down(at_ms: int) -> int:
+    def round_down(at_ms: int) -> int:
         return at_ms // step_ms * step_ms
 
-    ops = tuple(replace(op, at_us=down(op.at_us // US_PER_MS) * US_PER_MS) for op in plan.ops)
+    ops = tuple(replace(op, at_us=round_down(op.at_us // US_PER_MS) * US_PER_MS) for op in plan.ops)
     faults = tuple(
         replace(
             event,
-            start_ms=down(event.start_ms),
+            start_ms=round_down(event.start_ms),
             stop_ms=max(
-                down(event.stop_ms), down(event.start_ms) + min(step_ms, event.stop_ms - event.start_ms)
+                round_down(event.stop_ms),
+                round_down(event.start_ms) + min(step_ms, event.stop_ms - event.start_ms),
             ),
         )
         for event in plan.faults
@@ -477,7 +495,7 @@ def _simpler(fault: Fault, cluster: Sequence[str]) -> Iterator[Fault]:
     changes = _milder_changes(fault)
     if len(fault.nodes) > 1 and getattr(fault, "topology", None) != "majorities-ring":
         changes += [
-            {"nodes": tuple(one for one in fault.nodes if one != left_out)} for left_out in fault.nodes
+            {"nodes": tuple(node for node in fault.nodes if node != left_out)} for left_out in fault.nodes
         ]
     for change in changes:
         changed = _changed(fault, cluster, **change)
@@ -511,30 +529,30 @@ def renumbered_values(plan: Plan) -> Plan:
     """Replace integer values by 1, 2, 3 in order of appearance."""
     numbers: dict[int, int] = {}
 
-    def plain(value: Any) -> Any:
+    def renumber(value: Any) -> Any:
         if isinstance(value, list | tuple):
-            return [plain(item) for item in value]
+            return [renumber(item) for item in value]
         if type(value) is not int:
             return value
         return numbers.setdefault(value, len(numbers) + 1)
 
-    def of(ops: Sequence[PlannedOp]) -> tuple[PlannedOp, ...]:
-        return tuple(replace(op, value=plain(op.value)) for op in ops)
+    def renumber_ops(ops: Sequence[PlannedOp]) -> tuple[PlannedOp, ...]:
+        return tuple(replace(op, value=renumber(op.value)) for op in ops)
 
-    return replace(plan, ops=of(plan.ops), final=of(plan.final))
+    return replace(plan, ops=renumber_ops(plan.ops), final=renumber_ops(plan.final))
 
 
 def renumbered_keys(plan: Plan) -> Plan:
     """Replace string keys by k1, k2 in order of appearance."""
     names: dict[str, str] = {}
 
-    def of(ops: Sequence[PlannedOp]) -> tuple[PlannedOp, ...]:
+    def renumber_ops(ops: Sequence[PlannedOp]) -> tuple[PlannedOp, ...]:
         return tuple(
             replace(op, key=names.setdefault(op.key, f"k{len(names) + 1}")) if isinstance(op.key, str) else op
             for op in ops
         )
 
-    return replace(plan, ops=of(plan.ops), final=of(plan.final))
+    return replace(plan, ops=renumber_ops(plan.ops), final=renumber_ops(plan.final))
 
 
 def writes_for_cas(plan: Plan) -> Plan:

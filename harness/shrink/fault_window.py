@@ -23,34 +23,37 @@ from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.shrink import edits
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
+# The size of a candidate.
 FAULTS_MAX = 5
 OPS_MAX = 9
-FINALS_MAX = 3
+FINALS_MAX = 3  # final operations, which run after the load and a recovery time
 KEYS_MAX = 2
 NODES_MIN = 3
-EARLIER_PROBABILITY = 0.7  # that the window ends one fault earlier
-LEAD_MS = (0, 20, 60, 150, 300)
-TAIL_MS = (0, 30, 100, 300, 800)
-GAPS_MS = (1, 5, 20, 60, 150, 300)
-JITTERS_MS = (0.0, 1.0, 4.0, 15.0, 60.0)
-RECOVERIES_S = (0.0, 0.3, 0.6, 1.2)
+EARLIER_PROBABILITY = 0.7  # that the window ends one more fault before the violation
+# One value is drawn from each tuple.
+LEAD_MS = (0, 20, 60, 150, 300)  # from the start of the window to its first fault
+TAIL_MS = (0, 30, 100, 300, 800)  # from the end of its last fault to its end
+GAPS_MS = (1, 5, 20, 60, 150, 300)  # what remains of a long idle gap
+JITTERS_MS = (0.0, 1.0, 4.0, 15.0, 60.0)  # the largest shift of a step
+RECOVERIES_S = (0.0, 0.3, 0.6, 1.2)  # the wait before the final operations
 
 
 def fault_window(plan: Plan, violations: Sequence[Failure], rng: random.Random) -> Plan:
-    """Draw a plan from a window of this one."""
+    """Draw a small plan from a window of a failing plan, whose run had these violations."""
+    # Aim at one of the first three violations, preferring the earliest. `below(rng, n)` draws from range(n).
     violation = violations[min(below(rng, 3), below(rng, len(violations)))] if violations else None
     faults = _consecutive_faults(plan, violation, rng)
     start_ms = max(0, (faults[0].start_ms if faults else _end_ms(plan, violation)) - pick(rng, LEAD_MS))
     stop_ms = (max(event.stop_ms for event in faults) if faults else start_ms + 300) + pick(rng, TAIL_MS)
     ops = _operations(plan, violation, (start_ms, stop_ms), rng)
-    part = replace(plan, ops=ops, faults=faults, final=final_ops(plan, ops, rng))
+    candidate = replace(plan, ops=ops, faults=faults, final=final_ops(plan, ops, rng))
     config = replace(plan.config, recovery_s=pick(rng, RECOVERIES_S))
-    part = edits.with_limit_ms(replace(part, config=config), stop_ms)
-    part = _without_long_gaps(edits.cut_off_start(part, start_ms), rng)
-    part = _jittered(part, pick(rng, JITTERS_MS), rng)
+    candidate = edits.with_limit_ms(replace(candidate, config=config), stop_ms)
+    candidate = _without_long_gaps(edits.cut_off_start(candidate, start_ms), rng)
+    candidate = _jittered(candidate, pick(rng, JITTERS_MS), rng)
     if len(plan.nodes) > NODES_MIN and rng.random() < 0.5:
-        part = edits.keep_nodes(part, sample(plan.nodes, NODES_MIN, rng))
-    return part
+        candidate = edits.keep_nodes(candidate, sample(plan.nodes, NODES_MIN, rng))
+    return candidate
 
 
 def _end_ms(plan: Plan, violation: Failure | None) -> int:
@@ -78,13 +81,15 @@ def _operations(
     start_us, stop_us = span_ms[0] * 1000, span_ms[1] * 1000
     inside = [op for op in plan.ops if start_us <= op.at_us <= stop_us]
     keys = list(dict.fromkeys(op.key for op in (inside or plan.ops)))
-    wanted = sample(keys, min(len(keys), 1 + below(rng, KEYS_MAX)), rng)
+    chosen_keys = sample(keys, min(len(keys), 1 + below(rng, KEYS_MAX)), rng)
     if violation is not None and rng.random() < 0.6:
-        wanted = (violation.key, *wanted[1:])
-    eligible = [op for op in inside if op.key in wanted]
+        chosen_keys = (violation.key, *chosen_keys[1:])
+    eligible = [op for op in inside if op.key in chosen_keys]
     if len(eligible) < 3 or rng.random() < 0.3:
+        # The operations that are closest to the middle of the window get random times inside it.
         near = sorted(
-            (op for op in plan.ops if op.key in wanted), key=lambda op: abs(2 * op.at_us - start_us - stop_us)
+            (op for op in plan.ops if op.key in chosen_keys),
+            key=lambda op: abs(2 * op.at_us - start_us - stop_us),
         )[: 2 * OPS_MAX]
         times = sorted(int(between(rng, start_us, stop_us)) for _ in near)
         near.sort(key=lambda op: op.at_us)
@@ -101,7 +106,7 @@ def final_ops(plan: Plan, ops: Sequence[PlannedOp], rng: random.Random) -> tuple
 
 
 def sample(items: Sequence[Any], count: int, rng: random.Random) -> tuple[Any, ...]:
-    """Draw so many items, keeping their order."""
+    """Draw `count` of the items, keeping their order."""
     left = list(range(len(items)))
     while len(left) > count:
         del left[below(rng, len(left))]
@@ -118,19 +123,22 @@ def _without_long_gaps(plan: Plan, rng: random.Random) -> Plan:
     return plan
 
 
-def _jittered(plan: Plan, reach_ms: float, rng: random.Random) -> Plan:
-    """Move every step by up to `reach_ms` in either direction."""
-    reach_us = reach_ms * 1000
+def _jittered(plan: Plan, shift_max_ms: float, rng: random.Random) -> Plan:
+    """Move every step by up to `shift_max_ms` in either direction."""
+    shift_max_us = shift_max_ms * 1000
     ops = tuple(
         sorted(
-            (replace(op, at_us=max(0, op.at_us + int(between(rng, -reach_us, reach_us)))) for op in plan.ops),
+            (
+                replace(op, at_us=max(0, op.at_us + int(between(rng, -shift_max_us, shift_max_us))))
+                for op in plan.ops
+            ),
             key=lambda op: op.at_us,
         )
     )
     faults = []
     for event in plan.faults:
-        start_ms = max(0, event.start_ms + round(between(rng, -reach_ms, reach_ms)))
-        length_ms = event.stop_ms - event.start_ms + round(between(rng, -reach_ms, reach_ms))
+        start_ms = max(0, event.start_ms + round(between(rng, -shift_max_ms, shift_max_ms)))
+        length_ms = event.stop_ms - event.start_ms + round(between(rng, -shift_max_ms, shift_max_ms))
         faults.append(replace(event, start_ms=start_ms, stop_ms=start_ms + max(1, length_ms)))
-    limit_ms = edits.limit_ms(plan) + int(reach_ms)
+    limit_ms = edits.limit_ms(plan) + int(shift_max_ms)
     return edits.with_limit_ms(replace(plan, ops=ops, faults=tuple(faults)), limit_ms)

@@ -38,7 +38,7 @@ class FaultShrinker(Shrinker[Plan, Execution]):
     def reproduce(self, candidate: Plan) -> Execution | None:
         """Run a candidate; the first run that fails decides which failure the others must have."""
         run_dir = store.create(self._directory, candidate)
-        obsolete: Path | None = run_dir
+        obsolete: Path | None = run_dir  # the run to delete: this one, or the previous best if this one fails
         try:
             execution = self._run(candidate, run_dir)
             if execution.results.interrupted:  # the run has consumed the signal
@@ -53,7 +53,7 @@ class FaultShrinker(Shrinker[Plan, Execution]):
                 store.discard(obsolete)
 
     def consider(self, candidate: Plan) -> bool:
-        """Run a candidate until it fails, or has had its tries."""
+        """Run a candidate up to `tries` times, and return whether any run reproduced the failure."""
         consider_once = super().consider
         return any(consider_once(candidate) for _ in range(self.tries_allowed))
 

@@ -17,15 +17,18 @@ from splitbrain.harness.plan import Plan
 from splitbrain.harness.shrink import edits
 from splitbrain.nemesis.plan.schedule import FaultEvent
 
-COUNTS = (1, 2, 2, 3, 3, 3, 4, 4, 5, 6)
-START_MS_MAX = 150
-TURN_MS = (250, 400)  # an election and the winner's term
+TURN_COUNTS = (1, 2, 2, 3, 3, 3, 4, 4, 5, 6)  # turns in a candidate; repeated values are drawn more often
+START_MS_MAX = 150  # the latest time at which the faults begin to wait for elections
+TURN_MS = (250, 400)  # the time allowed for an election and the winner's term
 AFTER_MS = 300  # for clients to read what the last turn has left
-FEW_NODES = 3
+FEW_NODES = 3  # half of the candidates keep only this many nodes
 
 
 def turns_of(plan: Plan) -> list[list[FaultEvent]]:
-    """Group the faults by the election that triggers them; empty unless the plan has leader churn."""
+    """Group the faults by the election that triggers them; empty unless the plan has leader churn.
+
+    A fault's trigger is `when`, and `when.skip` is the number of elections that it lets pass first: its turn's number.
+    """
     turns: dict[tuple[int, int], list[FaultEvent]] = {}
     for event in plan.faults:
         if event.when is not None and event.when.on == "leader" and event.when.times == 1:
@@ -34,25 +37,26 @@ def turns_of(plan: Plan) -> list[list[FaultEvent]]:
 
 
 def fewer_turns(plan: Plan, origin: Plan, rng: random.Random) -> Plan:
-    """Draw a short plan from a few turns of this one and the origin's first operations."""
+    """Draw a short plan from a few turns of `plan` and the first operations of `origin`, the plan before shrinking."""
     turns = turns_of(plan)
-    count = min(len(turns), pick(rng, COUNTS))
+    count = min(len(turns), pick(rng, TURN_COUNTS))
     first = below(rng, len(turns) - count + 1)
     start_ms = below(rng, START_MS_MAX)
     stop_ms = start_ms + (count + 1) * pick(rng, TURN_MS)
-    keep = pick(rng, (1.0, 1.0, 0.7))
+    keep_probability = pick(rng, (1.0, 1.0, 0.7))
+    # A fault that lasts until the next election (`until_next`) always stays; the others may be dropped.
     faults = [
         replace(event, start_ms=start_ms, stop_ms=stop_ms, when=replace(event.when, skip=skip))
         for skip, turn in enumerate(turns[first : first + count])
         for event in turn
-        if event.when is not None and (event.when.until_next or rng.random() < keep)
+        if event.when is not None and (event.when.until_next or rng.random() < keep_probability)
     ]
-    if rng.random() < 0.5:
-        of_turns = {event.id for turn in turns for event in turn}
+    if rng.random() < 0.5:  # also keep the faults that belong to no turn
+        turn_fault_ids = {event.id for turn in turns for event in turn}
         faults += [
             replace(event, stop_ms=min(event.stop_ms, stop_ms))
             for event in plan.faults
-            if event.id not in of_turns and event.start_ms < stop_ms
+            if event.id not in turn_fault_ids and event.start_ms < stop_ms
         ]
     limit_ms = stop_ms + AFTER_MS
     short = edits.keep_ops(origin, lambda op: op.at_us < limit_ms * edits.US_PER_MS)

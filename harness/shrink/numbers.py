@@ -3,7 +3,7 @@
 Hypothesis finds the smallest failing value of each number, and of pairs where one must grow for the other to shrink. So
 the plan is written as a list of numbers: the gaps between its steps in milliseconds, and the worker of each operation.
 That list is put into an in-memory example database, from which Hypothesis replays and shrinks it. Hypothesis is an
-extra; without it the plan stays as it is.
+optional dependency; without it the plan stays as it is.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ try:
     import hypothesis
     from hypothesis import strategies as st
     from hypothesis.database import InMemoryExampleDatabase, choices_to_bytes
-except ImportError:  # an extra
+except ImportError:  # an optional dependency
     AVAILABLE = False
 else:
     AVAILABLE = True
 
 SHRINKS_MAX = 2_000
 NUMBERS_MAX = 120  # a plan with more is not small yet
-KEY = b"plan"
+KEY = b"plan"  # of the example in the database
 
 
 class Numbers(NamedTuple):
@@ -63,6 +63,7 @@ def with_numbers(plan: Plan, numbers: Numbers) -> Plan:
 
 
 def _instants(plan: Plan) -> list[int]:
+    """Return the distinct times of the plan's steps and of its end, in milliseconds, without 0."""
     return [at_ms for at_ms in edits.instants_ms(plan) if at_ms > 0] or [1]
 
 
@@ -72,7 +73,7 @@ def shrink_numbers(plan: Plan, test: Callable[[Plan], bool]) -> None:
     if not AVAILABLE or not 0 < sum(map(len, numbers)) <= NUMBERS_MAX:
         return
     database = InMemoryExampleDatabase()
-    # One number more than is drawn: an example that matches exactly would be taken for one that was shrunk already.
+    # Append a spare 0: Hypothesis assumes that a stored example which matches its draws exactly is shrunk already.
     database.save(KEY, choices_to_bytes((*numbers.gaps_ms, *numbers.workers, 0)))
 
     known = {numbers: True}  # Hypothesis asks about its best example again

@@ -5,7 +5,9 @@ candidate that passes may only have been lucky. The search therefore has rounds.
 the most aggressive first; the next round gives those that passed another try. A failing run is itself the result, so it
 never has to be reproduced. It stays in the store, and all other runs are deleted.
 
-Operations and faults keep their distances in time, since the bug may depend on them.
+Operations and faults keep their distances in time, since the bug may depend on them. Final reads are those that run
+after the load has ended. The same passes serve the virtual cluster, which runs real servers on simulated time;
+`Config.repeatability` is "statistical" only on real time.
 """
 
 from __future__ import annotations
@@ -34,9 +36,14 @@ from splitbrain.harness.shrink.driver import Budget, Shrinker, Step
 from splitbrain.harness.verdict.failures import STORED_CONFIGURATIONS_MAX, violations_of
 
 SLACK_FACTOR, SLACK_MS = 1.25, 1_000  # the next run may reach the violation later
-WINDOWS_MS = (4_000, 8_000, 16_000, 32_000)
-LENGTH_SHARE_MAX = 0.9  # a cut that keeps more of the run is not worth an attempt
-SIZE_SHARE_MAX = 0.75  # likewise for a new counterexample; delta debugging makes the small steps
+WINDOWS_MS = (
+    4_000,
+    8_000,
+    16_000,
+    32_000,
+)  # how much to keep before the violation, or after the last operation
+LENGTH_SHARE_MAX = 0.9  # a cut that keeps a larger fraction of the run's duration is not worth an attempt
+SIZE_SHARE_MAX = 0.75  # likewise for the steps that a `counterexample` candidate keeps
 GAP_MS_MIN = 2_000  # closing a shorter gap saves too little
 
 
@@ -45,7 +52,7 @@ class FailingRun:
     """A stored run with the violation to keep; `execution` is None for the original.
 
     Attributes:
-        positions: which planned operations ran; see `harness.record.performed`.
+        positions: the index in `Plan.ops` of each invocation, by its index in the history.
     """
 
     ops: Sequence[Op] = field(repr=False)
@@ -58,18 +65,27 @@ class FailingRun:
     def find(
         cls, plan: Plan, ops: Sequence[Op], results: Results | None, like: Failure | None = None
     ) -> Self | None:
-        """Return the run with a violation of its first kind, or of the same kind as `like`, if it has one."""
+        """Return the run with its first violation of the same kind as `like`, or None if it has none.
+
+        Without `like`, the kind is that of the main failure in `results`, or else any.
+        """
         violations = [*violations_of(ops, plan.config, configurations=STORED_CONFIGURATIONS_MAX)]
         if results is not None:
             stored = node_failures(results, ops) if results.failures is UNSET else results.failures
-            violations += [one for one in stored if one.key is None or 0 <= one.index < len(ops)]
+            violations += [
+                violation for violation in stored if violation.key is None or 0 <= violation.index < len(ops)
+            ]
             like = like or results.failure
-        first = next((one for one in violations if like is None or one.is_like(like)), None)
+        first = next((violation for violation in violations if like is None or violation.is_like(like)), None)
         if first is None:
             return None
         if first.key is not None and first.time_ns > plan.config.time_limit_s * 1e9:
             # Of the final reads, prefer one whose key lost all its writes: their exact times matter least.
-            empty = (one for one in violations if one.is_like(first) and ops[one.index].value in (None, []))
+            empty = (
+                violation
+                for violation in violations
+                if violation.is_like(first) and ops[violation.index].value in (None, [])
+            )
             first = next(empty, first)
         return cls(ops, results, first)
 
@@ -103,6 +119,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         super().__init__(plan, budget, report)
         self.best_run = original
         self._origin, check = plan, original.violation.what
+        # A checker that cannot judge a prefix of a history would report lost writes if the final reads were removed.
         self._needs_final_reads = edits.needs_final_reads(plan) or (
             check in CHECKERS and not CHECKERS[check].judges_prefixes
         )
@@ -112,7 +129,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
     def reproduce(self, candidate: Plan) -> FailingRun | None:
         """Run a candidate in a new run directory, which replaces the best one if the run fails."""
         run_dir = store.create(self._directory, candidate)
-        obsolete: Path | None = run_dir
+        obsolete: Path | None = run_dir  # the run to delete: this one, or the previous best if this one fails
         try:
             execution = execute(candidate, run_dir, QuietProgress())
             if execution.results.interrupted:  # the run has consumed the signal
@@ -131,14 +148,14 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
 
     def consider(self, candidate: Plan) -> bool:
         """Run a candidate, unless no client would observe the system."""
-        candidate = self._completed(candidate)
+        candidate = self._with_needed_final_reads(candidate)
         return bool(candidate.ops or candidate.final) and super().consider(self._reseeded(candidate))
 
-    def _completed(self, candidate: Plan) -> Plan:
+    def _with_needed_final_reads(self, candidate: Plan) -> Plan:
         return edits.with_final_reads_of(candidate, self._origin) if self._needs_final_reads else candidate
 
     def _reseeded(self, candidate: Plan) -> Plan:
-        """On a virtual cluster a candidate would pass again, so each later round has a seed of its own."""
+        """Give a virtual cluster's candidate the seed of this round; with the same seed it would only pass again."""
         if candidate.config.repeatability == "statistical":
             return candidate
         seed = (self._first_seed + self._round - 1) % MAX_SEED
@@ -154,6 +171,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         return self.best_run.execution is not None
 
     def _all_passes(self) -> bool:
+        """Run the passes, and return whether any succeeded. Most of them wait until some rerun has failed."""
         if self._counterexample() or self._end():
             return True
         if self.best_run.execution is None:
@@ -182,7 +200,7 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         )
 
     def _tail(self) -> bool:
-        """If a final read went wrong, most faults after the last operation may have come after the damage."""
+        """Cut off faults long after the last operation: if a final read failed, they may have followed the damage."""
         self.stage = "remove the end of the run"
         plan = self.best
         last_ms = max((op.at_us // edits.US_PER_MS for op in plan.ops), default=0)
@@ -197,7 +215,9 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
         self.stage = "remove the start of the run"
         cuts_ms = (self.best_run.violation.time_ns // 1_000_000 - window for window in WINDOWS_MS)
         candidates = (edits.cut_off_start(self.best, cut) for cut in cuts_ms if cut > SLACK_MS)
-        return self.consider_first(one for one in candidates if one.ops or not self.best.ops)
+        return self.consider_first(
+            candidate for candidate in candidates if candidate.ops or not self.best.ops
+        )
 
     def _faults(self) -> bool:
         self.stage = "remove faults"
@@ -228,4 +248,4 @@ class RealNodeShrinker(Shrinker[Plan, FailingRun]):
     def _simplify(self) -> bool:
         self.stage = "simplify operations"
         simpler = edits.pack_workers(edits.writes_for_cas(self.best), keep_homes=True)
-        return self._completed(simpler) != self.best and self.consider(simpler)
+        return self._with_needed_final_reads(simpler) != self.best and self.consider(simpler)

@@ -1,4 +1,7 @@
-"""The shrink passes for a scenario: the same seed with fewer faults, then with shorter ones."""
+"""The shrink passes for a scenario (an asyncio test in the simulator): fewer faults, then shorter ones.
+
+The test chooses its own operations, so only its faults (`ScenarioResult.events`) can be changed. The seed stays.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ SHORTEST_MS = 10
 
 
 class FaultShrinker(Shrinker[FaultPlan, ScenarioResult]):
-    """Shrinks the faults of a failing run for so much CPU time; `rerun` runs its seed with other faults."""
+    """Shrinks the faults of a failing run within `seconds` of CPU time; `rerun` runs its seed with other faults."""
 
     best_run: ScenarioResult
 
@@ -29,7 +32,7 @@ class FaultShrinker(Shrinker[FaultPlan, ScenarioResult]):
         self.record(failed.events, failed)
 
     def reproduce(self, candidate: FaultPlan) -> ScenarioResult | None:
-        """Run the seed with these faults."""
+        """Run the seed with these faults; return the run if it has the same verdict and failure signature."""
         run, best = self._rerun(candidate), self.best_run
         return (
             run

@@ -14,6 +14,9 @@ second to milliseconds, so the passes that save the most time come first:
 
 A candidate succeeds if it shows the same anomaly of the same check; the key and the operation may change. The seed is
 kept, and the random passes draw from its streams, so the same plan and number of attempts give the same result.
+
+A step is a planned operation or fault. A miss is a candidate that does not reproduce the failure. A plan is large
+while it has more than `SMALL_OPS` operations or `SMALL_FAULTS` faults. Final reads run after the load has ended.
 """
 
 from __future__ import annotations
@@ -44,18 +47,18 @@ from splitbrain.harness.verdict.failures import STORED_CONFIGURATIONS_MAX, viola
 from splitbrain.nemesis.draws import shuffled
 
 ROUNDS_MAX = 100
-START_WINDOWS_MS = (50, 150, 500, 1_000, 2_000, 4_000, 8_000, 16_000)
-ROUNDING_STEPS_MS = (100, 50, 20, 10, 5)
+START_WINDOWS_MS = (50, 150, 500, 1_000, 2_000, 4_000, 8_000, 16_000)  # how much of the plan's end to keep
+ROUNDING_STEPS_MS = (100, 50, 20, 10, 5)  # times are rounded to the first of these that still fails
 SMALL_OPS, SMALL_FAULTS = 12, 5  # a plan of this size is easy to read
 # A pass over a large plan ends after STALL_MIN + STALL_OPS / operations misses in a row.
 STALL_MIN, STALL_OPS = 6, 1_500
 FINE_SIZE_MAX = 80  # above this size, mutations remove more per second than passes over single steps
 REGISTER_OPS = ("read", "write", "cas")  # their keys and values can be renamed freely
 KEEP_MIN, KEEP_MAX = 0.5, 0.95  # the fraction of a plan that a mutation keeps
-MUTATIONS_PER_LEVEL = 12  # after so many, mutations keep more
-MUTATIONS_MAX, LAST_MUTATIONS = 100_000, 80
-SMALL_PLANS_MAX, SETTINGS_DRAWS, CHURN_DRAWS = 2_000, 40, 300
-# Fractions of the budget.
+MUTATIONS_PER_LEVEL = 12  # after each batch of this many mutations, that fraction grows
+MUTATIONS_MAX, LAST_MUTATIONS = 100_000, 80  # candidates of `_halvings` and of `_last_mutations`
+SMALL_PLANS_MAX, SETTINGS_DRAWS, CHURN_DRAWS = 2_000, 40, 300  # candidates of the other random passes
+# The fractions of the budget for the first and the second call of `_small_plans`, and for `_leader_churn`.
 SMALL_PLANS_SHARE, SMALL_PLANS_SHARE_LATER, CHURN_SHARE = 0.15, 0.35, 0.4
 BURST_PROBABILITY = 0.5  # the other small plans are fault windows
 LOW_LIMITS_PROBABILITY = 0.8  # a small plan has too few operations to reach the higher limits of the system
@@ -124,7 +127,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
     def reproduce(self, candidate: Plan) -> Attempt | None:
         """Run a candidate in memory; the result lists only the violations of the target's kind."""
         assert self._target is not None, "the first run has set it"
-        if self._misses > STALL_MIN + STALL_OPS // (1 + len(self.best.ops)) and _excess(self.best):
+        if self._misses > STALL_MIN + STALL_OPS // (1 + len(self.best.ops)) and _excess_steps(self.best):
             raise _Stalled
         return try_candidate(candidate, wanted=self._target.what).with_only(self._target)
 
@@ -156,22 +159,29 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
             self._run_pass(self._start)
             self._small_plans(SMALL_PLANS_SHARE)
         self._systematic_passes()
-        if _excess(self.best):
+        if _excess_steps(self.best):
             self._small_plans(SMALL_PLANS_SHARE_LATER)
         halvings = self._halvings()
         for _ in range(ROUNDS_MAX):
-            while _excess(self.best) and next(halvings, False):
+            while _excess_steps(self.best) and next(halvings, False):
                 pass
             before = _complexity(self.best)
             self._systematic_passes()
-            if _complexity(self.best) >= before and not _excess(self.best):
+            if _complexity(self.best) >= before and not _excess_steps(
+                self.best
+            ):  # small, and the round gained nothing
                 self._settings_on_other_nodes()
-            if _complexity(self.best) >= before and not _excess(self.best) and not self._last_mutations():
+            if (
+                _complexity(self.best) >= before
+                and not _excess_steps(self.best)
+                and not self._last_mutations()
+            ):
                 self._numbers()
                 return True
         return False
 
     def _run_original(self) -> bool:
+        """Run the initial plan, and return whether it fails. Drop its liveness check unless that is what fails."""
         first = try_candidate(self.best)
         if first.error is not None:
             raise SetupError(f"the run cannot be repeated: {first.error}")
@@ -189,25 +199,25 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         return True
 
     @property
-    def _run(self) -> Attempt:
+    def _best_attempt(self) -> Attempt:
         assert self.best_run is not None, "passes run only after the original has failed"
         return self.best_run
 
     # -- random passes: each candidate is independent, so they never stall --------------------------------------
 
-    def _begin(self, name: str) -> None:
+    def _begin_stage(self, name: str) -> None:
         self.stage, self._misses = name, 0
 
     def _stream(self, name: str) -> random.Random:
         return Streams(self.best.seed).stream(f"shrink/{name}")
 
     def _leader_churn(self) -> None:
-        until = self.spent() + CHURN_SHARE
+        spent_max = self.spent() + CHURN_SHARE
         rng = self._stream("turns")
         self._run_pass(self._untriggered_faults)
         for _ in range(CHURN_DRAWS):
-            self._begin("leader churn")
-            if self.spent() > until or len(turns_of(self.best)) < 2:
+            self._begin_stage("leader churn")
+            if self.spent() > spent_max or len(turns_of(self.best)) < 2:
                 return
             candidate = fewer_turns(self.best, self._origin, rng)
             if len(candidate.faults) < len(self.best.faults) and self.consider(candidate):
@@ -215,11 +225,11 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
 
     def _small_plans(self, share: float) -> None:
         """Draw small plans until one fails, or this share of the budget is spent."""
-        until = self.spent() + share
+        spent_max = self.spent() + share
         rng = self._stream(f"moments/{self.attempts}")
         for _ in range(SMALL_PLANS_MAX):
-            self._begin("small plan")
-            if self.spent() > until or self._small_plan(rng):
+            self._begin_stage("small plan")
+            if self.spent() > spent_max or self._small_plan(rng):
                 return
 
     def _small_plan(self, rng: random.Random) -> bool:
@@ -229,7 +239,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
             candidate = fault_window(self._origin, self._original_violations, rng)
         if rng.random() < LOW_LIMITS_PROBABILITY:
             candidate = edits.lowest_limits(candidate, everywhere=rng.random() < ALL_LIMITS_PROBABILITY)
-        return _excess(candidate) < _excess(self.best) and self.consider(candidate)
+        return _excess_steps(candidate) < _excess_steps(self.best) and self.consider(candidate)
 
     def _halvings(self) -> Iterator[bool]:
         """Mutate the plan, and yield each time that it has halved. A success makes the next mutations remove more."""
@@ -237,22 +247,25 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         keep = KEEP_MIN
         size = edits.size(self.best)
         for number in range(MUTATIONS_MAX):
-            self._begin("mutation")
+            self._begin_stage("mutation")
             if number % MUTATIONS_PER_LEVEL == MUTATIONS_PER_LEVEL - 1:
                 keep = min(KEEP_MAX, keep + 0.05)
-            if number % 3 == 2:
+            if number % 3 == 2:  # every third candidate is a small plan instead of a mutation
                 succeeded = self._small_plan(rng)
             else:
                 candidate = mutate(self.best, rng, keep)
                 succeeded = candidate is not None and self.consider(candidate)
             if succeeded:
                 keep = max(KEEP_MIN, keep - 0.15)
-                if edits.size(self.best) <= size // 2 or not _excess(self.best):
+                if edits.size(self.best) <= size // 2 or not _excess_steps(self.best):
                     yield True
                     size = edits.size(self.best)
 
     def _settings_on_other_nodes(self) -> None:
-        """Drop a setting that matters only by chance: nodes with other names draw other delays and timeouts."""
+        """Try to drop a setting that matters only by chance, while renaming the nodes.
+
+        Random streams are keyed by node name, so renamed nodes draw other delays and timeouts: a new chance to fail.
+        """
         rng = self._stream(f"settings/{self.attempts}")
         for _ in range(SETTINGS_DRAWS):
             names = list(nondefault_settings(self.best.config))
@@ -260,14 +273,14 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
                 return
             del names[below(rng, len(names))]
             others = dict(zip(self.best.nodes, shuffled(rng, self._origin.nodes), strict=False))
-            self._begin("settings")
+            self._begin_stage("settings")
             self.consider(edits.renamed(edits.keep_settings(self.best, names), others))
 
     def _last_mutations(self) -> bool:
         """Look for a smaller plan that no removal of a single step reaches."""
         rng = self._stream(f"last/{self.attempts}")
         for _ in range(LAST_MUTATIONS):
-            self._begin("mutation")
+            self._begin_stage("mutation")
             candidate = mutate(self.best, rng, KEEP_MIN)
             if (
                 candidate is not None
@@ -281,7 +294,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         from splitbrain.harness.shrink import numbers  # noqa: PLC0415 - Hypothesis would delay every run
 
         def consider_quietly(candidate: Plan) -> bool:  # Hypothesis would take an exception for a failure
-            self._begin("numbers")
+            self._begin_stage("numbers")
             with contextlib.suppress(BudgetSpent, _Stalled):
                 return self.consider(candidate)
             return False
@@ -309,17 +322,18 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
             self._run_pass(shrink_pass)
 
     def _run_pass(self, shrink_pass: Callable[[], None]) -> None:
-        self._begin(shrink_pass.__name__.replace("_", " ").strip())
+        """Run a systematic pass until it ends or stalls. The progress display shows the name of its method."""
+        self._begin_stage(shrink_pass.__name__.replace("_", " ").strip())
         with contextlib.suppress(_Stalled):
             shrink_pass()
 
     def _untriggered_faults(self) -> None:
-        if self._run.record is not None:
-            self.consider(edits.without_untriggered(self.best, self._run.record.faults))
+        if self._best_attempt.record is not None:
+            self.consider(edits.without_untriggered(self.best, self._best_attempt.record.faults))
 
     def _ineffective_steps(self) -> None:
         self._untriggered_faults()
-        self.consider(edits.without_failed(self.best, self._run.ops))
+        self.consider(edits.without_failed(self.best, self._best_attempt.ops))
 
     def _start(self) -> None:
         """Keep only the shortest window before the violation that still fails."""
@@ -329,7 +343,9 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         self.consider_first(edits.cut_off_start(self.best, limit_ms - window) for window in sorted(windows))
 
     def _keys(self) -> None:
-        if self.consider_first(edits.keep_keys(self.best, [one.key]) for one in self._run.violations):
+        if self.consider_first(
+            edits.keep_keys(self.best, [violation.key]) for violation in self._best_attempt.violations
+        ):
             return
         keys = list(dict.fromkeys(op.key for op in (*self.best.ops, *self.best.final)))
         if len(keys) > 1:
@@ -344,7 +360,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
         """Remove all operations of one kind. In a large plan, also replace each cas by a write, which cannot fail."""
         for kind in sorted({op.f for op in self.best.ops}):
             self.consider(edits.without_kind(self.best, kind))
-        if _excess(self.best):
+        if _excess_steps(self.best):
             self.consider(edits.writes_for_cas(self.best))
 
     def _faults(self) -> None:
@@ -363,7 +379,9 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
             self.consider_first(edits.keep_liveness_client(self.best, worker) for worker in workers)
 
     def _settings(self) -> None:
-        if _excess(self.best):  # fewer operations reach a lower limit
+        if _excess_steps(
+            self.best
+        ):  # with lower limits in the system, fewer operations are needed to reach them
             self.consider_first(edits.lowest_limits(self.best, everywhere=flag) for flag in (False, True))
         if edits.size(self.best) > FINE_SIZE_MAX:
             self.consider(edits.keep_settings(self.best, []))
@@ -391,7 +409,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
             )
 
     def _names(self) -> None:
-        """Renumber keys and values. In other workloads they carry meaning: a watch has a prefix, a bank amounts."""
+        """Renumber the keys and values of registers. Elsewhere they carry meaning, such as a prefix or an amount."""
         if edits.needs_final_reads(self._origin):
             return  # the final reads are restored by their keys
         if all(op.f in REGISTER_OPS for op in (*self.best.ops, *self.best.final)):
@@ -415,6 +433,7 @@ class PlanShrinker(Shrinker[Plan, Attempt]):
                 return
 
     def _values(self) -> None:
+        """Make faults milder, replace a cas by a write, and round the times."""
         for event in self.best.faults:
             self.consider_first(edits.simpler_faults(self.best, event))
         self.consider_first(edits.simpler_ops(self.best))
@@ -428,7 +447,7 @@ def _complexity(plan: Plan) -> Complexity:
     )
 
 
-def _excess(plan: Plan) -> int:
+def _excess_steps(plan: Plan) -> int:
     """Return how many steps a plan has beyond the size that is easy to read."""
     return max(0, len(plan.ops) + len(plan.final) - SMALL_OPS) + max(0, len(plan.faults) - SMALL_FAULTS)
 
