@@ -44,7 +44,7 @@ from splitbrain.harness.subjects.base import Result, Task
 
 NO_WORKER_S_MAX = 30.0  # time for a worker to be restarted
 CONNECT_TIMEOUT_S = 5.0
-HELLO_TIMEOUT_S = 60.0
+VERSION_CHECK_TIMEOUT_S = 60.0  # for the workers to import splitbrain and report their versions
 
 
 def version() -> str:
@@ -72,9 +72,9 @@ class DaskWorkers:
         self._client = client
         self._address = address
         self._threads = threads
-        self._sweep = uuid.uuid4().hex
+        self._sweep_id = uuid.uuid4().hex
         self._has_executor = False
-        self._seen_s = time.monotonic()
+        self._worker_seen_s = time.monotonic()
 
     def results(
         self,
@@ -96,18 +96,18 @@ class DaskWorkers:
 
         parcels = pool.results(
             tasks, self._threads, self._executor,
-            work=functools.partial(_run_on_worker, version(), self._sweep, work),
+            work=functools.partial(_run_on_worker, version(), self._sweep_id, work),
             failed=lambda task, why: Parcel(task, failed(task, why)), idle=on_idle,
         )  # fmt: skip
         try:
             with contextlib.closing(parcels):
                 for parcel in parcels:
-                    self._seen_s = time.monotonic()
+                    self._worker_seen_s = time.monotonic()
                     yield unpack(parcel)
         finally:
-            with contextlib.suppress(Exception):  # the cluster may be gone, and the children with it
+            with contextlib.suppress(Exception):  # if the cluster is gone, so are its child processes
                 self._client.run(
-                    remote.end, self._sweep, on_error="ignore", callback_timeout=CONNECT_TIMEOUT_S
+                    remote.end, self._sweep_id, on_error="ignore", callback_timeout=CONNECT_TIMEOUT_S
                 )
 
     def _executor(self) -> Executor:
@@ -123,8 +123,8 @@ class DaskWorkers:
             if self._client.scheduler is not None and self._client.nthreads(
                 callback_timeout=CONNECT_TIMEOUT_S
             ):
-                self._seen_s = time.monotonic()
-        if time.monotonic() - self._seen_s > NO_WORKER_S_MAX:
+                self._worker_seen_s = time.monotonic()
+        if time.monotonic() - self._worker_seen_s > NO_WORKER_S_MAX:
             raise CutShort(
                 f"dask {self._address}: no worker for {NO_WORKER_S_MAX:g} s; start some with `dask worker "
                 f"{self._address}`"
@@ -132,7 +132,7 @@ class DaskWorkers:
 
 
 def unpack(parcel: Parcel) -> Result:
-    """Put a returned run into the caller's store, as if it had been made there."""
+    """Put the run that a worker returned into the caller's store, and return its result with the local paths."""
     result, config = parcel.result, parcel.task.config
     if result.run_dir is None:
         return result
@@ -204,10 +204,10 @@ def connect(address: str) -> Iterator[DaskWorkers]:
 
 def _check_worker_versions(client: Any, address: str) -> None:
     try:
-        by_worker = client.run(version, callback_timeout=HELLO_TIMEOUT_S)
+        by_worker = client.run(version, callback_timeout=VERSION_CHECK_TIMEOUT_S)
     except Exception as error:  # noqa: BLE001 - a worker may raise anything
         raise ConfigError(
             f"dask {address}: its workers cannot run splitbrain ({error!r}); install it where they run"
         ) from None
-    for worker, theirs in sorted(by_worker.items()):
-        _require_same_version(f"dask {address}: the worker {worker}", theirs, version())
+    for worker, workers_version in sorted(by_worker.items()):
+        _require_same_version(f"dask {address}: the worker {worker}", workers_version, version())

@@ -1,9 +1,11 @@
 """Mutation testing of the search: how soon does a plain sweep find each seeded bug?
 
-Seeds 0, 1, ... run on one core until one fails. A user's database has no invariant monitor, so the hunt then continues
-without it until the history alone shows the bug. The first failure is shrunk, and its size recorded.
+A mutant is the built-in Raft store with one deliberate bug switched on. Seeds 0, 1, ... run on one core until one
+fails. That failure may come from the invariant monitor, which looks inside the nodes. A user's database has no such
+monitor, so the hunt then continues without it until the history alone shows the bug. The first failure is shrunk, and
+its size recorded.
 
-An equivalent mutant (`breaks` is empty) changes nothing that clients may rely on, and must survive. All times are CPU
+An equivalent mutant changes nothing that clients may rely on, so it must survive: no run may fail. All times are CPU
 times, so that a busy machine gives the same figures.
 """
 
@@ -86,7 +88,11 @@ class HuntResult(msgspec.Struct, frozen=True):
 
     @property
     def state(self) -> State:
-        """`dead` or `missed` for a bug; `survived` or, wrongly, `killed` for an equivalent mutant; else `failed`."""
+        """The outcome in one word.
+
+        A real bug is `dead` if it was found, else `missed`. An equivalent mutant has `survived`, or was `killed` by a
+        false alarm. `failed` means that the hunt itself raised an error.
+        """
         if self.trouble:
             return "failed"
         if self.is_equivalent:
@@ -101,9 +107,9 @@ def hunt(mutant: Mutant) -> HuntResult:
     first: Detection | None = None
     by_history: Detection | None = None
     runs = 0
-    failing: Task | None = None
+    first_failing_task: Task | None = None
     elapsed_s = first_run_s = 0.0
-    task = Task(mutant.config, 0, keep=False, stated=("bug",))
+    task = Task(mutant.config, 0, keep=False, stated=("bug",))  # each seed draws all settings except the bug
 
     def tasks() -> Iterator[Task]:
         nonlocal task
@@ -117,13 +123,11 @@ def hunt(mutant: Mutant) -> HuntResult:
         seed = result.seed
         runs += 1
         before_s, elapsed_s = elapsed_s, time.process_time() - started_s
-        if result.broken:
+        if result.broken:  # the names of the checks that failed
             workload = config_of(task).workload
             if first is None:
-                first, failing = (
-                    Detection(seed, round(elapsed_s, 2), result.broken[0], workload, result.command),
-                    task,
-                )
+                first = Detection(seed, round(elapsed_s, 2), result.broken[0], workload, result.command)
+                first_failing_task = task
                 first_run_s = elapsed_s - before_s
             history_checks = [name for name in result.broken if name not in INTERNAL_CHECKS]
             if history_checks:
@@ -132,8 +136,8 @@ def hunt(mutant: Mutant) -> HuntResult:
         if elapsed_s >= budget_s or (mutant.is_equivalent and first is not None):
             break
     size = (
-        _shrunk_size(failing, mutant.shrink_s)
-        if failing is not None and first_run_s < mutant.shrink_s
+        _shrunk_size(first_failing_task, mutant.shrink_s)
+        if first_failing_task is not None and first_run_s < mutant.shrink_s
         else None
     )
     return HuntResult(mutant.name, mutant.is_equivalent, first, by_history, runs, round(elapsed_s, 2), size)

@@ -1,4 +1,8 @@
-"""The loop that runs seeds, in this process or on workers."""
+"""The loop that runs seeds, in this process or on workers.
+
+A `Task` describes one run: a configuration and a seed. Running it gives a `Result`. A campaign is one configuration
+under many seeds, with one overall verdict (`harness.campaign.tally`).
+"""
 
 from __future__ import annotations
 
@@ -31,7 +35,10 @@ class Workers(Protocol):
         failed: Callable[[Task, str], Result],
         idle: Callable[[], None],
     ) -> Generator[Result, None, None]:
-        """Yield one result for each task, in any order."""
+        """Run `work` on each task, and yield one result for each, in any order.
+
+        `failed` builds the result of a task that raised or whose worker died; `idle` is called while no result arrives.
+        """
 
 
 @dataclass(slots=True)
@@ -40,9 +47,9 @@ class Campaign:
 
     Attributes:
         task: the template of all tasks; its seed is replaced.
-        stated: the settings that the user set, if the task does not list them.
-        is_single_run: the user asked for one particular seed. It is judged alone, by the rules of a run.
-        stops_at_failure: start no seed after one that is not valid. Seeds start in order, so the lowest is found.
+        stated: the names of the settings that the user set explicitly, if the task does not list them.
+        is_single_run: the user asked for one particular seed, so the rules for many seeds do not apply.
+        stops_at_failure: start no seed after one has failed. Seeds start in order, so the lowest failing one is found.
         until_s: start no seed after this many seconds.
         tally: the results so far, and their verdict.
     """
@@ -112,7 +119,10 @@ def run_tasks(
 
 
 def _with_determinism_checks(tasks: Iterable[Task]) -> Iterator[Task]:
-    """Mark the first fresh seed of each suite: the seeds of a nondeterministic program would reproduce nothing."""
+    """Request a determinism check for the first task of each suite that draws its plan from a seed.
+
+    If the program is nondeterministic, the user should learn that early: its seeds would reproduce nothing.
+    """
     suites: set[str] = set()
     for task in tasks:
         is_first = task.plan is None and task.suite not in suites

@@ -37,16 +37,18 @@ from splitbrain.harness.process.interrupts import UNINTERRUPTED, answer, held, p
 JOBS_MAX = 10_000
 POLL_S = 0.5
 PARENT_POLL_S = 1.0
-HEAL_TIMEOUT_S = 30.0  # the time that a stopping worker has to heal its nodes
-END_TIMEOUT_S = HEAL_TIMEOUT_S + 5.0
+HEAL_TIMEOUT_S = (
+    30.0  # the time that a stopping worker has to undo the faults that it injected into real nodes
+)
+END_TIMEOUT_S = HEAL_TIMEOUT_S + 5.0  # after which the parent kills it
 DIED_TWICE = "the worker process died twice (out of memory, or killed)"
 
 # Windows has neither signal. The parent sends the first one to stop a worker.
 STOP_SIGNAL: int = getattr(signal, "SIGUSR1", signal.SIGTERM)
 HANGUP: int = getattr(signal, "SIGHUP", signal.SIGTERM)
 
-T = TypeVar("T")
-R = TypeVar("R")
+T = TypeVar("T")  # a task
+R = TypeVar("R")  # its result
 MakeExecutor = Callable[[], Executor]
 
 # Saved at import, because simulations patch the module `time`.
@@ -114,8 +116,8 @@ class _Processes(ProcessPoolExecutor):
                     os.kill(worker.pid, STOP_SIGNAL)
         deadline_s = _now_s() + END_TIMEOUT_S
         while workers and _now_s() < deadline_s:
-            for gone in connection.wait(list(workers), POLL_S):
-                del workers[cast("int", gone)]
+            for sentinel in connection.wait(list(workers), POLL_S):
+                del workers[cast("int", sentinel)]
         for worker in workers.values():
             worker.kill()
 
@@ -136,7 +138,9 @@ def _on_stop_signal(_number: int, _frame: FrameType | None) -> None:
 def _exit_when_stopped(parent: int) -> None:
     """Wait for a stop signal or the parent's death, then exit. An orphaned worker would wait for tasks forever.
 
-    A run that has its own SIGTERM handler is interrupted first, so that it heals its nodes.
+    A run on real nodes installs its own SIGTERM handler. Each such handler gets one SIGTERM, so that the run heals its
+    nodes. The process exits once our handler is back and no critical section holds the lock `UNINTERRUPTED`, or after
+    `HEAL_TIMEOUT_S`.
     """
     while os.getppid() == parent:
         with contextlib.suppress(Empty):
@@ -144,13 +148,13 @@ def _exit_when_stopped(parent: int) -> None:
             break
     deadline_s = _now_s() + HEAL_TIMEOUT_S
     never = threading.Event()  # to sleep on, since simulations patch `time.sleep`
-    interrupted: object = _on_stop_signal
+    signalled_handler: object = _on_stop_signal
     while _now_s() < deadline_s:
         handler = signal.getsignal(signal.SIGTERM)
         if handler is _on_stop_signal and UNINTERRUPTED.acquire(timeout=0.1):
             break
-        if handler is not _on_stop_signal and handler is not interrupted:
-            interrupted = handler
+        if handler is not _on_stop_signal and handler is not signalled_handler:
+            signalled_handler = handler
             os.kill(os.getpid(), signal.SIGTERM)
         never.wait(0.02)
     os._exit(1)
@@ -181,7 +185,8 @@ def results(
                 idle()
     finally:
         signals = _close_uninterrupted(pool)
-    answer(signals)  # skipped if an exception ended the iterator, since nothing is left to interrupt
+    # Act on the signals that were held back. An exception skips this line, but then nothing is left to interrupt.
+    answer(signals)
 
 
 def _close_uninterrupted(pool: _Pool[Any, Any]) -> list[int]:
@@ -205,20 +210,20 @@ class _Pool(Generic[T, R]):
     ) -> None:
         self._tasks = tasks
         self._in_flight_max = in_flight_max
-        self._make = make
+        self._make_executor = make
         self._work = work
-        self._failed = failed
+        self._failure_result = failed
         self._executor = make()
         self._in_flight: dict[Future[R], T] = {}
         self._suspects: deque[T] = deque()
-        self._alone: T | None = None  # the suspect that is running in isolation
+        self._isolated_suspect: T | None = None  # the suspect that is running in isolation
         self._exhausted = False
 
     def step(self) -> list[R] | None:
         """Submit tasks up to the limit, wait briefly, and return the new results; None when all tasks are done."""
-        alone = bool(self._suspects) or self._alone is not None
+        is_isolating = bool(self._suspects) or self._isolated_suspect is not None
         try:
-            self._submit(alone=alone)
+            self._submit(is_isolating=is_isolating)
         except BrokenExecutor:
             return self._recover()
         if not self._in_flight:
@@ -231,15 +236,15 @@ class _Pool(Generic[T, R]):
             if isinstance(error, BrokenExecutor | CancelledError):
                 return finished + self._recover()
             task = self._in_flight.pop(future)
-            self._alone = None
-            finished.append(future.result() if error is None else self._failed(task, repr(error)))
+            self._isolated_suspect = None
+            finished.append(future.result() if error is None else self._failure_result(task, repr(error)))
         return finished
 
-    def _submit(self, *, alone: bool) -> None:
-        if alone:
+    def _submit(self, *, is_isolating: bool) -> None:
+        if is_isolating:
             if not self._in_flight and self._suspects:
-                self._alone = self._suspects.popleft()
-                self._submit_one(self._alone)
+                self._isolated_suspect = self._suspects.popleft()
+                self._submit_one(self._isolated_suspect)
             return
         while len(self._in_flight) < self._in_flight_max and not self._exhausted:
             task = next(self._tasks, None)
@@ -254,19 +259,19 @@ class _Pool(Generic[T, R]):
 
     def _recover(self) -> list[R]:
         """Replace the broken executor. Queue the lost tasks as suspects, but fail one that was running alone."""
-        ready: list[R] = []
-        finished = {f: t for f, t in self._in_flight.items() if _succeeded(f)}
-        ready += [future.result() for future in finished]
-        unfinished = [task for future, task in self._in_flight.items() if future not in finished]
-        if self._alone is not None and unfinished == [self._alone]:
-            ready.append(self._failed(self._alone, DIED_TWICE))
+        recovered: list[R] = []
+        succeeded = {future: task for future, task in self._in_flight.items() if _succeeded(future)}
+        recovered += [future.result() for future in succeeded]
+        unfinished = [task for future, task in self._in_flight.items() if future not in succeeded]
+        if self._isolated_suspect is not None and unfinished == [self._isolated_suspect]:
+            recovered.append(self._failure_result(self._isolated_suspect, DIED_TWICE))
         else:
             self._suspects.extend(unfinished)
-        self._alone = None
+        self._isolated_suspect = None
         self.close()
         self._in_flight.clear()
-        self._executor = self._make()
-        return ready
+        self._executor = self._make_executor()
+        return recovered
 
     def close(self) -> None:
         """Shut down the executor and wait for local workers. Waiting at interpreter exit would hang on an interrupt."""

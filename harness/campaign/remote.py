@@ -1,9 +1,9 @@
 """The worker's side of a Dask sweep: run tasks in child processes, and return failing runs as archives.
 
 A simulation patches the standard library and handles signals, so it needs a process of its own. Each worker thread has
-one child (`python -m splitbrain.harness.campaign.remote`), with pickles on its standard input and output; Dask's
-workers are daemons, which `multiprocessing` allows no children. A child serves one sweep, so that it never has stale
-user code.
+one child (`python -m splitbrain.harness.campaign.remote`), and exchanges pickles with it over standard input and
+output. `multiprocessing` cannot be used: Dask's workers are daemon processes, which it forbids to have children. A
+child serves only one sweep (`sweep` is its unique id), so that it never runs user code that an earlier sweep imported.
 """
 
 from __future__ import annotations
@@ -75,8 +75,8 @@ class _Child:
             pass
 
 
-_children: dict[int, _Child] = {}  # by thread
-_ended: set[str] = set()  # sweeps
+_children: dict[int, _Child] = {}  # by thread id
+_ended: set[str] = set()  # the ids of the sweeps that are over
 
 
 def run(sweep: str, work: Callable[[Task], Result], task: Task) -> Parcel:
@@ -147,6 +147,7 @@ def serve(parent: int) -> None:
 
 
 if __name__ == "__main__":
+    # Import this module by its real name, so that pickles do not refer to classes of `__main__`.
     from splitbrain.harness.campaign import remote
 
     remote.serve(int(sys.argv[1]))

@@ -32,8 +32,10 @@ class Header(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """The definition of a sweep: seeds `first` to `last` - 1 of a configuration.
 
     Attributes:
+        swarm: each seed draws its own mix of faults and rates (`--swarm`).
         guided: set only in files of version 0.1.0. Such a sweep resumes with its remaining seeds.
-        stated: see `Task`.
+        splitbrain: a constant that marks the kind of file.
+        stated: the names of the settings that the user set; each seed draws the others. With None it draws none.
         until_s: the time limit of each session of the sweep; None for no limit. Unset in files of version 0.1.0.
     """
 
@@ -85,6 +87,7 @@ def create(directory: Path, header: Header) -> ResultsFile:
             suffix = f"-{attempt + 1}" if attempt else ""
             path = directory / f"{now:%Y%m%dT%H%M%S}-sweep-{short(header.config.system)}{suffix}.jsonl"
             if not path.exists():
+                # The stored configuration has no secrets, and its paths are relative to the file.
                 stored = msgspec.structs.replace(
                     header, config=paths.portable(concealed(header.config), directory)
                 )
@@ -122,14 +125,22 @@ def resume(path: Path) -> ResultsFile:
 
 
 def _migrated(results: Sequence[Result], system: str) -> tuple[Result, ...]:
-    """Give the failures that an earlier release found today's signatures, so that one bug stays one group."""
+    """Update the failure signatures that an earlier release wrote, so that one bug stays one group.
+
+    A current signature ends with the system's name in parentheses. An old one is recomputed from its stored run if
+    possible, and otherwise only gets that suffix.
+    """
     migrated = []
     for result in results:
-        name = result.signature
-        if name and name != DISAGREEMENT and not name.endswith(f" ({short(system)})"):
-            name = f"{name} ({short(system)})"
+        signature_text = result.signature
+        if (
+            signature_text
+            and signature_text != DISAGREEMENT
+            and not signature_text.endswith(f" ({short(system)})")
+        ):
+            signature_text = f"{signature_text} ({short(system)})"
             if result.run_dir is not None:
                 with contextlib.suppress(ConfigError):  # the run may have been removed
-                    name = signature_of(Path(result.run_dir))
-        migrated.append(msgspec.structs.replace(result, signature=name))
+                    signature_text = signature_of(Path(result.run_dir))
+        migrated.append(msgspec.structs.replace(result, signature=signature_text))
     return tuple(migrated)

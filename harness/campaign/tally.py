@@ -1,4 +1,4 @@
-"""The results of a campaign, and its verdict.
+"""The results of a campaign (one configuration under many seeds), and its verdict.
 
 A campaign is invalid if any seed is. Otherwise it is valid only if it tested what it was asked to. It is unknown if
 
@@ -7,7 +7,7 @@ A campaign is invalid if any seed is. Otherwise it is valid only if it tested wh
     - no seed ran, or it was interrupted;
     - a required kind of fault took effect in no seed (`harness.config.requirements`);
     - faults hit the leader, and no seed had a failover (`harness.verdict.exercise`);
-    - a `splitbrain.sometimes` held in no seed.
+    - a `splitbrain.sometimes` assertion (a condition that must hold in at least one seed) never held.
 """
 
 from __future__ import annotations
@@ -25,18 +25,18 @@ from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, Valid
 from splitbrain.harness.subjects.base import DISAGREEMENT, Result
 from splitbrain.harness.verdict.exercise import Exercise
 
-GROUPS_MAX = 500
+GROUPS_MAX = 500  # distinct failure signatures
 SEEDS_KEPT = 1_000  # of each group
 THIN_SHARE_MAX = 0.5
-VERSIONS_MAX = 5
+VERSIONS_MAX = 5  # server versions that are listed
 
 
 @dataclass(slots=True)
 class Group:
-    """The seeds with one signature.
+    """The seeds that have the same failure signature (`harness.verdict.signature`).
 
     Attributes:
-        first: the result of the lowest seed.
+        first: the result of the lowest seed, preferring one that is not thin.
         run_dir: the directory of any of these seeds that was stored.
     """
 
@@ -55,12 +55,12 @@ class Tally:
         requires_any_fault: at least one fault, of any kind, must take effect.
         requires_properties: every `splitbrain.sometimes` must hold in some seed.
         requires_failover: faults that hit the leader must cause a failover in some seed.
-        exercise: the sum of what the seeds exercised.
+        exercise: the sum of the seeds' counts of events that show that faults had an impact, such as failovers.
         server_versions: the versions that the seeds ran against.
         thin: how many of the unknown seeds are thin.
         stored: how many results have a run directory.
         without_faults: the number of seeds in which no fault was injected.
-        reached: the state coverage of all seeds.
+        reached: the state coverage: every state (`Result.features`) that some seed reached.
         effects: for each kind of fault, "" if it took effect in some seed, else the reason why it did not.
         properties: for each `splitbrain.sometimes`, whether it held in some seed.
         groups: the seeds that were not valid, by signature.
@@ -111,7 +111,9 @@ class Tally:
         if result.recovered_ms is not None:
             self.recovered_ms_max = max(result.recovered_ms, self.recovered_ms_max or 0.0)
         for kind, why in result.effects.items():
-            self.effects[kind] = why and self.effects.get(kind, why)
+            self.effects[kind] = why and self.effects.get(
+                kind, why
+            )  # "" wins; otherwise the first reason stays
         for name, held in result.properties.items():
             self.properties[name] = held or self.properties.get(name, False)
         if result.exercise is not None:
@@ -127,7 +129,7 @@ class Tally:
         return replace(result, features=new, new_features=len(new))
 
     def _group(self, result: Result) -> None:
-        # Unknown seeds may fill the table, but must not hide a failure.
+        # Failures have a higher limit, so that they still get a group when unknown seeds have filled the table.
         groups_max = GROUPS_MAX * (2 if result.valid == "invalid" or result.signature == DISAGREEMENT else 1)
         if not result.signature or (result.signature not in self.groups and len(self.groups) >= groups_max):
             return

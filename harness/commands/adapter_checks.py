@@ -1,8 +1,16 @@
-"""The checks of `splitbrain verify`: each tries a common mistake of adapters against the real system.
+"""The checks of `splitbrain verify`: each tests for one common mistake in an adapter, against the real database.
 
-The cluster and the clients' process are those of a normal run. Most mistakes show only under a fault, so the checks
-pause nodes, isolate one, or drop responses with a proxy (`harness.systems.wiretap`). Each check uses keys of its own,
-and leaves the cluster healed.
+An adapter is the user's class that connects splitbrain to a database, usually through the database's client library
+(the driver). Most mistakes show only under a fault, so the checks pause nodes, isolate one, or drop responses with a
+proxy (`harness.systems.wiretap`). Each check uses its own keys, and leaves the cluster healed.
+
+As in a normal run, the adapter runs in a separate process, the clients' process. `Clients.ask` sends it a command:
+
+    open, do, close   open a named client, perform one operation with it, close it
+    tap, untap        start the proxy in front of a node and return its address; stop it
+    arm, stall        make the proxy drop the next response and close the connection; or withhold it and stay open
+    seen              return statistics: each client's `connections`, the open `sockets`, the calls still `hanging`,
+                      whether traffic `passed` the proxy, and how many responses the proxy has `cut`
 """
 
 from __future__ import annotations
@@ -24,7 +32,7 @@ TIMEOUT_S = 1.0  # of one operation
 RETRY_S = 20.0  # how long an operation that must succeed is repeated
 PAUSE_S = 0.1  # between those attempts
 CAS_TRIES = 5
-LATE = "timed out"  # the error of an operation without a response
+TIMED_OUT = "timed out"  # the error of an operation without a response
 Result = Literal["ok", "wrong", "unknown"]
 
 
@@ -47,15 +55,15 @@ class Probe(NamedTuple):
 
     Attributes:
         workload: its name.
-        write: returns the operation and the value that write a number.
-        read: the operation and the value that read.
-        has: whether the result of a read shows that number.
+        write: maps a number to the name and the argument of the operation that writes it.
+        read: the name and the argument of the operation that reads.
+        has: whether the result of a read shows a given number.
     """
 
     workload: str
     write: Callable[[int], tuple[str, Any]]
     read: tuple[str, Any]
-    has: Callable[[Any, int], bool]
+    shows: Callable[[Any, int], bool]
 
 
 PROBES: Sequence[Probe] = (
@@ -63,19 +71,19 @@ PROBES: Sequence[Probe] = (
         "register",
         lambda number: ("write", number),
         ("read", None),
-        lambda seen, number: seen == number,
+        lambda read_value, number: read_value == number,
     ),
     Probe(
         "set",
         lambda number: ("add", number),
         ("read", None),
-        lambda seen, number: number in seen,
+        lambda read_value, number: number in read_value,
     ),
 )
 
 
 class Answer(NamedTuple):
-    """How an operation ended."""
+    """The outcome of an operation; `type` is `ok`, `fail` (it had no effect) or `info` (unknown), as in Jepsen."""
 
     type: str
     value: Any = None
@@ -126,6 +134,7 @@ class Verifier:
         machines = self._cluster.machines
         if not machines.service.has_leader:
             checks.remove(self._check_leaders)
+        # The stale-read check does not apply to delayed writes, nor to an application with fewer than three nodes.
         has_no_quorum = is_certain_application(machines.plan.config) and len(self._cluster.client_nodes) < 3
         if not self._settle_s and not has_no_quorum:
             checks.append(self._check_stale_reads)
@@ -137,18 +146,20 @@ class Verifier:
 
     # -- operations -----------------------------------------------------------------------------------------------
 
-    async def _open(self, nodes: Sequence[str], workload: str, at: Mapping[str, str] | None = None) -> str:
-        """Open a client that tries these nodes in turn, and return its name; `at` overrides addresses of nodes."""
+    async def _open(
+        self, nodes: Sequence[str], workload: str, addresses: Mapping[str, str] | None = None
+    ) -> str:
+        """Open a client that tries these nodes in turn, and return its name; `addresses` overrides addresses."""
         name = f"v{next(self._numbers)}"
         targets = []
         for node in nodes:
-            target = self._clients.node(node)
-            target[1] = (at or {}).get(node, target[1])
+            target = self._clients.node(node)  # a list whose second item is the node's address
+            target[1] = (addresses or {}).get(node, target[1])
             targets.append(target)
         await self._clients.ask("open", name, targets, TIMEOUT_S, workload, {})
         return name
 
-    async def _do(
+    async def _perform(
         self, client: str, f: str, key: str, value: Any, *, within_s: float = TIMEOUT_S + 0.05
     ) -> Answer:
         """Perform an operation once, as a run's client does."""
@@ -156,14 +167,14 @@ class Verifier:
             async with asyncio.timeout(within_s):
                 response = await self._clients.ask("do", client, f, key, value)
         except TimeoutError:
-            return Answer("info", error=LATE)
+            return Answer("info", error=TIMED_OUT)
         return Answer(response["type"], response.get("value"), response.get("error") or "")
 
     async def _retry(self, client: str, f: str, key: str, value: Any) -> Answer:
         """Repeat an operation until it succeeds, for up to `RETRY_S`: the system may still be recovering."""
         deadline = time.monotonic() + RETRY_S
         while True:
-            answer = await self._do(client, f, key, value)
+            answer = await self._perform(client, f, key, value)
             if answer.type == "ok" or time.monotonic() > deadline:
                 return answer
             await asyncio.sleep(PAUSE_S)
@@ -174,7 +185,7 @@ class Verifier:
         deadline_s = now_s() + self._settle_s
         while True:
             read = await self._retry(client, *_on_key(probe.read, key))
-            if read.type != "ok" or probe.has(read.value, number) or now_s() >= deadline_s:
+            if read.type != "ok" or probe.shows(read.value, number) or now_s() >= deadline_s:
                 return read
             await asyncio.sleep(PAUSE_S)
 
@@ -183,7 +194,7 @@ class Verifier:
         leader = await self._cluster.leader()
         return sorted(self._cluster.client_nodes, key=lambda node: node != leader)
 
-    def _key(self) -> str:
+    def _new_key(self) -> str:
         return f"verify{next(self._numbers)}"
 
     def _remedy(self, error: str) -> str:
@@ -194,7 +205,7 @@ class Verifier:
 
     async def _check_reads(self, probe: Probe) -> Finding:
         what = "a read returns the value that was written"
-        client, key = await self._open(await self._leader_first(), probe.workload), self._key()
+        client, key = await self._open(await self._leader_first(), probe.workload), self._new_key()
         absent = await self._retry(client, *_on_key(probe.read, key))
         if absent.type != "ok":
             return Finding(
@@ -207,7 +218,7 @@ class Verifier:
             if written.type != "ok":
                 return Finding(what, "wrong", f"a write to a healthy cluster ended with {_describe(written)}")
             read = await self._read_written(client, probe, key, number)
-            if read.type != "ok" or not probe.has(read.value, number):
+            if read.type != "ok" or not probe.shows(read.value, number):
                 hint = "; if writes take effect later by design, give the longest delay as `settle_s` or --settle"
                 why = f"after a write of {number} a read ended with {_describe(read)}"
                 return Finding(what, "wrong", why + hint * (read.type == "ok"))
@@ -217,6 +228,7 @@ class Verifier:
         what, deadline = "`leads` identifies the leader", time.monotonic() + RETRY_S
         leading: list[str] = []
         while not leading and time.monotonic() < deadline:
+            # A node's status has a term only if the adapter's method `leads` says that the node is leader.
             statuses = [(node, await self._clients.look(node)) for node in self._cluster.nodes]
             leading = [node for node, answer in statuses if answer is not None and answer["term"] is not None]
         if not leading:
@@ -239,7 +251,7 @@ class Verifier:
 
     async def _cas_once(self, what: str) -> tuple[Finding, bool]:
         """Try four cases of cas; return the finding, and whether every operation had a definite outcome."""
-        client, key = await self._open(await self._leader_first(), "register"), self._key()
+        client, key = await self._open(await self._leader_first(), "register"), self._new_key()
         await self._retry(client, "read", key, None)  # connect first, which takes time too
         steps = (
             ([None, 1], "ok", 1, "from None on an absent key must succeed"),
@@ -248,8 +260,8 @@ class Verifier:
             ([1, 4], "ok", 4, "that expects the value must change it"),
         )
         for value, expected_outcome, expected_value, rule in steps:
-            answer = await self._do(client, "cas", key, value)
-            if answer.error == LATE:
+            answer = await self._perform(client, "cas", key, value)
+            if answer.error == TIMED_OUT:
                 return Finding(what, "unknown", f"a cas was not answered within {TIMEOUT_S:g} s"), False
             read = await self._retry(client, "read", key, None)
             if answer.type != expected_outcome or read.value != expected_value:
@@ -260,16 +272,17 @@ class Verifier:
 
     async def _check_connections(self, probe: Probe) -> Finding:
         what = "each client has its own connection"
-        nodes, seen = await self._leader_first(), []
+        nodes, statistics = await self._leader_first(), []
         for _ in range(2):
             client = await self._open(nodes, probe.workload)
-            await self._retry(client, *_on_key(probe.read, self._key()))
-            seen.append(await self._clients.ask("seen"))
-        connections = [identity for name, identity in seen[1]["connections"].items() if identity is not None]
+            await self._retry(client, *_on_key(probe.read, self._new_key()))
+            statistics.append(await self._clients.ask("seen"))
+        after_first, after_second = statistics
+        connections = [identity for identity in after_second["connections"].values() if identity is not None]
         if len(set(connections)) < len(connections):
             why = "`connect` returned the same object twice; make a new connection each time"
             return Finding(what, "wrong", why)
-        if 0 < seen[0]["sockets"] == seen[1]["sockets"]:
+        if 0 < after_first["sockets"] == after_second["sockets"]:
             why = "the second client made no connection to the node; the driver shares one, make it open a new one"
             return Finding(what, "wrong", why)
         return Finding(what, "ok")
@@ -277,18 +290,21 @@ class Verifier:
     async def _check_retries(self, probe: Probe) -> Finding:
         what = "the driver does not retry writes"
         node = (await self._leader_first())[0]
-        tap = await self._clients.ask("tap", self._clients.node(node)[1], self._system.port)
-        if not isinstance(tap, str):
-            return Finding(what, "unknown", f"no proxy could listen: {tap['error']}")
+        proxy_address = await self._clients.ask("tap", self._clients.node(node)[1], self._system.port)
+        if not isinstance(proxy_address, str):
+            return Finding(what, "unknown", f"no proxy could listen: {proxy_address['error']}")
         try:
-            return await self._check_retries_after_loss(tap, node, probe, what)
+            return await self._check_retries_after_loss(proxy_address, node, probe, what)
         finally:
             await self._clients.ask("untap")
 
-    async def _check_retries_after_loss(self, tap: str, node: str, probe: Probe, what: str) -> Finding:
-        """Drop the response to a write at the proxy `tap`, and see how the driver reports that."""
-        for at in ({}, {node: tap}):  # a driver in C needs the proxy's address
-            client, key = await self._open([node], probe.workload, at), self._key()
+    async def _check_retries_after_loss(
+        self, proxy_address: str, node: str, probe: Probe, what: str
+    ) -> Finding:
+        """Drop the response to a write at the proxy `proxy_address`, and see how the driver reports that."""
+        # A Python driver is redirected to the proxy transparently; a driver in C must be given the proxy's address.
+        for addresses in ({}, {node: proxy_address}):
+            client, key = await self._open([node], probe.workload, addresses), self._new_key()
             first = await self._retry(client, *_on_key(probe.write(1), key))
             if first.type == "ok" and (await self._clients.ask("seen"))["passed"]:
                 break
@@ -296,7 +312,7 @@ class Verifier:
             why = "this driver cannot be proxied; check whether it retries requests, and turn "
             return Finding(what, "unknown", f"{why}that off")
         await self._clients.ask("arm")
-        answer = await self._do(client, *_on_key(probe.write(2), key))
+        answer = await self._perform(client, *_on_key(probe.write(2), key))
         if not (await self._clients.ask("seen"))["cut"]:
             return Finding(what, "unknown", "the proxy saw no response to drop")
         if answer.type != "fail" and self._system.retries_safely:
@@ -320,10 +336,10 @@ class Verifier:
         """Withhold a response on a connection that stays open: some drivers retry only after a timeout."""
         await self._retry(client, *_on_key(probe.write(3), key))
         await self._clients.ask("stall")
-        answer = await self._do(client, *_on_key(probe.write(4), key), within_s=3 * TIMEOUT_S)
+        answer = await self._perform(client, *_on_key(probe.write(4), key), within_s=3 * TIMEOUT_S)
         if answer.type != "ok":
             return Finding(what, "ok")
-        if (await self._clients.ask("seen"))["cut"] < 2:
+        if (await self._clients.ask("seen"))["cut"] < 2:  # the first was the response that was dropped
             return Finding(what, "unknown", "the proxy saw no response to delay")
         why = "a write whose response was delayed succeeded: it was sent twice; turn off retries after a timeout"
         return Finding(what, "wrong", why)
@@ -340,11 +356,11 @@ class Verifier:
 
     async def _check_timeouts(self, probe: Probe) -> Finding:
         what = "a timeout is prompt, and is reported as an unknown outcome"
-        client, key = await self._open(await self._leader_first(), probe.workload), self._key()
+        client, key = await self._open(await self._leader_first(), probe.workload), self._new_key()
         await self._retry(client, *_on_key(probe.write(1), key))
         async with self._all_paused():
             # Wait longer than a run would, so that the driver's own error arrives even on a busy machine.
-            answer = await self._do(client, *_on_key(probe.write(2), key), within_s=2 * TIMEOUT_S)
+            answer = await self._perform(client, *_on_key(probe.write(2), key), within_s=2 * TIMEOUT_S)
             await self._clients.ask("close", client)
             await asyncio.sleep(TIMEOUT_S)
             hanging = (await self._clients.ask("seen"))["hanging"]
@@ -363,20 +379,20 @@ class Verifier:
 
     async def _check_late_responses(self, probe: Probe) -> Finding:
         what = "a late response is not mistaken for the next one"
-        nodes, keys = await self._leader_first(), (self._key(), self._key())
+        nodes, keys = await self._leader_first(), (self._new_key(), self._new_key())
         client = await self._open(nodes, probe.workload)
         for number, key in enumerate(keys, start=1):
             await self._retry(client, *_on_key(probe.write(number), key))
             await self._read_written(client, probe, key, number)
         async with self._all_paused():
-            await self._do(client, *_on_key(probe.read, keys[0]))
+            await self._perform(client, *_on_key(probe.read, keys[0]))
         for _ in range(3):
             read = await self._retry(client, *_on_key(probe.read, keys[1]))
-            if read.type != "ok" or not probe.has(read.value, 2):
+            if read.type != "ok" or not probe.shows(read.value, 2):
                 why = f"after a read timed out, a read of another key, which held 2, ended with {_describe(read)}"
                 if read.type != "ok":
                     return Finding(what, "unknown", f"{why}; the server did not recover from a pause")
-                if probe.has(read.value, 1):
+                if probe.shows(read.value, 1):
                     return Finding(what, "wrong", f"{why}; `connect` must not return the old connection")
                 return Finding(
                     what, "wrong", f"{why}; that is not the first key's value, so the server lost the write"
@@ -388,26 +404,30 @@ class Verifier:
         nodes = await self._leader_first()
         if len(nodes) < 3:
             return Finding(what, "unknown", "this needs three nodes; add --nodes 3")
-        alone, others, key = nodes[-1], nodes[:-1], self._key()
+        isolated, others, key = nodes[-1], nodes[:-1], self._new_key()
         client = await self._open(others, probe.workload)
         await self._retry(client, *_on_key(probe.write(1), key))
-        await self._retry(await self._open([alone], probe.workload), *_on_key(probe.read, key))
+        await self._retry(await self._open([isolated], probe.workload), *_on_key(probe.read, key))
         links = {
-            pair: LinkRule(blocked=True) for other in others for pair in ((other, alone), (alone, other))
+            pair: LinkRule(blocked=True)
+            for other in others
+            for pair in ((other, isolated), (isolated, other))
         }
         try:
             await self._cluster.set_network(Ruleset(links))
             written = await self._retry(client, *_on_key(probe.write(2), key))
-            read = await self._do(await self._open([alone], probe.workload), *_on_key(probe.read, key))
+            read = await self._perform(
+                await self._open([isolated], probe.workload), *_on_key(probe.read, key)
+            )
         finally:
             await self._cluster.set_network(HEALTHY)
         if written.type != "ok":
             return Finding(
-                what, "unknown", f"the majority accepted no write without {alone}: {_describe(written)}"
+                what, "unknown", f"the majority accepted no write without {isolated}: {_describe(written)}"
             )
-        if read.type == "ok" and not probe.has(read.value, 2):
+        if read.type == "ok" and not probe.shows(read.value, 2):
             why = (
-                f"the isolated node {alone} returned the stale value {read.value!r} after 2 was written "
+                f"the isolated node {isolated} returned the stale value {read.value!r} after 2 was written "
                 "elsewhere; request a linearizable read, or "
             )
             return Finding(
@@ -419,6 +439,7 @@ class Verifier:
 
 
 def _on_key(operation: tuple[str, Any], key: str) -> tuple[str, str, Any]:
+    """Insert a key into a probe's operation, giving the arguments `f, key, value` of `Verifier._perform`."""
     f, value = operation
     return f, key, value
 

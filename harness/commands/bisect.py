@@ -1,4 +1,8 @@
-"""`splitbrain bisect`: find the interval of a run in which its failure went from rare to certain."""
+"""`splitbrain bisect`: find the interval of a run in which its failure went from rare to certain.
+
+The run is repeated up to a chosen time, and continued several times with new randomness; a sample counts how many of
+those reruns fail. `harness.reproduce.bisection` chooses the times.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""`splitbrain bugs`: list the seeded bugs of a system."""
+"""`splitbrain bugs`: list a system's seeded bugs, which are deliberate defects that `--bug` switches on."""
 
 from __future__ import annotations
 
@@ -49,15 +49,13 @@ NEEDS = {
 
 def _needs(bug: Any) -> str:
     return (
-        ", ".join(NEEDS.get(letter, letter) for letter in bug.needs)
+        ", ".join(NEEDS.get(need_code, need_code) for need_code in bug.needs)
         or "client operations alone, without faults"
     )
 
 
 def _breaks(bug: Any) -> str:
-    return (
-        ", ".join(BREAKS.get(letters, letters) for letters in bug.breaks) or "nothing (an equivalent mutant)"
-    )
+    return ", ".join(BREAKS.get(code, code) for code in bug.breaks) or "nothing (an equivalent mutant)"
 
 
 def _details(bug: Any) -> list[str]:

@@ -1,4 +1,4 @@
-"""Shell completion, by argcomplete (the extra `completion`)."""
+"""Shell completion, through the optional dependency argcomplete (the extra `completion`)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The rich console of all commands; see `harness.commands.terminal`."""
+"""The rich console of all commands. It escapes text from users and tested systems; see `harness.commands.terminal`.
+
+`printable` escapes control characters, and `disarmed` breaks up text that a CI runner would execute as a command.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ class Console(console.Console):
 
     @property
     def file(self) -> IO[str]:
-        """The stream behind an `EscapingStream`."""
+        """The real stream behind an `EscapingStream`, which would also escape rich's own color and cursor codes."""
         file = super().file
         return getattr(file, "unescaped", file)
 

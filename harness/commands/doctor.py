@@ -1,7 +1,10 @@
 """`splitbrain doctor`: report which clusters and faults work on this machine, with remedies for those that do not.
 
-Each mechanism is tested by trying it, in temporary namespaces. `--heal` removes the leftovers of a killed splitbrain:
-its directories, and the processes that carry its label but whose owner is gone.
+Each mechanism is tested by trying it, in temporary namespaces. A fault needs certain capabilities (`abilities`), such
+as dropping packets or shifting a clock. A shim is an `LD_PRELOAD` library that provides some of them.
+
+`--heal` removes the leftovers of a killed splitbrain: its directories, and the processes that carry its label but
+whose owner is gone.
 
 With `--cluster`, the exit code shows whether that kind of cluster is available. With `--fault`, it shows whether that
 fault is available on each of the named clusters, or on all. Otherwise it is 0, unless leftovers could not be removed.
@@ -95,7 +98,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def main(args: argparse.Namespace) -> int:
     """Remove leftovers if requested, examine the machine, print the report, and return the exit code."""
-    wanted = _requested_faults(args)
+    requested_faults = _requested_faults(args)
     healed = heal() if args.heal else None
     reports = examine(args)
     facts = machine.facts()
@@ -105,15 +108,21 @@ def main(args: argparse.Namespace) -> int:
     else:
         lines = [
             *_summary(facts, reports),
-            *(_table(reports, wanted or FAULTS) if args.verbose or wanted else ()),
+            *(_table(reports, requested_faults or FAULTS) if args.verbose or requested_faults else ()),
         ]
         if healed is not None:
             lines += healed or ["nothing was left behind by earlier runs"]
         sys.stdout.writelines(f"{line}\n" for line in lines)
     if any(line.startswith(leftovers.COULD_NOT) for line in healed or ()):
         return EXIT_INTERNAL
-    needed = [name for name in reports if args.clusters or args.faults or CLUSTER_KINDS[name].needs_hosts]
-    return EXIT_VALID if all(_supports(reports[name], wanted) for name in needed) else EXIT_INTERNAL
+    required_clusters = [
+        name for name in reports if args.clusters or args.faults or CLUSTER_KINDS[name].needs_hosts
+    ]
+    return (
+        EXIT_VALID
+        if all(_supports(reports[name], requested_faults) for name in required_clusters)
+        else EXIT_INTERNAL
+    )
 
 
 def _requested_faults(args: argparse.Namespace) -> list[str]:
@@ -168,15 +177,17 @@ def examine(args: argparse.Namespace) -> dict[str, ClusterReport]:
 
 def _report(cluster: str, config: Config) -> ClusterReport:
     try:
-        network, others, missing_shims = clusters.provider_of(cluster).examine(config)
+        network, other_mechanisms, missing_shims = clusters.provider_of(cluster).examine(config)
     except SetupError as error:
         return ClusterReport(False, str(error), {})
     refusals = by_ability(missing_shims)
-    return ClusterReport(True, "", {name: fault_report(name, network, others, refusals) for name in FAULTS})
+    return ClusterReport(
+        True, "", {name: fault_report(name, network, other_mechanisms, refusals) for name in FAULTS}
+    )
 
 
 def by_ability(refusals: Mapping[str, str]) -> dict[str, str]:
-    """Convert the errors of missing shims into the reason why each capability that needs one is unavailable."""
+    """Given the error of each missing shim, return the reason why each capability that needs one is unavailable."""
     shims = {name: abilities.library_of(name) for name in abilities.LOCAL}
     return {name: refusals[shim] for name, shim in shims.items() if shim is not None and shim in refusals}
 
@@ -189,28 +200,28 @@ def _needs_of(name: str) -> tuple[str, ...]:
 
 
 def fault_report(
-    name: str, found: Abilities | None, others: Mapping[str, str], refusals: Mapping[str, str]
+    name: str, network_abilities: Abilities | None, others: Mapping[str, str], refusals: Mapping[str, str]
 ) -> FaultReport:
     """Return whether a kind of fault is available, given what the machine supports.
 
     Args:
         name: the kind of fault.
-        found: the result of probing the network; None if the network is simulated, and listed in `others`.
+        network_abilities: the result of probing the network; None if it is simulated, and listed in `others`.
         others: the mechanism for each other capability.
         refusals: the reasons why some of those do not work.
     """
-    backend = None if found is None else backends.choose(found)
+    backend = None if network_abilities is None else backends.choose(network_abilities)
     needs = _needs_of(name)
     mechanisms: list[str] = []
-    means: str | None
+    mechanism: str | None
     for need in needs:
         if backend is not None and need in NETWORK_FIELDS:
-            means, reason = backend.means(need), backend.reason(need)
+            mechanism, reason = backend.means(need), backend.reason(need)
         else:
-            means, reason = others.get(need), refusals.get(need, "")
-        if means is None or need in refusals:
+            mechanism, reason = others.get(need), refusals.get(need, "")
+        if mechanism is None or need in refusals:
             return FaultReport(False, "", reason or "not supported on this cluster", remedy(reason))
-        mechanisms.append(means)
+        mechanisms.append(mechanism)
     return FaultReport(True, ", ".join(dict.fromkeys(mechanisms)))
 
 

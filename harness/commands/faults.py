@@ -28,7 +28,7 @@ def main(args: argparse.Namespace) -> int:
         rows = [{field: getattr(kind, field) for field in fields} for kind in catalogue.values()]
         sys.stdout.write(json.dumps(rows) + "\n")
         return 0
-    for category in HUES:
+    for category in HUES:  # its keys are the categories, in display order
         print_listing(
             category, {name: _describe(kind) for name, kind in KINDS.items() if kind.category == category}
         )

@@ -84,7 +84,7 @@ def main(args: argparse.Namespace) -> int:
         try:
             for outcome in stream:
                 results_by_name[outcome.name] = outcome
-                print_line(told(outcome))
+                print_line(describe_outcome(outcome))
                 if outcome.first is not None:
                     print_line(f"    to rerun this seed: {outcome.first.command}")
         except KeyboardInterrupt:
@@ -92,7 +92,7 @@ def main(args: argparse.Namespace) -> int:
             print_line(
                 f"interrupted; the search had finished for {len(results_by_name)} of {counted(len(mutants), 'bug')}"
             )
-    results = [results_by_name[result.name] for result in mutants if result.name in results_by_name]
+    results = [results_by_name[mutant.name] for mutant in mutants if mutant.name in results_by_name]
     summary = hunt.summary(results)
     if results:
         print_line(_summary_line(summary))
@@ -102,7 +102,7 @@ def main(args: argparse.Namespace) -> int:
         rows = [msgspec.to_builtins(result) | {"state": result.state} for result in results]
         sys.stdout.write(json.dumps(summary | {"interrupted": is_interrupted, "rows": rows}) + "\n")
     states = {result.state for result in results}
-    if "killed" in states:
+    if "killed" in states:  # a check reported an equivalent mutant
         return EXIT_INVALID
     return EXIT_UNKNOWN if is_interrupted or states & {"missed", "failed"} else EXIT_VALID
 
@@ -123,10 +123,10 @@ def _mutants(args: argparse.Namespace) -> list[Mutant]:
     ]
 
 
-def told(outcome: HuntResult) -> str:
+def describe_outcome(outcome: HuntResult) -> str:
     """Describe how a bug was found, with one line for each finding.
 
-    >>> told(HuntResult("stale-read", False, Detection(2, 0.7, "linearizable", "register"), None, 3, 0.7))
+    >>> describe_outcome(HuntResult("stale-read", False, Detection(2, 0.7, "linearizable", "register"), None, 3, 0.7))
     'stale-read: found by the linearizable check (workload register) at seed 2, after 0.7 s'
     """
     if outcome.trouble:
@@ -138,9 +138,9 @@ def told(outcome: HuntResult) -> str:
         return f"{outcome.name}: {state} in {counted(outcome.runs, 'seed')} ({outcome.seconds:g} s)"
     first = outcome.first
     state = "this harmless change was wrongly reported" if outcome.is_equivalent else "found"
-    by = "a node crash" if first.by == CRASH else f"the {first.by} check"
+    detector = "a node crash" if first.by == CRASH else f"the {first.by} check"
     line = (
-        f"{outcome.name}: {state} by {by} (workload {first.workload}) at seed {first.seed}, "
+        f"{outcome.name}: {state} by {detector} (workload {first.workload}) at seed {first.seed}, "
         f"after {first.seconds:g} s"
     )
     if outcome.by_history is not None and outcome.by_history != first:
@@ -164,7 +164,7 @@ def _summary_line(summary: dict[str, object]) -> str:
         f"{summary['dead']} of {summary['bugs']} bugs found, {summary['by_history']} of them visible to "
         "clients (found without Raft's internal invariants)"
     )
-    if summary["dead"]:
+    if summary["dead"]:  # the number of bugs found
         line += (
             f"; time to find a bug: median {summary['median_seconds']:g} s, maximum "
             f"{summary['slowest_seconds']:g} s"
@@ -187,7 +187,7 @@ def markdown(results: Sequence[HuntResult], bugs: Mapping[str, Any], budget: str
             bug_cells = f"`{result.name}` | {bug.summary} | {' '.join(bug.breaks)} | {' '.join(bug.needs)}"
             size = " | " if result.size is None else f"{result.size[0]} | {result.size[1]}"
             line = f"| {bug_cells} | {_detection_cells(result.first)} | {_history_cell(result)} | {size} |"
-            lines.append(line.replace("  |", " |").replace("  |", " |"))
+            lines.append(line.replace("  |", " |").replace("  |", " |"))  # one space in an empty cell
     return [*lines, "", *_summary_sentences(hunt.summary(results), budget), *_safety_summary(results, bugs)]
 
 

@@ -42,7 +42,7 @@ from splitbrain.harness.workloads.maelstrom import by_name as workload_by_name
 from splitbrain.harness.workloads.maelstrom.topologies import TOPOLOGIES
 
 DEFAULTS = {"rate_hz": 5.0, "fault_interval_s": 10.0, "op_timeout_ms": 5000, "recovery_s": 10.0}
-#: The general settings that this command offers as flags.
+#: The rows of the settings table that this command offers as flags.
 _ROWS = (
     dataclasses.replace(
         SETTINGS["rate_hz"], help="operations per second, in total; 0 runs the nodes without load"
@@ -189,10 +189,10 @@ def _accept_maelstrom_syntax(parser: argparse.ArgumentParser) -> None:
 
     def split(args: Sequence[str] | None = None, namespace: Any = None) -> Any:
         words = list(args or ())
-        at = words.index("--") if "--" in words else len(words)
-        ours = words[1:at] if words[:1] == ["test"] else words[:at]
-        parsed, rest = parse(ours, namespace)
-        parsed.args = words[at + 1 :]
+        separator = words.index("--") if "--" in words else len(words)
+        own_args = words[1:separator] if words[:1] == ["test"] else words[:separator]
+        parsed, rest = parse(own_args, namespace)
+        parsed.args = words[separator + 1 :]
         return parsed, rest
 
     parser.parse_known_args = split  # type: ignore[method-assign, assignment]
@@ -204,7 +204,7 @@ def main(args: argparse.Namespace) -> int:
         raise ConfigError(f"test count is {args.test_count}; give a number of at least 1")
     config = config_of(args)
     Journal.shows_sent, Journal.shows_arrived = args.log_net_send, args.log_net_recv
-    first = config.seed if config.seed is not None else fresh_seed()
+    first_seed = config.seed if config.seed is not None else fresh_seed()
     console = Console()
 
     def run_and_print(task: Task) -> Result:
@@ -230,9 +230,12 @@ def main(args: argparse.Namespace) -> int:
         return summarize(execution)
 
     campaign = Campaign(
-        Task(config, first), ("faults",), is_single_run=args.test_count == 1, stops_at_failure=True
+        Task(config, first_seed),
+        stated=("faults",),
+        is_single_run=args.test_count == 1,
+        stops_at_failure=True,
     )
-    for _ in campaign.run(range(first, first + args.test_count), work=run_and_print):
+    for _ in campaign.run(range(first_seed, first_seed + args.test_count), work=run_and_print):
         pass
     if args.test_count > 1 and not campaign.tally.has_failure:
         for gap in campaign.tally.gaps():
@@ -261,11 +264,16 @@ def _efficiency_line(result: Results) -> str:
 
 
 def _focus_on_protocol_error(execution: Execution) -> Execution:
-    """If a node violated the protocol, drop the other checks from the summary, unless one of them is invalid."""
-    broken = [check for check in execution.checks if check.name == "harness" and check.valid != "valid"]
-    if not broken or any(check.valid == "invalid" for check in execution.checks):
+    """If a node violated the protocol, drop the other checks from the summary, unless one of them is invalid.
+
+    The check named `harness` reports such a violation.
+    """
+    protocol_errors = [
+        check for check in execution.checks if check.name == "harness" and check.valid != "valid"
+    ]
+    if not protocol_errors or any(check.valid == "invalid" for check in execution.checks):
         return execution
-    return dataclasses.replace(execution, checks=broken)
+    return dataclasses.replace(execution, checks=protocol_errors)
 
 
 def config_of(args: argparse.Namespace) -> configs.Config:

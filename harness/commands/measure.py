@@ -7,6 +7,8 @@ history. The column without a bug is the control, where every seed must be valid
 For systems other than the reference Raft, each column is a system instead of a bug, such as a database and its variants
 with weaker guarantees. A workload that a system does not support is skipped.
 
+Rules of this module
+
 1. A cell is a measurement and never an estimate: the first seed that found the bug, or the number that found nothing.
 2. Each run is reported when it ends, since a run on real nodes takes its whole time limit and a cell needs several.
 3. Runs end when the calling process does.
@@ -38,10 +40,10 @@ from splitbrain.harness.subjects.cluster import summarize
 from splitbrain.harness.subjects.fitting import fitted
 from splitbrain.harness.systems.contract import OPERATIONS
 
-Say = Callable[[str], object]  # reports a line of progress
+Log = Callable[[str], object]  # takes a line of progress
 
 NONE = "none"  # the column without a bug
-CELLS_EACH = 8  # the cells that a worker process measures before it is replaced
+CELLS_PER_WORKER = 8  # the cells that a worker process measures before it is replaced
 #: The default bugs: one or two of each kind that clients can observe.
 BUGS = (
     "stale-read",
@@ -60,8 +62,9 @@ class Cell(msgspec.Struct, frozen=True):
     """The result for one pair of a workload and a bug or system.
 
     Attributes:
+        bug: the column: a seeded bug, `NONE`, or a system.
         found_by: the first seed whose history was found invalid; None if there was none.
-        seeds: the number of seeds tried.
+        seeds: the number of seeds tried; 0 if the system does not support the workload.
         of_system: whether `bug` is the name of a system.
         not_valid: the number of seeds that were neither valid nor found invalid by the workload.
     """
@@ -89,11 +92,11 @@ def measure(
     workload: str,
     bug: str,
     seeds: int,
-    say: Say = lambda _: None,
+    log: Log = lambda _: None,
     *,
     by_system: bool | None = None,
 ) -> Cell:
-    """Run up to `seeds` seeds of one pair, until the bug is found; report each run through `say`.
+    """Run up to `seeds` seeds of one pair, until the bug is found; report each run through `log`.
 
     If `by_system` is true, `bug` names a system. By default it is true if the system of `base` has no seeded bugs.
 
@@ -105,17 +108,17 @@ def measure(
         config = msgspec.structs.replace(base, workload=workload, system=bug)
         if not is_served(config):
             return Cell(workload, bug, None, 0, of_system=True)
-        config = fitted(config, changed_settings(config), say)
+        config = fitted(config, changed_settings(config), log)
     else:
         config = msgspec.structs.replace(base, workload=workload, bug=None if bug == NONE else bug)
     workload_checks = {"linearizable", *(short(call.name) for call in _checker_calls(config))}
     campaign = Campaign(Task(config, 0))
-    for result in campaign.run(range(seeds), work=lambda task: _run(task, say)):
-        say(
+    for result in campaign.run(range(seeds), work=lambda task: _run(task, log)):
+        log(
             f"  {Path(workload).name} {Path(bug).name} seed {result.seed}: {result.answered} of {result.ops} "
             f"operations ok, {result.wall_seconds:.0f} s"
         )
-        if workload_checks.intersection(result.broken):
+        if workload_checks.intersection(result.broken):  # `broken` names the checks that failed
             not_valid = result.seed - campaign.tally.by_verdict["valid"]
             return Cell(workload, bug, result.seed, result.seed + 1, not_valid, of_system)
     return Cell(workload, bug, None, seeds, seeds - campaign.tally.by_verdict["valid"], of_system)
@@ -123,14 +126,15 @@ def measure(
 
 def is_served(config: Config) -> bool:
     """Whether the system supports all operations of the workload, which may be user-defined."""
+    # A workload's contract names the set of operations that a system must implement for it.
     system, contract = systems.by_name(config.system), workloads.contract_of(config.workload)
     if contract in OPERATIONS or system.adapter is None:
         return contract in system.contracts
-    plan = plans.draw(config, 0)
+    plan = plans.draw(config, 0)  # not a standard contract: see which operations a plan really uses
     return not system.why_not(contract, {op.f: None for op in (*plan.ops, *plan.final)})
 
 
-def _run(task: Task, say: Say) -> Result:
+def _run(task: Task, log: Log) -> Result:
     config, seed = task.config, task.seed
     for is_last in (False, True):
         try:
@@ -139,7 +143,7 @@ def _run(task: Task, say: Say) -> Result:
         except SetupError as error:
             if is_last:
                 raise
-            say(f"  {config.workload} {config.bug or NONE} seed {seed}: {error}; trying again")
+            log(f"  {config.workload} {config.bug or NONE} seed {seed}: {error}; trying again")
             continue
         if execution.results.interrupted:
             raise Interrupted("interrupted")
@@ -157,11 +161,11 @@ def table(
     bugs: Sequence[str],
     seeds: int,
     jobs: int,
-    say: Say = lambda _: None,
+    log: Log = lambda _: None,
     *,
     by_system: bool | None = None,
 ) -> str:
-    """Measure all pairs, and return the Markdown table with a caption. `say` is called here and in the workers.
+    """Measure all pairs, and return the Markdown table with a caption. `log` is called here and in the workers.
 
     If `by_system` is true, `bugs` names systems. By default it is true if the system of `base` has no seeded bugs.
     """
@@ -169,12 +173,12 @@ def table(
     columns = tuple(bugs) if by_system else (NONE, *bugs)
     pairs = [(name, bug) for name in names for bug in columns]
     cells: dict[tuple[str, str], Cell] = {}
-    for start in range(0, len(pairs), CELLS_EACH * jobs):
+    for start in range(0, len(pairs), CELLS_PER_WORKER * jobs):
         for cell in _measure_cells(
-            base, pairs[start : start + CELLS_EACH * jobs], seeds, jobs, say, by_system=by_system
+            base, pairs[start : start + CELLS_PER_WORKER * jobs], seeds, jobs, log, by_system=by_system
         ):
             cells[cell.workload, cell.bug] = cell
-            say(f"{Path(cell.workload).name} {Path(cell.bug).name}: {cell.text}")
+            log(f"{Path(cell.workload).name} {Path(cell.bug).name}: {cell.text}")
     caption = (
         f"Measured on `{base.cluster}` with {base.nodes} nodes, {base.concurrency} clients, {base.rate_hz:g} "
         f"operations per second for {base.time_limit_s:g} s, faults {', '.join(base.faults) or 'none'}, seeds 0 to "
@@ -189,7 +193,7 @@ def table(
 
 
 def _measure_cells(
-    base: Config, pairs: Sequence[tuple[str, str]], seeds: int, jobs: int, say: Say, *, by_system: bool
+    base: Config, pairs: Sequence[tuple[str, str]], seeds: int, jobs: int, log: Log, *, by_system: bool
 ) -> Generator[Cell, None, None]:
     """Yield cells as they finish, from a new pool of workers, since long-lived ones grow large.
 
@@ -202,7 +206,7 @@ def _measure_cells(
         while waiting or in_flight:
             while waiting and len(in_flight) < jobs:
                 in_flight.add(
-                    executor.submit(measure, base, *waiting.pop(0), seeds, say, by_system=by_system)
+                    executor.submit(measure, base, *waiting.pop(0), seeds, log, by_system=by_system)
                 )
             done, in_flight = wait(in_flight, return_when=FIRST_COMPLETED)
             yield from (future.result() for future in done)

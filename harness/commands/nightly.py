@@ -21,7 +21,9 @@ from splitbrain.harness.nightly.findings import Night
 from splitbrain.harness.nightly.settings import Settings
 from splitbrain.harness.record.files import taken
 
-JOB_PAGE = "GITHUB_STEP_SUMMARY"  # GitHub Actions names a file there, and shows what is appended to it
+JOB_SUMMARY_VARIABLE = (
+    "GITHUB_STEP_SUMMARY"  # GitHub Actions names a file there, and shows what is appended to it
+)
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -62,7 +64,7 @@ def main(args: argparse.Namespace) -> int:
         nightly_settings.artifacts.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise reports.unwritable(nightly_settings.artifacts, error) from None
-    with taken(nightly_settings.artifacts) as is_free:
+    with taken(nightly_settings.artifacts) as is_free:  # locks the folder, unless another process has
         if not is_free:
             raise SetupError(
                 f"artifacts {nightly_settings.artifacts}: in use by another nightly run; wait for it, or set another "
@@ -82,27 +84,27 @@ def _run_and_report(args: argparse.Namespace, config: Settings, jobs: int) -> in
         try:
             reports.write(night, config.artifacts)
         except SetupError as error:  # the summary that is printed below includes it
-            night.trouble(str(error))
+            night.add_problem(str(error))
 
     seed = args.seed if args.seed is not None else fresh_seed()
     print_line(
         f"nightly run with root seed {seed}: {counted(len(config.suites), 'suite')}, time budget {config.budget_s:g} s"
     )
     result = night.run(config, seed, jobs, print_line, save)
-    options = [word for name in args.suite for word in ("--suite", name)] + ["--shard", args.shard] * bool(
-        args.shard
-    )
-    result.arguments = (*[str(args.settings)] * bool(args.settings), *options)
+    options = [word for name in args.suite for word in ("--suite", name)]
+    if args.shard:
+        options += ["--shard", args.shard]
+    result.arguments = (str(args.settings), *options) if args.settings else tuple(options)
     save(result)  # before pruning: an interrupted CI job has only seconds left
     _prune_runs(result, config)
     save(result)
     text = reports.markdown(result)
-    if job_page := os.environ.get(JOB_PAGE):
+    if summary_file := os.environ.get(JOB_SUMMARY_VARIABLE):
         try:
-            with Path(job_page).open("a", encoding="utf-8", errors="replace") as file:
+            with Path(summary_file).open("a", encoding="utf-8", errors="replace") as file:
                 file.write(text)
         except OSError as error:
-            print_line(f"{JOB_PAGE} {job_page}: cannot be written ({error.strerror})")
+            print_line(f"{JOB_SUMMARY_VARIABLE} {summary_file}: cannot be written ({error.strerror})")
     print_line(
         f"\n{text}\n"
         + one_line(f"reports are in {config.artifacts}; saved failures are in {config.failures}")
@@ -118,7 +120,7 @@ def _prune_runs(result: Night, config: Settings) -> None:
     try:
         size = prune.fit(config.artifacts / "runs", config.artifacts_size, reported)
     except SplitbrainError as error:
-        result.trouble(str(error))
+        result.add_problem(str(error))
         return
     if size > config.artifacts_size:
         result.notes.append(

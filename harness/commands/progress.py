@@ -1,6 +1,7 @@
-"""The progress display of a run; plain lines where the output is not a terminal.
+"""The progress display of a run: a live display on a terminal, and plain lines elsewhere.
 
-This is the only place of a run that looks at a real clock, and nothing of the run depends on it.
+The runner calls `update` with the run's own time, which may be simulated. The display reads the real clock only to
+limit its output, and the run does not depend on it.
 """
 
 from __future__ import annotations
@@ -25,6 +26,8 @@ FAULTS_SHOWN = 4
 
 
 class _Announcements:
+    """The method that both displays share."""
+
     _console: Console
 
     def announce(self, message: str) -> None:
@@ -33,7 +36,7 @@ class _Announcements:
 
 
 class PlainProgress(_Announcements):
-    """A line every few seconds of wall time."""
+    """Prints a line of progress every few seconds of wall time."""
 
     def __init__(self, console: Console, plan: Plan) -> None:
         self._console = console
@@ -77,7 +80,7 @@ class LiveProgress(_Announcements):
         self._live.stop()
 
     def update(self, now_s: float, recorder: Recorder, faults_in_force: list[str]) -> None:
-        """Redraw, as often as the terminal is refreshed."""
+        """Replace the display's content; rich redraws it at its own rate."""
         limit_s = self._plan.config.time_limit_s
         table = Table.grid(padding=(0, 1))
         table.add_row(
@@ -94,7 +97,7 @@ class LiveProgress(_Announcements):
         more = len(faults_in_force) - FAULTS_SHOWN
         if more > 0:
             faults.append(Text(f"  and {more} more", style="red"))
-        faults += [Text("") for _ in range(FAULTS_SHOWN - len(faults))]  # keeps the picture from jumping
+        faults += [Text("") for _ in range(FAULTS_SHOWN - len(faults))]  # keeps the height constant
         self._live.update(Group(table, *faults))
 
 

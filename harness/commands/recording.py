@@ -1,8 +1,8 @@
-"""A run directory for as long as a command works on it, which may be interrupted at any time.
+"""Context managers for a run directory that a command is writing, which handle Ctrl-C at any moment.
 
 Rules of this module
-    1. What was recorded is kept, and who is told so is told where.
-    2. A run that was interrupted before it recorded anything leaves nothing: `latest` is the run that it was before.
+    1. If anything was recorded, the directory is kept, and the error message says where it is.
+    2. If nothing was recorded, the directory is removed, and the link `latest` points to the previous run again.
 """
 
 from __future__ import annotations
@@ -22,44 +22,45 @@ from splitbrain.harness.record import files, store
 
 @contextlib.contextmanager
 def new_run(directory: Path, plan: Plan) -> Iterator[Path]:
-    """A new run directory, with the plan in it.
+    """Create a run directory in the store `directory`, write the plan into it, and yield it.
 
     Raises:
-        Interrupted: by the user; it says what is kept.
+        Interrupted: the user pressed Ctrl-C; the message says what is kept.
         SetupError: the store cannot be written.
     """
-    was_there = directory.is_dir()
-    latest = _latest(directory)
-    asked: list[bool] = []
+    store_existed = directory.is_dir()
+    previous_latest = _latest(directory)
+    deferred_interrupts: list[bool] = []
     run_dir: Path | None = None
     try:
-        with interruptible(lambda: asked.append(True)):  # else a directory would be left that nobody knows
+        # Defer Ctrl-C until `run_dir` is assigned; otherwise the new directory could not be removed.
+        with interruptible(lambda: deferred_interrupts.append(True)):
             run_dir = store.create(directory, plan)
-        if asked:
-            raise KeyboardInterrupt  # noqa: TRY301 - as if it came now
+        if deferred_interrupts:
+            raise KeyboardInterrupt  # noqa: TRY301 - the deferred interrupt
         with kept(run_dir):
             yield run_dir
-    except KeyboardInterrupt:
+    except KeyboardInterrupt:  # nothing was recorded, or `kept` would have raised `Interrupted`
         if run_dir is not None:
             store.discard(run_dir)
-            store.link_newest(directory, latest)
-        if not was_there:
-            with contextlib.suppress(OSError):  # others may have begun to use it
+            store.link_newest(directory, previous_latest)
+        if not store_existed:
+            with contextlib.suppress(OSError):  # another process may have begun to use the store
                 directory.rmdir()
         raise Interrupted(NOT_BEGUN) from None
 
 
 @contextlib.contextmanager
 def kept(run_dir: Path) -> Iterator[None]:
-    """Say where the run is when this is interrupted, if anything was recorded.
+    """On Ctrl-C, report where the run is kept. If nothing was recorded, let the `KeyboardInterrupt` pass.
 
     Raises:
-        Interrupted: by the user, and something was recorded.
+        Interrupted: the user pressed Ctrl-C, and something was recorded.
     """
     try:
         yield
     except KeyboardInterrupt:
-        if not _has_begun(run_dir):
+        if not _has_recorded(run_dir):
             raise
         check = files.command("check", run_dir)
         raise Interrupted(
@@ -67,8 +68,8 @@ def kept(run_dir: Path) -> Iterator[None]:
         ) from None
 
 
-def _has_begun(run_dir: Path) -> bool:
-    """Whether there is more than a plan and the first line of a history, which comes before all operations."""
+def _has_recorded(run_dir: Path) -> bool:
+    """Whether the run has recorded anything beyond its plan, its version and the header line of its history."""
     try:
         if set(os.listdir(run_dir)) - {files.PLAN, files.VERSION, files.HISTORY}:  # noqa: PTH208 - names only
             return True
@@ -79,6 +80,7 @@ def _has_begun(run_dir: Path) -> bool:
 
 
 def _latest(directory: Path) -> str | None:
+    """Return the name of the run to which the store's link `previous_latest` points; None if there is no link."""
     try:
         return os.readlink(directory / "latest")  # noqa: PTH115 - a name, and no path
     except OSError:

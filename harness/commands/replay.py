@@ -1,6 +1,8 @@
 """`splitbrain replay`: run a stored run, a saved failure or a plan again.
 
-A deterministic run is compared with its recorded history. `harness.reproduce.replay` decides on further tries.
+A try is one run. The first try of a stored run is compared with the recorded history, and `harness.reproduce.replay`
+decides on further tries. `Config.repeatability` says what to expect: "exact" in the simulator, "checked" (nearly always
+the same history) on the virtual cluster, which runs real servers on simulated time, and "statistical" on real time.
 """
 
 from __future__ import annotations
@@ -36,11 +38,10 @@ from splitbrain.harness.subjects.cluster import ClusterSubject, summarize
 from splitbrain.harness.verdict.signature import describe
 
 TRIES_MAX = 100_000
-TRIES_SHOWN = 20  # of the quick tries of an exact run, each so many-th gets a line
+TRIES_PER_LINE = 20  # tries in the simulator are fast, so only every 20th gets a line of output
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options."""
     add = parser.add_argument
     add(
         "run_dir",
@@ -90,10 +91,10 @@ def main(args: argparse.Namespace) -> int:
         **flags.options_of(args, ["system_options", "image"]),
     )
     plan, saved, is_run = replay.plan, replay.saved, replay.is_run
-    original = source.resolve()  # the new run moves the link `latest`
+    original = source.resolve()  # resolve it now: `source` may be the link `latest`, which the new run moves
     recorded = divergence.history_bytes(source) if is_run else None
     recorded_by = version.of_run(source) if is_run else None
-    beside = from_here(source.resolve().parent) if is_run else Path(plan.config.store)
+    default_store = from_here(source.resolve().parent) if is_run else Path(plan.config.store)
     console = Console(stderr=args.json)
     console.print(
         f"[bold]seed {plan.seed}[/]: replaying {escape(one_line(str(source)))}",
@@ -102,21 +103,26 @@ def main(args: argparse.Namespace) -> int:
     )
     for mistake in mistakes(plan.config):
         _print(console, one_line(f"warning: {mistake}"))
-    results = find_results(original) if is_run and plan.config.repeatability == "checked" else None
-    subject = ClusterSubject(None, results.history_sha256) if results and not plan.config.scenario else None
+    # On the virtual cluster, give the run the original's history hash, against which it checks that it is exact.
+    original_results = find_results(original) if is_run and plan.config.repeatability == "checked" else None
+    subject = (
+        ClusterSubject(None, original_results.history_sha256)
+        if original_results and not plan.config.scenario
+        else None
+    )
     identical: bool | None = None
     notes = ["--system-option has changed the system, so the history may differ"] * bool(args.system_options)
 
     def compare(first: Execution) -> None:
         nonlocal identical
         if recorded is not None and not replay.is_moved:
-            identical, sentence = _compare(first, recorded)
-            notes.append(sentence)
+            identical, message = _compare(first, recorded)
+            notes.append(message)
         notes.extend(divergence.changed_digests(saved.failure.programs if saved else {}, first.results))
         is_unexplained = identical is False and not args.system_options
-        notes.extend(_virtual_notes(first, original, results, has_diverged=is_unexplained))
+        notes.extend(_virtual_notes(first, original, original_results, has_diverged=is_unexplained))
 
-    execution = _run(replay, Path(args.store) if args.store else beside, console, subject, compare)
+    execution = _run(replay, Path(args.store) if args.store else default_store, console, subject, compare)
     print_summary(execution, console, is_verbose=args.verbose, is_replay=True)
     for line in notes:
         _print(console, f"replay: {one_message(line)}")
@@ -132,7 +138,7 @@ def main(args: argparse.Namespace) -> int:
         summary |= {"identical": identical, "same_version": is_same_version if is_run else None}
         summary |= {"valid": JSON_VALID[replay.valid], "tries": replay.tries, "reproduced": replay.reproduced}
         sys.stdout.write(json.dumps(summary) + "\n")
-    # A scenario is the user's code, which may have changed since.
+    # A different history is our own bug only if nothing changed. A scenario is the user's code, which may have.
     is_unchanged = is_same_version and not plan.config.scenario and not args.system_options
     if identical is False and plan.config.repeatability == "exact" and is_unchanged:
         return EXIT_INTERNAL
@@ -161,7 +167,10 @@ def _run(
     subject: Subject | None,
     on_first: Callable[[Execution], None],
 ) -> Execution:
-    """Make the tries, with a line for each on real nodes; return the run to show. Later tries may remove the first."""
+    """Make the tries, print their outcomes, and return the most relevant run.
+
+    `on_first` gets the first run as soon as it ends, because a later try may delete its directory.
+    """
 
     def execute(plan: Plan) -> Execution:
         with new_run(directory, plan) as run_dir:
@@ -171,11 +180,9 @@ def _run(
         return execution
 
     for result in replay.run(execute):
-        if (
-            not (replay.tries == 1 and replay.reproduced)
-            and replay.tries_max > 1
-            and (replay.plan.config.repeatability != "exact" or replay.tries % TRIES_SHOWN == 0)
-        ):
+        is_only_try = replay.tries_max <= 1 or (replay.tries == 1 and replay.reproduced)
+        is_due = replay.plan.config.repeatability != "exact" or replay.tries % TRIES_PER_LINE == 0
+        if is_due and not is_only_try:
             finding = describe(result.signature) if result.is_failure else result.signature
             outcome = ", ".join(filter(None, (result.valid, one_line(finding))))
             _print(console, f"try {replay.tries} of {replay.tries_max}: {outcome}")
@@ -195,11 +202,11 @@ def _other_version(recorded_by: version.Version | None) -> str:
 
 
 def _virtual_notes(
-    execution: Execution, original: Path, results: Results | None, *, has_diverged: bool
+    execution: Execution, original: Path, original_results: Results | None, *, has_diverged: bool
 ) -> Iterator[str]:
     """Yield what has changed since the original run of a virtual cluster, and where `--until` has left the data."""
-    if results is not None:
-        yield from divergence.changed_programs(results, execution.results)
+    if original_results is not None:
+        yield from divergence.changed_programs(original_results, execution.results)
         if has_diverged:
             yield from divergence.explain(original, execution.run_dir)
     if execution.plan.until_s is not None:
@@ -209,7 +216,7 @@ def _virtual_notes(
 
 
 def _compare(execution: Execution, recorded: bytes) -> tuple[bool, str]:
-    """Return whether the history is the same, also in words; a real cluster repeats the plan, not the history."""
+    """Return whether the replay's history equals the recorded one, and a message that says so."""
     plan, replayed = execution.plan, divergence.history_bytes(execution.run_dir)
     extent = ""
     if plan.until_s is not None:
@@ -218,14 +225,14 @@ def _compare(execution: Execution, recorded: bytes) -> tuple[bool, str]:
     is_same = recorded == replayed
     identical = is_same or same_values(recorded, replayed)
     if identical:
-        sentence = (
+        message = (
             f"{extent}the history is {'byte for byte ' if is_same else ''}the same as in the original run"
         )
     elif plan.config.repeatability != "statistical":
-        sentence = divergence.difference(recorded, replayed)
+        message = divergence.difference(recorded, replayed)
     else:
-        sentence = (
+        message = (
             "the same operations and faults were repeated, but the history differs because timing varies "
             "on real nodes"
         )
-    return identical, sentence
+    return identical, message

@@ -1,4 +1,4 @@
-"""`splitbrain report PATH`: write the page of a stored run, or check a history and write its page."""
+"""`splitbrain report PATH`: write the HTML report (the page) of a stored run, or check a history and write its page."""
 
 from __future__ import annotations
 
@@ -20,7 +20,6 @@ from splitbrain.harness.report.page import judged
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options."""
     parser.add_argument(
         "run_dir",
         type=Path,
@@ -47,7 +46,7 @@ def main(args: argparse.Namespace) -> int:
         ConfigError: the path is neither a run nor one history, or the run's history was modified.
     """
     path: Path = args.run_dir
-    if stored(path / store.PLAN).is_file():
+    if stored(path / store.PLAN).is_file():  # `stored` also finds a compressed file
         return _report_run(args, path)
     task = check.task_of(path, searches=True)
     if task is None:
@@ -59,6 +58,7 @@ def main(args: argparse.Namespace) -> int:
 
 
 def _report_run(args: argparse.Namespace, run_dir: Path) -> int:
+    """Write the page of a stored run, with its stored verdict. Reject the options that apply only to history files."""
     options = argparse.ArgumentParser()
     check.add_reading_options(options)
     for name, default in vars(options.parse_args([])).items():
@@ -69,12 +69,13 @@ def _report_run(args: argparse.Namespace, run_dir: Path) -> int:
             )
     results = find_results(run_dir)
     try:
-        is_changed = judged.is_another(run_dir, results)
+        is_history_modified = judged.is_another(run_dir, results)
     except OSError as error:
         raise ConfigError(
             f"history {run_dir / store.HISTORY}: {error.strerror or error}; give the directory of a run"
         ) from None
-    if results and not is_changed and not (plan := plans.read(run_dir / store.PLAN)).config.scenario:
+    # Rewrite trace.json, the page's details of a failure. That may need to import code that the plan names.
+    if results and not is_history_modified and not (plan := plans.read(run_dir / store.PLAN)).config.scenario:
         try:
             with named_by(run_dir / store.PLAN, allow_code=args.allow_code):
                 trace.save_again(run_dir, plan, results)
@@ -82,6 +83,6 @@ def _report_run(args: argparse.Namespace, run_dir: Path) -> int:
             if not stored(run_dir / files.TRACE).exists():
                 sys.stderr.write(f"note: the page lacks details that need a rerun. {one_line(str(error))}\n")
     sys.stdout.write(f"{one_line(str(page.save(run_dir, args.output)))}\n")
-    if is_changed:
+    if is_history_modified:
         raise ConfigError(judged.warning(run_dir))
     return EXIT_VALID

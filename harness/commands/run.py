@@ -28,8 +28,8 @@ from splitbrain.harness.verdict import report
 from splitbrain.harness.verdict.signature import describe_and_quote
 
 STYLES = {"valid": "bold green", "invalid": "bold red", "unknown": "bold yellow"}
-RERUN_CHARS_MAX = 110  # a longer command is left to report.txt
-REPLAY_LINES = 2  # that `replay` prints in addition to what `run` does
+RERUN_CHARS_MAX = 110  # in the one-screen summary; a longer rerun command appears only in report.txt
+REPLAY_LINES = 2  # `replay` prints this many extra lines, so its summary must be shorter to fit one screen
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -43,13 +43,15 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 def main(args: argparse.Namespace) -> int:
     """Load, plan, run, check, report."""
-    plan, again, is_seed_random = plan_of(args)
+    plan, rerun_command, is_seed_random = plan_of(args)
     plan = single_run.prepare(plan)
     with new_run(Path(plan.config.store), plan) as run_dir:
         console = Console(stderr=args.json)
         console.print(_headline(plan), highlight=False, soft_wrap=True)
         execution = run_with_progress(plan, run_dir, console)
-        print_summary(execution, console, again, is_verbose=args.verbose, is_seed_random=is_seed_random)
+        print_summary(
+            execution, console, rerun_command, is_verbose=args.verbose, is_seed_random=is_seed_random
+        )
         if args.json:
             fields = execution.results.summary()
             fields["explanation"] = [line for check in execution.checks for line in report.explanation(check)]
@@ -58,7 +60,7 @@ def main(args: argparse.Namespace) -> int:
 
 
 def plan_of(args: argparse.Namespace) -> tuple[Plan, str, bool]:
-    """Draw the plan that the flags ask for. Also return the command that draws it again, and if its seed is random."""
+    """Draw the plan that the flags describe; return it, the command that repeats it, and whether its seed is random."""
     fault_plan = Path(args.fault_plan) if args.fault_plan is not None else None
     config, explicit = settings.load(args.config, flags.options_of(args))
     plan = single_run.draw(config, explicit, fault_plan)
@@ -71,26 +73,29 @@ def _headline(plan: Plan) -> str:
         faults = escape(", ".join(config.faults)) or "none"
         return f"[bold]seed {plan.seed}[/]: scenario {escape(short(config.system))}, faults: {faults}"
     bug = f", seeded bug {config.bug}" if config.bug else ""
-    source = "from a fault plan" if plan.faults else "none"
-    fit = ""
+    fault_source = "from a fault plan" if plan.faults else "none"
+    timing_note = ""
     if config.faults and timing_of(config) is not None:
         failover = f"a failover of {config.failover_s:g} s" if config.failover_s else "no failover"
-        fit = f"; faults are timed for {failover} and a restart of {config.restart_s or 0:g} s"
+        timing_note = f"; faults are timed for {failover} and a restart of {config.restart_s or 0:g} s"
     depth = " (with sockets, HTTP and files)" if config.depth == "whole" else ""
-    place = "in the simulator" if config.cluster_kind.is_simulated else f"on cluster {config.cluster}"
+    location = "in the simulator" if config.cluster_kind.is_simulated else f"on cluster {config.cluster}"
     return (
-        f"[bold]seed {plan.seed}[/]: {escape(short(config.system))} {place}{depth}, "
+        f"[bold]seed {plan.seed}[/]: {escape(short(config.system))} {location}{depth}, "
         f"{counted(config.nodes, 'node')}, workload "
         f"{escape(short(config.workload))}, {counted(config.concurrency, 'client')}, {config.rate_hz:g} ops/s for "
         f"{config.time_limit_s:g} s, {counted(len(plan.faults), 'fault')} planned ("
-        f"{escape(', '.join(config.faults)) or source}){bug}{fit}"
+        f"{escape(', '.join(config.faults)) or fault_source}){bug}{timing_note}"
     )
 
 
 def run_with_progress(
     plan: Plan, run_dir: Path, console: Console, subject: Subject | None = None
 ) -> Execution:
-    """Execute with a live display on a terminal, with plain lines elsewhere, and write the page."""
+    """Execute a plan and write its HTML report, with a live display on a terminal and plain lines elsewhere.
+
+    The subject is the object that knows how to run this kind of test; by default the plan's configuration decides.
+    """
     with contextlib.ExitStack() as stack:
         progress = (
             stack.enter_context(LiveProgress(console, plan))
@@ -128,7 +133,8 @@ def print_summary(
         evidence = summary.full(execution)
     else:
         evidence = summary.short(execution, failure, summary.LINES_MAX - REPLAY_LINES * is_replay)
-        rerun *= len(rerun) <= RERUN_CHARS_MAX
+        if len(rerun) > RERUN_CHARS_MAX:
+            rerun = ""
     _print(console, "", *evidence, "")
     times = (
         "{:.1f} s simulated in {:.1f} s"

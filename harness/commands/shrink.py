@@ -1,4 +1,9 @@
-"""`splitbrain shrink`: reduce a failing run to a small one with the same signature, and print its timeline."""
+"""`splitbrain shrink`: reduce a failing run to a small one with the same kind of failure, and print its timeline.
+
+The search is in `harness.shrink`. It returns a `Reduction`: the smallest failing plan, its timeline (`story`), the
+search's statistics, and, on real nodes, the stored run of that plan (`execution`). In the simulator the search runs in
+memory, so this command runs the plan once more to store it.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +32,6 @@ from splitbrain.harness.verdict.report import exactness
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Add the options."""
     add = parser.add_argument
     add("run_dir", type=Path, metavar="RUN_DIR", help="directory of a failing run or of a saved failure")
     add(
@@ -51,7 +55,8 @@ def main(args: argparse.Namespace) -> int:
         raise ConfigError(f"tries is {args.tries}; give a number of at least 1")
     plan = _read_plan(args.run_dir)
     run_dir = args.run_dir.resolve()  # `store/latest` changes during the search
-    is_saved_failure = (run_dir / files.FAILURE).exists()  # a corpus holds no runs
+    # The shrunk run goes beside the original, except that no run belongs into the folder of saved failures.
+    is_saved_failure = (run_dir / files.FAILURE).exists()
     directory = Path(args.store or (plan.config.store if is_saved_failure else run_dir.parent))
     store.require(directory)
     display = _Display(Console(stderr=args.json))
@@ -78,7 +83,7 @@ def main(args: argparse.Namespace) -> int:
             new_dir = stack.enter_context(new_run(directory, reduction.plan))
             run = subject.execute if plan.config.is_scenario else execute
             execution = run(reduction.plan, new_dir, QuietProgress())
-        if not plan.config.is_scenario:  # whose run writes its own timeline and page
+        if not plan.config.is_scenario:  # a scenario's run has already written its timeline and HTML report
             store.save(execution.run_dir, files.STORY, reduction.story)
             present(execution)
         display.result(plan, reduction, execution, args.tries)

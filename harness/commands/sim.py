@@ -1,4 +1,12 @@
-"""`splitbrain sim run`: a user's own asyncio program in the simulator, under faults, one seed after the other."""
+"""`splitbrain sim run`: run a user's asyncio test in the simulator, under faults, with one seed after another.
+
+A scenario is such a test that starts its own nodes. The command also accepts a test that drives a cluster, for which
+`Config.is_scenario` is false. A campaign is the run of many seeds, and its tally groups the failing seeds by signature.
+One seed of a group is explained: its faults are shrunk, and its timeline (story) is printed and stored.
+
+With `--search N`, a seed is run under every schedule in which at most N events are delayed. `orders` counts those
+schedules, and `late` identifies the delayed events of one of them.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +40,6 @@ SEEDS_SHOWN = 10
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """The options."""
     commands = parser.add_subparsers(dest="sim_command", metavar="COMMAND", required=True)
     run = commands.add_parser(
         "run",
@@ -93,8 +100,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     add("--json", action="store_true", help="print one JSON object as the last line of standard output")
 
 
-def _names(watch: Sequence[str]) -> tuple[str, ...]:
-    """Variables are known by their last names."""
+def _watched_names(watch: Sequence[str]) -> tuple[str, ...]:
+    """Validate the names given with `--watch`, and return the last part of each: `self.balance` becomes `balance`."""
     for name in watch:
         if not all(part.isidentifier() for part in name.split(".")):
             raise ConfigError(
@@ -109,8 +116,8 @@ def main(args: argparse.Namespace) -> int:
     _validate(args)
     config = _config_of(args)
     assert config.scenario is not None, "the command names one"
-    declared = settings.load_test(config.scenario.test)
-    seeds = _seeds(args, 1 if config.scenario.search is not None else declared.seeds)
+    test = settings.load_test(config.scenario.test)
+    seeds = _seeds(args, 1 if config.scenario.search is not None else test.seeds)
     out = sys.stderr if args.json else sys.stdout
     task = Task(config, seeds[0] if seeds else 0, keep=not config.is_scenario)
     campaign = Campaign(task, is_single_run=args.seed is not None, stops_at_failure=not args.keep_going)
@@ -162,7 +169,12 @@ def _seeds(args: argparse.Namespace, by_default: int) -> range:
 
 
 class _Report(NamedTuple):
-    """The printed report of one run, or of a campaign in which no seed failed."""
+    """The printed report of one run, or of a campaign in which no seed failed.
+
+    Attributes:
+        explanation: the reason for the verdict, for `--json`.
+        lines: the full text to print.
+    """
 
     seed: int
     valid: Valid
@@ -200,10 +212,12 @@ class _Command:
         self._tally = campaign.tally
         self._out = out
         self._last_seed = campaign.task.seed
-        self._subject: ScenarioSubject | None = None
+        self._subject: ScenarioSubject | None = (
+            None  # runs and explains a scenario; None for a test of a cluster
+        )
         if self._config.scenario is not None and self._config.is_scenario:
             self._subject = ScenarioSubject.load(self._config.scenario.test)
-            self._subject.watch = _names(args.watch)
+            self._subject.watch = _watched_names(args.watch)
             self._subject.shows_output = args.seed is not None
 
     def run(self, seeds: range) -> None:
@@ -211,15 +225,15 @@ class _Command:
         with _status(is_shown=self._args.seed is None or self._args.search is not None) as show:
             if self._subject is not None:
                 self._subject.on_order = lambda orders: show(f"{orders} schedules explored")
-            here = seeds if self._args.jobs == 1 or self._subject is None else seeds[:1]
-            for result in self._campaign.run(here, work=self._run_here):
+            local_seeds = seeds if self._args.jobs == 1 or self._subject is None else seeds[:1]
+            for result in self._campaign.run(local_seeds, work=self._run_here):
                 self._last_seed = result.seed
                 show(self._totals())
-            if others := seeds[len(here) :]:
+            if worker_seeds := seeds[len(local_seeds) :]:
                 from splitbrain.harness.campaign import pool  # noqa: PLC0415 - slow to load
 
                 workers = pool.local_workers(pool.job_count(self._args.jobs or None))
-                for result in self._campaign.run(others, workers, idle=lambda: show(self._totals())):
+                for result in self._campaign.run(worker_seeds, workers, idle=lambda: show(self._totals())):
                     self._last_seed = max(self._last_seed, result.seed)
 
     def _run_here(self, task: Task) -> Result:
@@ -238,8 +252,10 @@ class _Command:
         reports = [self._explain(group, self._args.budget / len(groups)) for group in groups] or [
             self._overall()
         ]
-        for place, report in enumerate(reports):
-            self._print_report(report, _listed(groups[place]) if len(groups) > 1 else self._headline(report))
+        for index, report in enumerate(reports):
+            self._print_report(
+                report, _describe_seeds(groups[index]) if len(groups) > 1 else self._headline(report)
+            )
         if len(groups) > 1:
             failed = counted(sum(group.count for group in groups), "seed")
             self._print(
@@ -249,28 +265,32 @@ class _Command:
         return reports
 
     def _explain(self, group: Group, shrink_s: float) -> _Report:
+        """Build the report of a group's first seed. A scenario is also shrunk for `shrink_s`, and stored."""
         result, subject = group.first, self._subject
         if subject is None:
             run_dir = Path(result.run_dir) if result.run_dir else None
             return _Report(
                 result.seed, result.valid, result.evidence, result.evidence, result.signature, (), run_dir
             )
-        config, ran = for_campaign(self._config), subject.last
-        if ran is None or ran.seed != result.seed:
-            ran = subject.simulate(config, result.seed)
-        if ran.valid == "valid":  # its worker died, or it is nondeterministic
+        config, run = for_campaign(self._config), subject.last
+        if run is None or run.seed != result.seed:
+            run = subject.simulate(config, result.seed)
+        if (
+            run.valid == "valid"
+        ):  # it passes here, so its worker had died, or the scenario is nondeterministic
             return _Report(result.seed, result.valid, result.evidence, result.evidence, result.signature)
-        failure, run_dir = subject.explain(config, ran, shrink_s=shrink_s), None
+        failure, run_dir = subject.explain(config, run, shrink_s=shrink_s), None
         try:
             run_dir = subject.store(config, failure)
         except SetupError as error:
             self.store_error = error
         return _Report(
-            ran.seed, ran.valid, failure.ran.lines, failure.lines(), result.signature, failure.story, run_dir,
-            bool(ran.ops), ran.late, ran.orders,
+            run.seed, run.valid, failure.ran.lines, failure.lines(), result.signature, failure.story, run_dir,
+            bool(run.ops), run.late, run.orders,
         )  # fmt: skip
 
     def _overall(self) -> _Report:
+        """Build the report of a campaign in which no seed failed; it lists what was not tested."""
         gaps, subject = self._tally.gaps(), self._subject
         report = _Report(self._last_seed, self._tally.valid, gaps, gaps)
         if subject is None or subject.last is None:
@@ -282,15 +302,15 @@ class _Command:
         return report._replace(lines=[*gaps, *notes], orders=subject.last.orders)
 
     def _headline(self, report: _Report) -> str:
-        search = self._config.scenario.search if self._config.scenario is not None else None
-        if search is None or self._tally.seeds > 1:
+        delays_max = self._config.scenario.search if self._config.scenario is not None else None
+        if delays_max is None or self._tally.seeds > 1:
             return self._totals()
-        orders = {
+        template = {
             "valid": "in all {} schedules",
             "invalid": "in schedule number {} of those",
             "unknown": "after {} of the schedules",
         }[report.valid]
-        return f"{orders.format(report.orders)} with at most {counted(search, 'delayed event')}"
+        return f"{template.format(report.orders)} with at most {counted(delays_max, 'delayed event')}"
 
     def _totals(self) -> str:
         tally = self._tally
@@ -331,8 +351,8 @@ class _Command:
         self._out.writelines(f"{line}\n" for line in lines)
 
 
-def _listed(group: Group) -> str:
-    """List the seeds that fail in one way, or the first of them."""
+def _describe_seeds(group: Group) -> str:
+    """Describe a group of failing seeds by their number and the first `SEEDS_SHOWN` of them."""
     shown = ", ".join(map(str, sorted(group.seeds)[:SEEDS_SHOWN]))
     more = f" and {group.count - SEEDS_SHOWN} more" if group.count > SEEDS_SHOWN else ""
     return f"{counted(group.count, 'seed')}: {shown}{more}"

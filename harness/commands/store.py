@@ -1,4 +1,8 @@
-"""`splitbrain store`: list, show, prune, export and verify stored runs."""
+"""`splitbrain store`: list, show, prune, export and verify stored runs.
+
+The store is a directory with one subdirectory for each run, and a `Row` summarizes one run. Each action has a function
+that adds its options and one that performs it (`_ACTIONS`); the work is done in `harness.archive`.
+"""
 
 from __future__ import annotations
 
@@ -17,20 +21,20 @@ from splitbrain.harness.errors import EXIT_BAD_INPUT, EXIT_VALID, ConfigError
 from splitbrain.harness.record import files, links
 from splitbrain.harness.verdict.signature import describe
 
-LISTED = 50  # the default of --limit
-PASSES = 100  # the default of --passes
+LIMIT_DEFAULT = 50  # the default of --limit
+PASSES_DEFAULT = 100  # the default of --passes
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add a subcommand for each action."""
     actions = parser.add_subparsers(dest="action", metavar="ACTION", required=True)
-    for name, (add, act, summary) in _ACTIONS.items():
+    for name, (add_options, act, summary) in _ACTIONS.items():
         action = actions.add_parser(name, help=summary, description=summary)
         action.add_argument(
             "--store", type=Path, default=Path("store"), metavar="DIR",
             help="the directory of stored runs, or the artifacts directory of a nightly run (default store)",
         )  # fmt: skip
-        add(action)
+        add_options(action)
         action.set_defaults(act=act)
 
 
@@ -62,9 +66,9 @@ def _add_list(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--limit",
         type=int,
-        default=LISTED,
+        default=LIMIT_DEFAULT,
         metavar="N",
-        help=f"show at most N runs; 0 shows all (default {LISTED})",
+        help=f"show at most N runs; 0 shows all (default {LIMIT_DEFAULT})",
     )
     parser.add_argument("--json", action="store_true", help="print one JSON object for each run")
 
@@ -152,10 +156,10 @@ def _stale_report_warning(run_dir: Path) -> list[str]:
 def _add_prune(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument
     add(
-        "--passes", type=int, default=PASSES, metavar="N",
+        "--passes", type=int, default=PASSES_DEFAULT, metavar="N",
         help=(
             "keep the newest N valid runs, plus the newest N other runs (unknown, unfinished or damaged); "
-            f"invalid runs are always kept (default {PASSES})"
+            f"invalid runs are always kept (default {PASSES_DEFAULT})"
         ),
     )  # fmt: skip
     add(

@@ -1,6 +1,9 @@
 """`splitbrain sweep`: run one configuration with many seeds, on all cores.
 
 Each result is appended to a results file, from which `--resume` continues an interrupted sweep.
+
+By default each seed also draws the settings that the user did not set explicitly. `stated` holds the names of the
+explicit ones; it is None with `--as-stated` (nothing is drawn) and with `--swarm` (only load and faults are drawn).
 """
 
 from __future__ import annotations
@@ -31,11 +34,11 @@ from splitbrain.harness.subjects.fitting import fitted
 SEEDS_DEFAULT = "0:100"
 SEEDS_UNTIL = f"0:{10**9}"  # the practically endless range of a sweep with --until
 UNTIL_UNKNOWN_S = 60.0  # the time limit for resuming such a sweep, if its results file has none
-UNTIL_UNKNOWN = (
+UNTIL_UNKNOWN_NOTE = (
     f"the results file does not say how long the sweep was to run; it continues for {UNTIL_UNKNOWN_S:g} "
     "seconds, or for the time given by --until"
 )
-GUIDED = "--guided is ignored; the default search finds bugs as quickly"
+GUIDED_NOTE = "--guided is ignored; the default search finds bugs as quickly"
 replace = msgspec.structs.replace
 
 
@@ -97,10 +100,10 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def main(args: argparse.Namespace) -> int:
     """Sweep until the seeds or the time are used up."""
     until_s = seconds(args.until, "--until") if args.until is not None else None
-    pool.job_count(args.jobs)
+    pool.job_count(args.jobs)  # reject a bad --jobs before the results file is created
     console = Console(stderr=args.json)
     if args.guided:
-        console.print(GUIDED, highlight=False, markup=False, soft_wrap=True)
+        console.print(GUIDED_NOTE, highlight=False, markup=False, soft_wrap=True)
     with contextlib.ExitStack() as stack:
         resolved = settings.load(args.config, flags.options_of(args))
         file = stack.enter_context(_open_results_file(args, resolved, until_s))
@@ -108,7 +111,7 @@ def main(args: argparse.Namespace) -> int:
             until_s = _stored_until_s(file.header, console)
         # Real clusters run one at a time by default. Otherwise timeouts would reflect the machine's load.
         jobs = pool.job_count(args.jobs, None if file.header.config.cluster_kind.is_parallel else 1)
-        # A queued seed starts even after --until, and on real time it takes minutes.
+        # Queue no seed ahead on real clusters: it would start even after --until, and take minutes.
         workers: Workers = pool.local_workers(jobs, queued=int(file.header.config.cluster_kind.is_parallel))
         if args.dask:
             from splitbrain.harness.campaign import dask  # noqa: PLC0415 - slow to load
@@ -141,7 +144,7 @@ def _stored_until_s(header: Header, console: Console) -> float | None:
         return header.until_s
     if (header.first, header.last) != seed_range(SEEDS_UNTIL):
         return None
-    console.print(UNTIL_UNKNOWN, highlight=False, markup=False, soft_wrap=True)
+    console.print(UNTIL_UNKNOWN_NOTE, highlight=False, markup=False, soft_wrap=True)
     return UNTIL_UNKNOWN_S
 
 
@@ -176,7 +179,9 @@ def _open_results_file(args: argparse.Namespace, resolved: Resolved, until_s: fl
     is_randomized = config.cluster_kind.is_simulated and config.system == systems.RAFT and stated is not None
     # Validate once here, rather than fail for each seed. Faults that a seed draws always fit the other settings.
     draws_faults = is_randomized and "faults" not in (stated or ())
-    config = config if draws_faults else fitted(config, explicit)
+    config = (
+        config if draws_faults else fitted(config, explicit)
+    )  # scales the faults to the system's recovery times
     checked_config = replace(config, faults=()) if draws_faults else config
     subject = subject_of(config)
     subject.validate(subject.draw(Task(checked_config, first)))

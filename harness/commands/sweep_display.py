@@ -1,4 +1,8 @@
-"""The progress and the summary of a sweep: a live table on a terminal, plain lines elsewhere, and JSON."""
+"""The progress and the summary of a sweep: a live table on a terminal, plain lines elsewhere, and JSON.
+
+A sweep runs many seeds. Its `Tally` counts their results, and groups the seeds that were not valid by their failure
+signature. `Group.first` is the result of a group's lowest seed.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +42,7 @@ class SweepDisplay:
         self.tally = tally
         self._total = total
         self._console = console
-        self._resumed = tally.seeds
+        self._resumed_seeds = tally.seeds
         self._started_s = self._shown_s = time.monotonic()
         self._live = (
             Live(console=console, refresh_per_second=4, transient=True) if console.is_terminal else None
@@ -67,7 +71,7 @@ class SweepDisplay:
             self._live.update(self._table())
         elif time.monotonic() - self._shown_s >= PLAIN_INTERVAL_S:
             self._shown_s = time.monotonic()
-            self._print(self._progress())
+            self._print(self._progress_line())
 
     def closing_lines(self) -> list[str]:
         """Return the final summary: each group of failures with its commands, what was not tested, and the totals."""
@@ -94,7 +98,7 @@ class SweepDisplay:
             )
         lines += map(one_line, self.tally.coverage())
         lines += (f"unknown: {one_line(gap)}" for gap in self.tally.gaps())
-        return [*lines, *self._totals(), self._progress()]
+        return [*lines, *self._totals(), self._progress_line()]
 
     def to_json(self) -> dict[str, Any]:
         """Return the summary for `--json`."""
@@ -123,7 +127,7 @@ class SweepDisplay:
                 }
                 for group in self._groups()
             ],
-            "resumed": self._resumed,
+            "resumed": self._resumed_seeds,
             "interrupted": tally.is_interrupted,
             "seeds_per_minute": round(self._per_minute(), 1),
             "wall_seconds": round(time.monotonic() - self._started_s, 3),
@@ -138,7 +142,7 @@ class SweepDisplay:
 
     def _per_minute(self) -> float:
         elapsed_s = time.monotonic() - self._started_s
-        return (self.tally.seeds - self._resumed) * 60 / elapsed_s if elapsed_s > 0 else 0.0
+        return (self.tally.seeds - self._resumed_seeds) * 60 / elapsed_s if elapsed_s > 0 else 0.0
 
     def _totals(self) -> list[str]:
         tally = self.tally
@@ -154,7 +158,7 @@ class SweepDisplay:
             lines.append(f"slowest recovery after healing: {tally.recovered_ms_max / 1000:.2f} s")
         return lines
 
-    def _progress(self) -> str:
+    def _progress_line(self) -> str:
         tally = self.tally
         of_total = f" of {self._total}" if self._total is not None else ""
         return (
@@ -176,7 +180,7 @@ class SweepDisplay:
                 *(Text(cell, style="red" if first.valid == "invalid" else "yellow") for cell in row)
             )
         bar = ProgressBar(total=self._total or 1, completed=self.tally.seeds if self._total else 0, width=40)
-        figures = map(Text, (*self._totals(), self._progress()))
+        figures = map(Text, (*self._totals(), self._progress_line()))
         return Rows(bar, *figures, *([table] if self.tally.groups else []))
 
     def _print(self, line: str) -> None:

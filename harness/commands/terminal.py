@@ -1,13 +1,13 @@
-"""Output of the command line, in which control characters of users' text are escaped.
+"""Escapes the output of commands, so that text from users and tested systems cannot control the terminal or CI.
 
 Rules of this module
-    1. While a command runs, `sys.stdout` and `sys.stderr` escape everything that is written to them.
+    1. While a command runs, `sys.stdout` and `sys.stderr` escape control characters. They also break up (`disarmed`)
+       workflow commands, which are lines that a CI runner such as GitHub Actions would execute.
     2. Colors and progress displays need escape sequences. They go through `harness.commands.console.Console`, which
-        escapes the
-       text that it renders and writes to the real stream.
-    3. A stream cannot tell a user's newline from ours. `Verdict.lines` escapes them (`checkers.verdict.text.one_line`);
-       error messages and reports, which may quote a log, mark the lines that follow
-       (`checkers.verdict.text.one_message`).
+       escapes the text that it renders and writes to the real stream.
+    3. A stream cannot tell a newline in a user's text from one of ours, so callers must handle newlines.
+       `checkers.verdict.text.one_line` escapes them. For error messages and reports, which may quote a log,
+       `checkers.verdict.text.one_message` marks each continuation line instead.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """`splitbrain verify`: start a database, and test that its adapter reports outcomes correctly.
 
-The checks are in `adapter_checks`. The exit code is 0 if all pass, 1 if one fails, and 2 if one could not be made.
+An adapter is the user's class that connects splitbrain to a database. The checks are in `adapter_checks`. The exit code
+is 0 if all pass, 1 if one fails, and 2 if one could not be made.
 """
 
 from __future__ import annotations
@@ -69,11 +70,12 @@ def main(args: argparse.Namespace) -> int:
             f"the system {system.name} supports no workload; implement the methods that a workload needs, "
             "see docs/own-system.md"
         )
+    # A cluster is built from a plan. This plan's operations never run, so any supported workload will do.
     plan = plans.draw(adapted(msgspec.structs.replace(config, workload=workloads[0]), explicit))
     clusters.check(plan)
     console = Console(stderr=args.json)
     findings: list[Finding] = []
-    with scratch.passing("verify") as directory:
+    with scratch.passing("verify") as directory:  # a temporary directory
         cluster = clusters.make_cluster(plan, system, Path(directory))
         assert isinstance(cluster, RealCluster), "`clusters.check` rejects an adapter in the simulator"
 

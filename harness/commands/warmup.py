@@ -12,7 +12,7 @@ from splitbrain.checkers.compiled import fast
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    del parser
+    del parser  # the command has no options
 
 
 def main(args: argparse.Namespace) -> int:

@@ -79,9 +79,10 @@ def main(args: argparse.Namespace) -> int:
 
 
 def _measure(args: argparse.Namespace) -> int:
+    # `located` makes the path of a user-defined workload absolute.
     names = [located(Config(workload=name)).workload for name in args.workload or WORKLOADS]
     for name in names:
-        workloads.by_name(name)
+        workloads.by_name(name)  # raises if the name is unknown
     if args.systems and args.systems != [systems.RAFT]:
         return _measure_systems(args, names)
     bugs = args.bug or [*BUGS]
@@ -121,6 +122,7 @@ def _measure_systems(args: argparse.Namespace, names: list[str]) -> int:
         raise ConfigError(
             f"{', '.join(args.systems)} support none of these workloads; see docs/own-system.md"
         )
+    # Before the long measurement, check with one sample plan that each system can run on this machine.
     for column, supported in served.items():
         for workload in supported[:1]:
             sample = msgspec.structs.replace(config, system=column, workload=workload)

@@ -1,7 +1,11 @@
-"""The state of a nightly run.
+"""The state of a nightly run: its findings, the results of each suite, and the overall verdict.
 
-Its verdict is the worst of its parts. A failure that is not yet shown to be fixed makes it unknown. So does not having
-reached its end: reports are written while it runs, and a night that was killed leaves them behind.
+A finding is one distinct failure, identified by its suite and signature; it is new, or saved in the regression corpus.
+A recheck reruns a saved failure. A trial is a rerun with varied timing, and is clean if the failed check passes.
+
+The overall verdict is the worst verdict of any finding or suite. It is at best unknown while a saved failure is not
+yet shown to be fixed. It is also at best unknown until the nightly run has ended: reports are written along the way,
+and those that a killed process leaves behind must not say "valid".
 """
 
 from __future__ import annotations
@@ -27,18 +31,23 @@ FAILING: tuple[State, ...] = ("new", "known", "back")
 
 @dataclass(slots=True, eq=False)
 class Finding:
-    """A failure, saved or new, and its state tonight.
+    """A failure, saved or new, and its state in this nightly run.
 
     Attributes:
-        state: `new`; `known`: it still fails; `back`: it was fixed and fails again; `not-reproduced`, with too little
-            evidence so far; `unclear`: no run of it had a verdict; `fixed` tonight; `passes`: it stays fixed.
-        count: how many of tonight's runs showed it.
-        why: the first lines of tonight's checks.
-        story: tonight's timeline, if there is one.
-        command: repeats the seed that found it, without any stored file.
-        accepted: the user's reason why it does not fail the night.
+        state: `new`; `known`: it still fails; `back`: it was fixed and fails again; `not-reproduced`: its runs passed,
+            but too few to call it fixed; `unclear`: none of its runs had a verdict; `fixed`: by this nightly run's
+            evidence; `passes`: it was fixed earlier and stays fixed.
+        since: the day on which it was first found.
+        count: how many runs of this nightly run showed it.
+        why: the first lines of the output of the checks that did not pass.
+        run_dir: the directory of a stored run that shows it.
+        saved: its entry in the corpus; None if the corpus could not be written.
+        seconds: the wall time spent on its runs.
+        story: the timeline of the failure, if this nightly run made one.
+        command: the command line that repeats the seed that found it, without any stored file.
+        accepted: the user's reason to tolerate it (`[accept]` in the settings); None if it counts as a failure.
         is_crash: a node crashed, which leaves a run unknown rather than invalid.
-        server_version: as tonight's last recheck reported it.
+        server_version: as the last recheck reported it.
         real_cluster: for a failure of the virtual cluster, whether a real one agrees, or why that is not known.
     """
 
@@ -61,26 +70,26 @@ class Finding:
 
     @property
     def valid(self) -> Valid:
-        """Its part in the verdict of the night."""
+        """The verdict that this finding contributes to the nightly run."""
         if self.accepted is not None or self.state in ("fixed", "passes"):
             return "valid"
         return "invalid" if self.state in FAILING and not self.is_crash else "unknown"
 
     @property
     def evidence(self) -> Evidence:
-        """Its trials, over all nights."""
+        """The counts of its trials, over all nightly runs."""
         return self.saved.failure.evidence if self.saved is not None else Evidence()
 
     @property
     def needed(self) -> int:
-        """How many clean trials make it fixed."""
+        """How many clean trials in a row are needed to call it fixed."""
         return self.evidence.needed(
             is_deterministic=self.saved is None or self.saved.plan.config.repeatability == "exact"
         )
 
     @property
     def versions(self) -> str:
-        """The commit and the server with which it was found, and tonight's server."""
+        """The commit and server version with which it was found, and the server version of its recheck."""
         rechecked = self.server_version if self.state != "new" else None
         return self.saved.failure.versions(rechecked) if self.saved is not None else ""
 
@@ -93,7 +102,7 @@ class Finding:
             if evidence.trials
             else ""
         )
-        words = {
+        text = {
             "new": f"new{rate}",
             "known": f"still fails{rate}",
             "back": "was fixed, and fails again",
@@ -105,16 +114,16 @@ class Finding:
             "fixed": f"fixed (0 of {evidence.clean} trials failed, {CONFIDENCE:.0%} confidence)",
             "passes": "stays fixed",
         }[self.state]
-        words += f"; {self.real_cluster}" if self.real_cluster else ""
-        return words if self.accepted is None else f"{words}; accepted: {self.accepted}"
+        text += f"; {self.real_cluster}" if self.real_cluster else ""
+        return text if self.accepted is None else f"{text}; accepted: {self.accepted}"
 
 
 class SuiteCampaign:
-    """The fresh seeds of one suite.
+    """The runs of one suite with fresh (newly drawn) seeds.
 
     Attributes:
-        tally: their results. A suite that keeps the default faults must show an effect of at least one.
-        first_failure_s: how long after the start of the night the first of them failed.
+        tally: their results. If the suite keeps the default faults, at least one fault must be shown to take effect.
+        first_failure_s: the time from the start of the nightly run to the suite's first failing run.
     """
 
     def __init__(self, suite: Suite) -> None:
@@ -152,22 +161,23 @@ class SuiteCampaign:
 
     @property
     def without_evidence(self) -> str:
-        """The gaps in the suite's coverage; "" if it tested everything."""
+        """What the suite should have tested but did not, such as a fault that never took effect; "" if nothing."""
         return "; ".join(self.tally.gaps())
 
 
 @dataclass(slots=True)
 class Night:
-    """What came of it all.
+    """The results of one nightly run.
 
     Attributes:
-        started: as ISO 8601, in UTC.
-        problems: sentences about what could not be done.
-        notes: sentences that change no verdict.
-        ended: whether it came to its end, interrupted or not.
-        has_disagreement: the checkers disagreed on some run, which is an internal error.
-        commit: of the checkout that is tested.
-        arguments: those of the command that select the settings and the suites.
+        seed: the root from which all fresh seeds are drawn.
+        started: the start time in ISO 8601 and UTC.
+        problems: error messages about work that could not be done; with any, the verdict cannot be valid.
+        notes: messages for the report that do not affect the verdict.
+        ended: whether the nightly run has ended, normally or by Ctrl-C.
+        has_disagreement: two checkers disagreed on some run, which is an internal error.
+        commit: the commit of the checkout that is tested.
+        arguments: the command-line arguments that select the settings and the suites, for the rerun command.
     """
 
     seed: int
@@ -185,20 +195,22 @@ class Night:
 
     @property
     def day(self) -> str:
-        """On which it began."""
+        """The date on which the nightly run began."""
         return self.started.partition("T")[0]
 
-    def trouble(self, sentence: str) -> None:
-        """Note what could not be done, once."""
-        sentence = mask(sentence)
-        if sentence not in self.problems and len(self.problems) < PROBLEMS_MAX:
-            self.problems.append(sentence)
+    def add_problem(self, message: str) -> None:
+        """Record an error message with its secrets masked, unless it is a duplicate."""
+        message = mask(message)
+        if message not in self.problems and len(self.problems) < PROBLEMS_MAX:
+            self.problems.append(message)
 
     @property
     def valid(self) -> Valid:
-        """Invalid where anything fails; else unknown where anything is not known."""
-        found = {finding.valid for finding in self.findings} | {one.tally.valid for one in self.campaigns}
-        if "invalid" in found:
+        """The overall verdict: invalid if anything fails, else unknown if anything is unknown or incomplete."""
+        verdicts = {finding.valid for finding in self.findings} | {
+            campaign.tally.valid for campaign in self.campaigns
+        }
+        if "invalid" in verdicts:
             return "invalid"
-        is_whole = self.ended and not self.interrupted and not self.problems
-        return "valid" if is_whole and "unknown" not in found else "unknown"
+        is_complete = self.ended and not self.interrupted and not self.problems
+        return "valid" if is_complete and "unknown" not in verdicts else "unknown"

@@ -1,7 +1,12 @@
-"""One nightly run, phase by phase; see the package.
+"""One nightly run, phase by phase (`_NightRunner.run`).
 
-Workers run the tasks, and only this process writes the corpus. No run starts after the budget, except that each saved
-plan and each suite runs once, and the first new failures are shrunk.
+It rechecks the failures that are saved in the regression corpus, runs each suite with fresh (newly drawn) seeds, and
+saves and shrinks the new failures. A finding is one distinct failure, and its `Recheck` tracks the runs made for it. A
+trial is a rerun with varied timing. A story is the timeline of a failure. `Config.repeatability` is "exact" in the
+simulator, "checked" on the virtual cluster (real servers on simulated time) and "statistical" on real time.
+
+Workers run the tasks, and only this process writes the corpus. No run starts after the time budget, except that each
+saved plan and each suite runs once, and the first new failures are shrunk.
 """
 
 from __future__ import annotations
@@ -38,30 +43,37 @@ from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task
 from splitbrain.harness.subjects.fitting import fitted
 from splitbrain.harness.verdict.signature import describe
 
-#: The shares of the budget by which the rechecks, the fresh seeds and the shrinking end. The rest measures rates.
+#: The fractions of the budget at which the rechecks, the fresh seeds and the shrinking end. The remaining time
+#: measures how often each failure reproduces.
 RECHECKS_END, FRESH_END, SHRINKING_END = 0.5, 0.8, 0.95
-REAL_TRIES_END = 0.88  # but the first try of each failure may start until the budget ends
-SHRINK_S_MAX = 60.0
-SHRINK_S_MIN, SHRUNK_LATE_MAX = 10.0, 3  # even after the budget: readers come for the timeline
+REAL_TRIES_END = (
+    0.88  # likewise for reruns on a real cluster; a failure's first may start until the budget ends
+)
+SHRINK_S_MAX = 60.0  # for one failure
+#: The first `SHRUNK_LATE_MAX` failures get `SHRINK_S_MIN` even after the budget, so that the report has timelines.
+SHRINK_S_MIN, SHRUNK_LATE_MAX = 10.0, 3
 RUNS_KEPT = 3  # run directories of one finding
-NEW_MAX = 100  # findings of one night
+NEW_MAX = 100  # new findings in one nightly run
 SAVE_EVERY_S = 10.0
-PROGRESS_EVERY_S, PROGRESS_SHARE = 10.0, 0.1
+PROGRESS_EVERY_S, PROGRESS_SHARE = (
+    10.0,
+    0.1,
+)  # progress is logged at the longer interval: seconds, or of the budget
 
-Owner = TypeVar("Owner")
+Owner = TypeVar("Owner")  # what a task is run for: a `Recheck` or a `SuiteCampaign`
 Log = Callable[[str], None]
 Save = Callable[[Night], None]
 
 
 def run(settings: Settings, seed: int, jobs: int, log: Log, save: Save = lambda _night: None) -> Night:
-    """Run a night; after Ctrl-C it holds what was found until then.
+    """Perform a nightly run and return its results; after Ctrl-C, the results so far.
 
     Args:
-        settings: what to do.
+        settings: the suites, the budget and the folders.
         seed: the root of the fresh seeds.
         jobs: how many simulations run at a time.
         log: takes lines of progress.
-        save: writes the reports; called now and then.
+        save: writes the reports; called periodically.
     """
     started = dt.datetime.now(dt.UTC).isoformat(timespec="seconds")
     night = Night(
@@ -73,9 +85,9 @@ def run(settings: Settings, seed: int, jobs: int, log: Log, save: Save = lambda 
     except KeyboardInterrupt:
         night.interrupted = True
     except Exception as error:  # noqa: BLE001 - our own bug: what was found until then is reported all the same
-        last = traceback.extract_tb(error.__traceback__)[-1]
-        night.trouble(
-            f"the nightly run ended early: {error!r} in {last.name}; this is a bug of splitbrain, please report "
+        last_frame = traceback.extract_tb(error.__traceback__)[-1]
+        night.add_problem(
+            f"the nightly run ended early: {error!r} in {last_frame.name}; this is a bug of splitbrain, please report "
             "it"
         )
     runner.finish()
@@ -99,13 +111,13 @@ class _NightRunner:
     def run(self) -> None:
         self._checkpoint(at_once=True)
         self._fit_suites()
-        own = self._load_corpus()
-        self._run_saved_plans(own)
-        self._run_trials(own, self._time_at(RECHECKS_END))
-        for recheck in own:
+        shard_rechecks = self._load_corpus()
+        self._run_saved_plans(shard_rechecks)
+        self._run_trials(shard_rechecks, self._time_at(RECHECKS_END))
+        for recheck in shard_rechecks:
             self._log(f"saved failure {recheck.saved.name}: {recheck.finding.status}")
-            if recheck.other is not None and recheck.finding.state not in FAILING:
-                self._add_failure(recheck.finding.suite, *recheck.other)
+            if recheck.other_failure is not None and recheck.finding.state not in FAILING:
+                self._add_failure(recheck.finding.suite, *recheck.other_failure)
         self._run_fresh_seeds(self._time_at(FRESH_END))
         self._try_on_real_cluster()
         self._shrink(self._time_at(SHRINKING_END))
@@ -120,29 +132,32 @@ class _NightRunner:
         self._night.seconds = time.monotonic() - self._started_s
 
     def _fit_suites(self) -> None:
-        """Fit the faults of each suite on real nodes to its system, which may have to be measured first."""
+        """Scale each suite's faults to its system's recovery times, which may have to be measured first.
+
+        Workloads in the simulator need no scaling.
+        """
         for campaign in self._night.campaigns:
             suite = campaign.suite
             if suite.config.cluster_kind.is_simulated and suite.config.scenario is None:
                 continue
             try:
-                config = fitted(suite.config, suite.stated, partial(self._log_of, suite))
+                config = fitted(suite.config, suite.stated, partial(self._log_for_suite, suite))
             except SplitbrainError as error:
-                self._night.trouble(f"suite {suite.name}: {error}")
+                self._night.add_problem(f"suite {suite.name}: {error}")
             else:
                 campaign.suite = self._suites[suite.name] = replace(suite, config=config)
 
-    def _log_of(self, suite: Suite, line: str) -> None:
+    def _log_for_suite(self, suite: Suite, line: str) -> None:
         self._log(f"suite {suite.name}: {line}")
 
     # -- saved failures -------------------------------------------------------------------------------------------
 
     def _load_corpus(self) -> list[Recheck]:
-        """Read the failures of tonight's suites; return those that this shard rechecks."""
-        own = []
+        """Read the saved failures of the selected suites; return those that this shard (parallel CI job) rechecks."""
+        shard_rechecks = []
         for saved in corpus.read_all(self._settings.failures):
             if isinstance(saved, str):
-                self._night.trouble(saved)
+                self._night.add_problem(saved)
             elif (suite := self._suites.get(saved.failure.suite)) is not None:
                 failure = saved.failure
                 finding = Finding(
@@ -150,15 +165,16 @@ class _NightRunner:
                 )
                 recheck = self._track(finding)
                 if suite.rechecks(saved.name):
-                    own.append(recheck)
+                    shard_rechecks.append(recheck)
                     self._night.findings.append(finding)
             elif saved.failure.suite not in self._settings.other_suites:
-                self._night.trouble(
+                self._night.add_problem(
                     f"failure {saved.name}: there is no suite {saved.failure.suite!r}; add it, or remove the folder"
                 )
-        return own
+        return shard_rechecks
 
     def _track(self, finding: Finding) -> Recheck:
+        """Adapt a saved failure's plans to its suite's current settings, and register a `Recheck` for it."""
         suite, saved = self._suites[finding.suite], finding.saved
         assert saved is not None, "only saved failures are rechecked"
         original = saved.original and suite.applied_to(saved.original)
@@ -169,22 +185,30 @@ class _NightRunner:
 
     def _run_saved_plans(self, rechecks: Sequence[Recheck]) -> None:
         """Run the best reproduction of each failure, then the original of those that did not fail."""
-        for turn in (0, 1):
+        for plan_index in (
+            0,
+            1,
+        ):  # in `exact_tasks`: the best reproduction, then the original if there is one
             waiting = [recheck for recheck in rechecks if recheck.finding.state not in FAILING]
-            for group in _by_kind(waiting):
+            for group in _split_by_parallelism(waiting):
                 jobs = [
-                    (one, task) for one in group for task in trials.exact_tasks(one.saved)[turn : turn + 1]
+                    (recheck, task)
+                    for recheck in group
+                    for task in trials.exact_tasks(recheck.saved)[plan_index : plan_index + 1]
                 ]
-                if turn == 0:
+                if plan_index == 0:
                     self._log(f"rechecking {counted(len(group), 'saved failure')}")
                 self._recheck(jobs, group, is_trial=False)
 
     def _run_trials(self, rechecks: Sequence[Recheck], until_s: float) -> None:
-        """Give trials in turn to the failures that want them. The simulated ones leave time for those on real nodes."""
-        groups = _by_kind(rechecks)
-        for place, group in enumerate(groups):
+        """Run trials until `until_s`, each for the failure that wants one and has had the least time.
+
+        The parallel group and the real-time group (`_split_by_parallelism`) split the time evenly.
+        """
+        groups = _split_by_parallelism(rechecks)
+        for position, group in enumerate(groups):
             now_s = time.monotonic()
-            ends_s = now_s + (until_s - now_s) / (len(groups) - place)
+            ends_s = now_s + (until_s - now_s) / (len(groups) - position)
 
             def jobs(
                 group: Sequence[Recheck] = group, ends_s: float = ends_s
@@ -192,7 +216,7 @@ class _NightRunner:
                 while waiting := [recheck for recheck in group if recheck.wants_trial]:
                     if time.monotonic() >= ends_s:
                         return
-                    recheck = min(waiting, key=lambda one: one.finding.seconds)
+                    recheck = min(waiting, key=lambda candidate: candidate.finding.seconds)
                     yield recheck, recheck.next_trial()
 
             # The last results of a batch may call for more trials.
@@ -204,11 +228,18 @@ class _NightRunner:
     def _recheck(
         self, jobs: Iterable[tuple[Recheck, Task]], group: Sequence[Recheck], *, is_trial: bool
     ) -> None:
-        for recheck, task, result in self._run(jobs, is_parallel=_is_parallel(group[0].saved.plan.config)):
+        for recheck, task, result in self._run_jobs(
+            jobs, is_parallel=_is_parallel(group[0].saved.plan.config)
+        ):
             self._recheck_runs += 1
             was_failing = recheck.finding.state in FAILING
-            if not recheck.add(task, result, is_trial=is_trial):
-                if result.run_dir is not None and (recheck.other is None or recheck.other[1] is not result):
+            shows_failure = recheck.add(task, result, is_trial=is_trial)
+            if not shows_failure:
+                _, other_result = recheck.other_failure or (
+                    None,
+                    None,
+                )  # its run is kept for a separate finding
+                if result.run_dir is not None and other_result is not result:
                     store.discard(Path(result.run_dir))
             elif was_failing:
                 self._keep_run(recheck.finding, result)
@@ -216,7 +247,7 @@ class _NightRunner:
                 self._on_reproduction(recheck, task, result)
 
     def _on_reproduction(self, recheck: Recheck, task: Task, result: Result) -> None:
-        """A saved failure shows for the first time tonight. Keep the run, and its plan if that is a new one."""
+        """Handle a saved failure's first sighting in this nightly run: keep the run, and save its plan if it is new."""
         finding = recheck.finding
         finding.accepted = finding.accepted or self._settings.reason_to_accept(
             finding.name, finding.signature
@@ -235,32 +266,41 @@ class _NightRunner:
         self._checkpoint(at_once=True)
 
     def _conclude(self) -> None:
-        """A new failure may be an old one with another signature, so none beside it becomes fixed tonight."""
-        new = [finding for finding in self._night.findings if finding.state == "new"]
+        """Mark failures as fixed, except those that share a suite or a signature with a new finding.
+
+        The new finding may be the old bug under another signature.
+        """
+        new_findings = [finding for finding in self._night.findings if finding.state == "new"]
         for recheck in self._rechecks:
             finding = recheck.finding
-            if not any(one.suite == finding.suite or one.signature == finding.signature for one in new):
+            if not any(
+                new_finding.suite == finding.suite or new_finding.signature == finding.signature
+                for new_finding in new_findings
+            ):
                 recheck.conclude(self._night.day)
 
     # -- fresh seeds ----------------------------------------------------------------------------------------------
 
     def _run_fresh_seeds(self, until_s: float) -> None:
+        """Run the suites that can run in parallel, then the others; each group gets time by its suites' shares."""
         campaigns = self._night.campaigns
         shares_left = sum(campaign.suite.share for campaign in campaigns)
         for is_parallel in (True, False):
             group = {
-                one.suite.name: one for one in campaigns if _is_parallel(one.suite.config) is is_parallel
+                campaign.suite.name: campaign
+                for campaign in campaigns
+                if _is_parallel(campaign.suite.config) is is_parallel
             }
             if not group:
                 continue
-            shares, now_s = sum(one.suite.share for one in group.values()), time.monotonic()
+            shares, now_s = sum(campaign.suite.share for campaign in group.values()), time.monotonic()
             ends_s = now_s + (until_s - now_s) * shares / shares_left
             shares_left -= shares
             tasks = schedule.fresh_tasks(
                 list(group.values()), self._night.seed, ends_s, self._settings.runs_max
             )
             jobs = ((group[task.suite], task) for task in tasks)
-            for campaign, task, result in self._run(jobs, is_parallel=is_parallel):
+            for campaign, task, result in self._run_jobs(jobs, is_parallel=is_parallel):
                 finding = self._add_failure(campaign.suite.name, task, result) if result.is_failure else None
                 if finding is not None and campaign.first_failure_s is None:
                     campaign.first_failure_s = time.monotonic() - self._started_s
@@ -272,20 +312,27 @@ class _NightRunner:
     def _add_failure(self, suite: str, task: Task, result: Result) -> Finding | None:
         """Count a failing run toward the known failure with its signature, or save it as a new one at once."""
         known = [recheck for recheck in self._rechecks if recheck.finding.suite == suite]
-        for recheck in sorted(known, key=lambda one: one.finding.state not in FAILING):
+        for recheck in sorted(known, key=lambda candidate: candidate.finding.state not in FAILING):
             if recheck.failure.signature_in(result) == result.signature:
                 was_failing = recheck.finding.state in FAILING
-                recheck.seen(result, result.signature)
+                recheck.record_sighting(result, result.signature)
                 if was_failing:
                     self._keep_run(recheck.finding, result)
                 else:
                     self._on_reproduction(recheck, task, result)
                 return recheck.finding
-        new = [finding for finding in self._night.findings if finding.state == "new"]
-        finding = next((one for one in new if (one.suite, one.signature) == (suite, result.signature)), None)
+        new_findings = [finding for finding in self._night.findings if finding.state == "new"]
+        finding = next(
+            (
+                candidate
+                for candidate in new_findings
+                if (candidate.suite, candidate.signature) == (suite, result.signature)
+            ),
+            None,
+        )
         if finding is not None:  # the corpus could not be written
             finding.count += 1
-        elif len(new) < NEW_MAX:
+        elif len(new_findings) < NEW_MAX:
             finding = self._save_new(suite, task, result)
         self._keep_run(finding, result)
         return finding
@@ -307,13 +354,15 @@ class _NightRunner:
             )
             finding.name = finding.saved.name
             recheck = self._track(finding)
-            self._unshrunk += [recheck] * (task.config.cluster_kind.has_virtual_time)
+            if task.config.cluster_kind.has_virtual_time:
+                self._unshrunk.append(recheck)
         night.findings.append(finding)
         self._log(f"new failure: {describe(finding.signature)}; saved as {finding.name}")
         self._checkpoint(at_once=True)
         return finding
 
     def _keep_run(self, finding: Finding | None, result: Result) -> None:
+        """Keep the directory of a failing run if it is among its finding's first `RUNS_KEPT`; else delete it."""
         if result.run_dir is None:
             return
         if finding is None or finding.count > RUNS_KEPT:
@@ -322,20 +371,23 @@ class _NightRunner:
             finding.run_dir = finding.run_dir or result.run_dir
 
     def _try_on_real_cluster(self) -> None:
-        """Try the virtual failures in turn. This precedes shrinking, which leaves a plan that needs exact timing."""
+        """Rerun the virtual cluster's failures on a real cluster, in rotation.
+
+        This comes before shrinking, because a shrunk plan needs exact timing, which a real cluster lacks.
+        """
         tries: dict[Recheck, list[Result]] = {
-            one: []
-            for one in self._rechecks
-            if one.finding.state in FAILING and one.saved.plan.config.cluster_kind.is_traced
+            recheck: []
+            for recheck in self._rechecks
+            if recheck.finding.state in FAILING and recheck.saved.plan.config.cluster_kind.is_traced
         }
-        untried = [one for one in tries if not one.failure.real_cluster]
+        untried = [recheck for recheck in tries if not recheck.failure.real_cluster]
         for recheck in untried * real_cluster.TRIES_MAX:
             results = tries[recheck]
             until_s = self._time_at(REAL_TRIES_END if results else 1.0)
             if time.monotonic() >= until_s or real_cluster.is_settled(recheck.failure, results):
                 continue
             task = real_cluster.task_of(recheck.saved, recheck.finding.run_dir)
-            results += [result for _, _, result in self._run([(recheck, task)], is_parallel=False)]
+            results += [result for _, _, result in self._run_jobs([(recheck, task)], is_parallel=False)]
         for recheck, results in tries.items():
             recheck.add_real_tries(results)
             self._log(f"saved failure {recheck.saved.name}: {recheck.finding.real_cluster}")
@@ -343,9 +395,9 @@ class _NightRunner:
     # -- shrinking and explaining ---------------------------------------------------------------------------------
 
     def _shrink(self, until_s: float) -> None:
-        for place, recheck in enumerate(self._unshrunk):
-            left_s = (until_s - time.monotonic()) / (len(self._unshrunk) - place)
-            left_s = max(left_s, SHRINK_S_MIN) if place < SHRUNK_LATE_MAX else left_s
+        for position, recheck in enumerate(self._unshrunk):
+            left_s = (until_s - time.monotonic()) / (len(self._unshrunk) - position)
+            left_s = max(left_s, SHRINK_S_MIN) if position < SHRUNK_LATE_MAX else left_s
             saved, finding = recheck.saved, recheck.finding
             reduction = (
                 subject_of(saved.plan.config).shrink(saved.plan, min(left_s, SHRINK_S_MAX))
@@ -358,7 +410,7 @@ class _NightRunner:
             with self._writing():
                 finding.saved = corpus.update(saved, reduction.plan, reduction.story)
             self._log(
-                f"saved failure {finding.name}: shrunk from {_size(saved.plan)} to {_size(reduction.plan)}"
+                f"saved failure {finding.name}: shrunk from {_size_text(saved.plan)} to {_size_text(reduction.plan)}"
             )
             self._checkpoint(at_once=True)
             if reduction.is_interrupted:
@@ -367,36 +419,38 @@ class _NightRunner:
     def _explain(self) -> None:
         """Give each deterministic failure a run directory and a timeline, from today's code."""
         failing = [
-            one
-            for one in self._rechecks
-            if one.finding.state in FAILING and one.saved.plan.config.repeatability == "exact"
+            recheck
+            for recheck in self._rechecks
+            if recheck.finding.state in FAILING and recheck.saved.plan.config.repeatability == "exact"
         ]
         jobs = ((recheck, trials.task_of(recheck.saved.plan)) for recheck in failing)
-        for recheck, task, result in self._run(jobs, is_parallel=True, keep=True) if failing else ():
+        for recheck, task, result in self._run_jobs(jobs, is_parallel=True, keep=True) if failing else ():
             finding = recheck.finding
             finding.run_dir = result.run_dir or finding.run_dir
             if not result.is_failure:
                 why = f": {result.reason}" if result.reason else ""
-                self._night.trouble(
+                self._night.add_problem(
                     f"failure {finding.name}: it did not reproduce, so the run is nondeterministic{why}"
                 )
             elif result.run_dir is None:
-                self._night.trouble(f"failure {finding.name}: {result.evidence[-1]}")
+                self._night.add_problem(f"failure {finding.name}: {result.evidence[-1]}")
             elif not finding.story:
                 finding.story = subject_of(task.config).timeline(recheck.saved.plan)
 
     # -- running and saving ---------------------------------------------------------------------------------------
 
-    def _run(
+    def _run_jobs(
         self, jobs: Iterable[tuple[Owner, Task]], *, is_parallel: bool, keep: bool = False
     ) -> Iterator[tuple[Owner, Task, Result]]:
         """Run tasks on workers; yield each result with its owner and task.
 
-        Real clusters get the machine for themselves, and their failing runs are always stored: they cannot be repeated.
+        Without `is_parallel` one task runs at a time, as real clusters need. With `keep` a failing run is stored;
+        a failing run that cannot be repeated exactly is stored in any case.
         """
         in_flight: dict[str, tuple[Owner, Task]] = {}
 
         def tasks() -> Iterator[Task]:
+            # A result carries its task's `suite` field, so a unique label there matches results with tasks.
             for label, (owner, task) in zip(map(str, itertools.count()), jobs, strict=False):
                 in_flight[label] = owner, task
                 yield replace(task, suite=label, keep=keep or task.config.repeatability != "exact")
@@ -408,15 +462,16 @@ class _NightRunner:
             for result in results:
                 if result.signature == DISAGREEMENT:
                     self._night.has_disagreement = True
-                    self._night.trouble(result.evidence[0])
+                    self._night.add_problem(result.evidence[0])
                 yield *in_flight.pop(result.suite), result
                 self._checkpoint()
 
     def _time_at(self, share: float) -> float:
+        """Return the monotonic time at which this fraction of the budget is used."""
         return self._started_s + share * self._settings.budget_s
 
     def _checkpoint(self, *, at_once: bool = False) -> None:
-        """Write the evidence and the reports now and then, so that a night that is killed leaves what it found."""
+        """Periodically log progress, and write the evidence and the reports in case the process is killed."""
         night = self._night
         night.seconds = time.monotonic() - self._started_s
         if at_once or night.seconds - self._saved_s >= SAVE_EVERY_S:
@@ -426,8 +481,8 @@ class _NightRunner:
         if night.seconds - self._logged_s >= max(PROGRESS_EVERY_S, self._settings.budget_s * PROGRESS_SHARE):
             self._logged_s = night.seconds
             runs = sum(campaign.tally.seeds for campaign in night.campaigns)
-            rechecks = f"{counted(self._recheck_runs, 'run')} of saved failures and " * bool(
-                self._recheck_runs
+            rechecks = (
+                f"{counted(self._recheck_runs, 'run')} of saved failures and " if self._recheck_runs else ""
             )
             self._log(f"{rechecks}{counted(runs, 'new seed')} tested in {night.seconds:.0f} s")
 
@@ -439,27 +494,32 @@ class _NightRunner:
 
     @contextlib.contextmanager
     def _writing(self) -> Iterator[None]:
-        """If the corpus cannot be written, the night goes on and reports it."""
+        """Record a failure to write the corpus as a problem, and let the nightly run continue."""
         try:
             yield
         except SetupError as error:
-            self._night.trouble(str(error))
+            self._night.add_problem(str(error))
 
 
 def _is_parallel(config: Config) -> bool:
+    """Whether runs can share the machine: they are on simulated time, so CPU load does not affect them."""
     return config.repeatability != "statistical"
 
 
-def _by_kind(rechecks: Sequence[Recheck]) -> list[list[Recheck]]:
-    """Return the simulated failures and then those on real nodes, without an empty group."""
+def _split_by_parallelism(rechecks: Sequence[Recheck]) -> list[list[Recheck]]:
+    """Split failures into those that can run in parallel and those on real time; omit an empty group."""
     groups = (
-        [one for one in rechecks if _is_parallel(one.saved.plan.config) is kind] for kind in (True, False)
+        [recheck for recheck in rechecks if _is_parallel(recheck.saved.plan.config) is is_parallel]
+        for is_parallel in (True, False)
     )
     return [group for group in groups if group]
 
 
 def _reproduction(suite: Suite, task: Task, result: Result) -> tuple[Plan, str]:
-    """Return the plan to save for a failing run. A run on real nodes is not shrunk; its story is the counterexample."""
+    """Return the plan and the story to save for a failing run.
+
+    In the simulator the story is empty until shrinking makes a timeline. Elsewhere it is the checks' output.
+    """
     plan = suite.applied_to(subject_of(task.config).draw(task))
     if result.run_dir is not None:
         plan = trials.reproduction_of(plan, Path(result.run_dir))
@@ -468,5 +528,5 @@ def _reproduction(suite: Suite, task: Task, result: Result) -> tuple[Plan, str]:
     )
 
 
-def _size(plan: Plan) -> str:
+def _size_text(plan: Plan) -> str:
     return f"{counted(len(plan.ops) + len(plan.final), 'operation')} and {counted(len(plan.faults), 'fault')}"

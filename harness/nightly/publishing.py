@@ -1,13 +1,15 @@
-"""Keeps the corpus between CI jobs with git, also where the tested branch is protected.
+"""Keeps the regression corpus between CI jobs with git, also where the tested branch is protected.
 
-Changes that cannot be pushed to the tested branch wait on a side branch, with a pull request. Each job takes them from
-there before its night, so a failure is rechecked whether or not anyone has merged it.
+The corpus has one folder for each saved failure. Changes that cannot be pushed to the tested branch wait on a side
+branch, with a pull request. Each job copies the waiting folders into its checkout before its nightly run (`restore`),
+so a failure is rechecked whether or not the pull request was merged.
 
-The unit of change is the folder of one failure. A job publishes the folders that it changed, on top of the remote's
-current state; so the jobs of a matrix do not conflict. A waiting folder is dropped once the tested branch has changed
-it too: it was merged, or the user edited or removed it. Neither the branch nor the index of the checkout is touched.
+A job publishes only the folders that it changed, on top of the remote's current state, so parallel jobs do not
+conflict. A waiting folder is dropped once the tested branch has changed that folder too: the pull request was merged,
+or the user edited or removed the folder. Neither the branch nor the index of the checkout is touched.
 
-If two jobs changed the same folder, a sighting wins over trials that missed the failure, whichever job publishes last.
+If two jobs changed the same folder, the job that saw the failure wins over the job whose runs missed it, whichever
+publishes last.
 """
 
 from __future__ import annotations
@@ -35,9 +37,11 @@ BODY = (
     "is merged."
 )
 COMMAND_TIMEOUT_S = 300.0
-PUSHES_MAX = 10  # each time, another job of a matrix may have pushed first
-_RESTORED = "refs/splitbrain/restored"  # the tree with which this job's night began
-_LATEST = "9999"  # stands for the time of a sighting that could not be written
+PUSHES_MAX = 10  # a push is retried because a parallel job may have pushed first
+_RESTORED = (
+    "refs/splitbrain/restored"  # prefix of the ref to the tree with which this job's nightly run began
+)
+_LATEST = "9999"  # a `last_seen` that sorts after every date, for a sighting whose time could not be written
 _IDENTITY = {
     f"GIT_{role}_{field}": value
     for role in ("AUTHOR", "COMMITTER")
@@ -46,7 +50,7 @@ _IDENTITY = {
 
 
 class _SideBranch(NamedTuple):
-    """Its commit, "" if there is no such branch, and the failures that wait there."""
+    """The side branch's commit ("" if there is no such branch), and the folders that wait there to be merged."""
 
     commit: str = ""
     waiting: frozenset[str] = frozenset()
@@ -84,52 +88,56 @@ class Repository:
             raise ConfigError(
                 f"failures {folder}: {error}; give a folder in the checkout of a branch"
             ) from None
-        self._prefix = folder.relative_to(self._root).as_posix()
-        self.side_branch = f"splitbrain-{re.sub('[^A-Za-z0-9]+', '-', self._prefix)}/{self.branch}"
-        self._refusal = "other jobs pushed first"
+        self._corpus_path = folder.relative_to(self._root).as_posix()
+        self.side_branch = f"splitbrain-{re.sub('[^A-Za-z0-9]+', '-', self._corpus_path)}/{self.branch}"
+        self._push_error = "other jobs pushed first"
 
     def restore(self) -> int:
         """Copy the failures that wait on the side branch into the checkout; return their number."""
         side = self._fetch_side("HEAD")
         tree = self._overlay("HEAD", side.commit, side.waiting)
         if side.waiting:
-            with self._index("HEAD"):
+            with self._temporary_index("HEAD"):
                 self._git("restore", "--source", tree, "--", *side.waiting)
         self._git("update-ref", f"{_RESTORED}/{self.side_branch}", tree)
         return len(side.waiting)
 
     def publish(self, *, may_push: bool) -> str | None:
-        """Push the changed failures; return the branch that took them, or None if there are none."""
-        with self._index("HEAD"):
-            self._git("rm", "-rfq", "--cached", "--ignore-unmatch", "--", self._prefix)
-            if (self._root / self._prefix).is_dir():
-                self._git("add", "--force", "--", self._prefix)
+        """Push the changed failures; return the branch that took them, or None if there are none.
+
+        They go to the tested branch if `may_push` is set and the remote accepts them, and else to the side branch.
+        """
+        with self._temporary_index("HEAD"):
+            self._git("rm", "-rfq", "--cached", "--ignore-unmatch", "--", self._corpus_path)
+            if (self._root / self._corpus_path).is_dir():
+                self._git("add", "--force", "--", self._corpus_path)
             ours = self._git("write-tree")
+        # Three trees are merged: `start` (before this job's nightly run), `ours` (after it) and `theirs` (the remote).
         restored = self._git("for-each-ref", "--format=%(objectname)", f"{_RESTORED}/{self.side_branch}")
         start = restored or "HEAD"
-        changed = self._differences(start, ours)
+        changed = self._changed_folders(start, ours)
         for _ in range(PUSHES_MAX):
             base = self._fetch(self.branch) or self._git("rev-parse", "HEAD")
             side = self._fetch_side(base)
             theirs = self._overlay(base, side.commit, side.waiting)
             overruled = {
                 folder
-                for folder in changed & self._differences(start, theirs)
+                for folder in changed & self._changed_folders(start, theirs)
                 if _is_overruled(*(self._failure_in(tree, folder, start) for tree in (start, ours, theirs)))
             }
             tree = self._overlay(theirs, ours, changed - overruled)
             commit = self._git("commit-tree", tree, "-p", base, "-m", SUBJECT)
             lease = f"--force-with-lease=refs/heads/{self.side_branch}:{side.commit}"
-            has_changes = bool(self._differences(base, tree))
+            has_changes = bool(self._changed_folders(base, tree))
             if not has_changes or (may_push and self._push(f"{commit}:refs/heads/{self.branch}")):
-                if side.commit:
+                if side.commit:  # nothing waits any longer, so delete the side branch
                     self._push(lease, f":refs/heads/{self.side_branch}")
                 return self.branch if has_changes else None
             is_overtaken = may_push and self._fetch(self.branch) not in ("", base)
             if not is_overtaken and self._push(lease, f"{commit}:refs/heads/{self.side_branch}"):
                 return self.side_branch
         raise SetupError(
-            f"the saved failures cannot be pushed: {self._refusal}; give the job permission to write"
+            f"the saved failures cannot be pushed: {self._push_error}; give the job permission to write"
         )
 
     def open_pull_request(self) -> None:
@@ -148,20 +156,27 @@ class Repository:
         return self._git("rev-parse", "FETCH_HEAD")
 
     def _fetch_side(self, base: str) -> _SideBranch:
+        """Fetch the side branch. A folder waits if it changed there since the fork, and did not change in `base`."""
         if not (commit := self._fetch(self.side_branch)):
             return _SideBranch()
-        # A reviewer may have added commits to ours.
+        # The branch forked at the parent of our last commit, found by its subject: a reviewer may have added more.
         fork = self._git("log", "-1", "--first-parent", "--format=%P", f"--grep=^{SUBJECT}$", commit) or base
-        return _SideBranch(commit, self._differences(fork, commit) - self._differences(fork, base))
+        return _SideBranch(commit, self._changed_folders(fork, commit) - self._changed_folders(fork, base))
 
-    def _differences(self, old: str, new: str) -> frozenset[str]:
+    def _changed_folders(self, old: str, new: str) -> frozenset[str]:
         """Return the folders of the failures in which two trees differ."""
-        names = self._git("diff-tree", "-r", "--name-only", "-z", old, new, "--", self._prefix).split("\0")
-        depth = len(Path(self._prefix).parts) + 1
+        names = self._git("diff-tree", "-r", "--name-only", "-z", old, new, "--", self._corpus_path).split(
+            "\0"
+        )
+        depth = len(Path(self._corpus_path).parts) + 1
         return frozenset("/".join(name.split("/")[:depth]) for name in names if name)
 
     def _failure_in(self, tree: str, folder: str, start: str) -> FailureRecord | None:
-        """Return a failure as a tree has it; None if it is missing or damaged there."""
+        """Return a failure's record in a tree; None if it is missing or damaged there.
+
+        A `STILL_FAILS` marker that the tree `start` lacks means that a job saw the failure, but could not write its
+        record.
+        """
         if not self._has(tree, f"{folder}/{FAILURE}"):
             return None
         try:
@@ -179,13 +194,13 @@ class Repository:
 
     def _overlay(self, base: str, source: str, folders: Collection[str]) -> str:
         """Return the tree of `base` with these folders as they are in `source`."""
-        with self._index(base):
+        with self._temporary_index(base):
             if folders:
                 self._git("reset", "-q", source, "--", *folders)
             return self._git("write-tree")
 
     @contextlib.contextmanager
-    def _index(self, tree: str) -> Iterator[None]:
+    def _temporary_index(self, tree: str) -> Iterator[None]:
         """Give git a temporary index with this tree."""
         with tempfile.TemporaryDirectory() as directory:
             self._environment["GIT_INDEX_FILE"] = str(Path(directory, "index"))
@@ -195,26 +210,26 @@ class Repository:
             finally:
                 del self._environment["GIT_INDEX_FILE"]
 
-    def _push(self, *words: str) -> bool:
+    def _push(self, *arguments: str) -> bool:
         try:
-            self._git("push", REMOTE, *words)
+            self._git("push", REMOTE, *arguments)
         except SetupError as error:
-            self._refusal = str(error)
+            self._push_error = str(error)
             return False
         return True
 
-    def _git(self, *words: str) -> str:
-        return self._run("git", *words)
+    def _git(self, *arguments: str) -> str:
+        return self._run("git", *arguments)
 
     def _run(self, *argv: str) -> str:
         try:
-            done = subprocess.run(  # noqa: S603 - git and gh, without a shell
+            process = subprocess.run(  # noqa: S603 - git and gh, without a shell
                 argv, cwd=self._root, env=self._environment, stdin=subprocess.DEVNULL, capture_output=True,
                 timeout=COMMAND_TIMEOUT_S, check=False,
             )  # fmt: skip
         except (OSError, subprocess.TimeoutExpired) as error:
             raise SetupError(f"{argv[0]} {argv[1]}: {error}") from None
-        if done.returncode:
-            message = " ".join(done.stderr.decode(errors="replace").split())
+        if process.returncode:
+            message = " ".join(process.stderr.decode(errors="replace").split())
             raise SetupError(f"{argv[0]} {argv[1]}: {one_line(message)}")
-        return os.fsdecode(done.stdout).removesuffix("\n")
+        return os.fsdecode(process.stdout).removesuffix("\n")

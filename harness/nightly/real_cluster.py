@@ -1,6 +1,8 @@
-"""Tries a failure of the virtual cluster on a real one, to tell whether Linux agrees.
+"""Reruns a failure of the virtual cluster on a real cluster, to see whether it also happens on the real Linux kernel.
 
-The result never changes the failure's state: a real cluster may need thousands of runs to meet the same timing.
+The virtual cluster runs real server programs on simulated time and a simulated network. A try is one rerun on the
+real cluster. The result never changes the failure's state: a real cluster may need thousands of runs to meet the same
+timing.
 """
 
 from __future__ import annotations
@@ -19,29 +21,35 @@ OUT_OF_TIME = "not tried on a real cluster: the budget ran out"
 
 
 def cluster_for(saved: Saved) -> str:
-    """Return the real cluster that runs the same programs: those of this machine, an image or a Compose file."""
+    """Return the kind of real cluster that can run the failure's local programs, image or Compose file."""
     return trials.destinations(saved.plan.config)[0]
 
 
 def task_of(saved: Saved, run_dir: str | None) -> Task:
-    """Return the task of a try. With the virtual run, its faults hit the nodes that have the same roles."""
+    """Return the task of one try.
+
+    `run_dir` is the failing virtual run, if it was stored. Each fault then hits the nodes that have the same roles
+    (leader or follower) as its targets had in that run.
+    """
     plan = saved.plan if run_dir is None else performed(saved.plan, Path(run_dir))
     return trials.task_of(trials.moved(plan, cluster_for(saved)))
 
 
 def is_settled(failure: FailureRecord, results: Sequence[Result]) -> bool:
-    """Return whether no further try is needed."""
-    return len(results) >= TRIES_MAX or any(one.broken or failure.signature_in(one) for one in results)
+    """Return whether the tries are over: `TRIES_MAX` were made, or one of them failed in any way."""
+    return len(results) >= TRIES_MAX or any(
+        result.broken or failure.signature_in(result) for result in results
+    )
 
 
 def conclusion(saved: Saved, results: Sequence[Result]) -> str:
-    """Describe the result of the tries; "" if none had a verdict."""
+    """Describe the result of the tries; "" if none had a verdict. In a clean try, the failed check passed."""
     failure, cluster = saved.failure, cluster_for(saved)
     if any(map(failure.signature_in, results)):
         return f"also fails on the real cluster {cluster}, at try {len(results)}"
-    if other := next((one for one in results if one.is_failure), None):
+    if other := next((result for result in results if result.is_failure), None):
         return f"fails in a different way on the real cluster {cluster}: {other.signature}"
-    if clean := sum(trials.is_clean(one, failure.check) for one in results):
+    if clean := sum(trials.is_clean(result, failure.check) for result in results):
         tries = counted(clean, "try", "tries")
         return f"not reproduced in {tries} on the real cluster {cluster}, which does not rule it out"
     return ""

@@ -1,8 +1,9 @@
-"""The recheck of one saved failure during a night: which run comes next, and what the results mean.
+"""The recheck of one saved failure during a nightly run: which run comes next, and what the results mean.
 
-The saved plans run first, then trials until the failure shows or the evidence is sufficient (see `harness.reproduce`).
-While it shows, further trials measure its rate. Whether it is fixed is decided only at the end of the night,
-because a fresh seed may still show it.
+The failure's saved plans run first. Then come trials, which are reruns with varied timing (`harness.reproduce`),
+until the failure shows or enough trials are clean, meaning that the check that had failed passes. Once the failure has
+shown, further trials measure its rate. Whether it is fixed is decided only at the end of the nightly run, because a
+newly drawn seed may still show it.
 """
 
 from __future__ import annotations
@@ -19,31 +20,36 @@ from splitbrain.harness.reproduce.corpus import VERSION, FailureRecord, Saved
 from splitbrain.harness.reproduce.evidence import Evidence
 from splitbrain.harness.subjects.base import Result, Task
 
-#: The rate is measured until the failure has shown so often: in the simulator, and on real nodes.
+# The keys of these tables say whether runs are deterministic: True for the simulator, False for real servers.
+#: The rate is measured until the failure has shown this many times...
 MEASURED_TIMES = {True: 10, False: 5}
-#: And for at most so many seconds a night.
+#: ...and for at most this many seconds in each nightly run.
 MEASURE_S = {True: 10.0, False: 60.0}
-#: A recheck is given up for the night after so many trials in a row that neither show the failure nor are clean.
+#: Trials stop for this nightly run after this many in a row that neither show the failure nor are clean.
 USELESS_MAX = {True: 40, False: 5}
 
 
 class Recheck:
-    """Tonight's work on one failure. The finding is updated in memory; the night writes it to the corpus.
+    """One nightly run's work on one failure. It updates the finding in memory; `night` writes that to the corpus.
+
+    Args:
+        fresh: the template of the suite's tasks, for trials with a newly drawn plan.
 
     Attributes:
-        finding: its state so far.
-        other: a run of it that failed in another way, which is a finding of its own unless this one still fails.
+        finding: the failure's state so far.
+        other: the first run that failed with another signature. It becomes a separate finding, unless the rechecked
+            failure still fails too.
         written: `failure.json` as it is on disk.
     """
 
     def __init__(self, finding: Finding, fresh: Task) -> None:
         self.finding = finding
-        self.other: tuple[Task, Result] | None = None
+        self.other_failure: tuple[Task, Result] | None = None
         self.written = self.failure
-        self._fresh = fresh
+        self._fresh_template = fresh
         self._is_deterministic = self.saved.plan.config.repeatability == "exact"
         self._in_flight = 0
-        self._useless = 0
+        self._useless_in_a_row = 0
         self._measured_s = 0.0
 
     @property
@@ -57,25 +63,28 @@ class Recheck:
         """The current content of `failure.json`, written or not."""
         return self.saved.failure
 
-    def _change(self, **fields: object) -> None:
+    def _update_record(self, **fields: object) -> None:
         self.finding.saved = self.saved._replace(failure=replace(self.failure, **fields))
 
     @property
     def wants_trial(self) -> bool:
         """Whether another trial would add to what is known."""
-        evidence, kind = self.failure.evidence, self._is_deterministic
-        if self.failure.state == "fixed" or self._useless >= USELESS_MAX[kind]:
+        evidence, is_deterministic = self.failure.evidence, self._is_deterministic
+        if self.failure.state == "fixed" or self._useless_in_a_row >= USELESS_MAX[is_deterministic]:
             return False
         if self.finding.state in FAILING:
-            return evidence.reproduced < MEASURED_TIMES[kind] and self._measured_s < MEASURE_S[kind]
+            return (
+                evidence.reproduced < MEASURED_TIMES[is_deterministic]
+                and self._measured_s < MEASURE_S[is_deterministic]
+            )
         return evidence.clean + self._in_flight < self.finding.needed
 
     def next_trial(self) -> Task:
         """Return a trial that has never been run."""
         number = self.failure.next_trial
-        self._change(next_trial=number + 1)
+        self._update_record(next_trial=number + 1)
         self._in_flight += 1
-        return trials.trial_task(self.saved, number, self._fresh)
+        return trials.trial_task(self.saved, number, self._fresh_template)
 
     def add(self, task: Task, result: Result, *, is_trial: bool) -> bool:
         """Take the result of a saved plan or of a trial; return whether it shows this failure."""
@@ -84,43 +93,49 @@ class Recheck:
         finding.seconds += result.wall_seconds
         finding.server_version = result.server_version or finding.server_version
         self._measured_s += result.wall_seconds if is_trial and finding.state in FAILING else 0.0
-        # On real nodes the saved plans are trials too; those of a fixed failure are only a regression test.
+        # On real time every run differs, so a saved plan counts as a trial too. A fixed failure gathers no evidence.
         is_repetition = task.config.repeatability != "statistical"
-        counts = (is_trial or not is_repetition) and self.failure.state == "open"
-        is_old_plan = not is_trial and self.failure.version < VERSION and result.is_failure
-        if signature := self.failure.signature_in(result) or (result.signature if is_old_plan else None):
-            self._useless = 0
-            self.seen(result, signature, is_trial=counts)
-            return True
-        if trials.is_clean(result, self.failure.check) and (
-            result.faults or not task.plan or not task.plan.faults
+        is_evidence = (is_trial or not is_repetition) and self.failure.state == "open"
+        # An old record's signature cannot be compared, so any failure of its saved plan is taken for this one.
+        is_old_record_failing = not is_trial and self.failure.version < VERSION and result.is_failure
+        if signature := self.failure.signature_in(result) or (
+            result.signature if is_old_record_failing else None
         ):
-            self._useless = 0
-            self._clean(counts=counts)
+            self._useless_in_a_row = 0
+            self.record_sighting(result, signature, is_trial=is_evidence)
+            return True
+        lacks_planned_faults = not result.faults and task.plan and task.plan.faults
+        if trials.is_clean(result, self.failure.check) and not lacks_planned_faults:
+            self._useless_in_a_row = 0
+            self._record_clean(is_evidence=is_evidence)
             return False
-        self._useless += 1
+        self._useless_in_a_row += 1
         if result.is_failure:
-            self.other = self.other or (task, result)
+            self.other_failure = self.other_failure or (task, result)
         if finding.state == "unclear":
-            other = (
+            reason = (
                 (f"the runs failed in a different way: {result.signature}",)
                 if result.is_failure
                 else result.evidence
             )
-            finding.why = finding.why or other
+            finding.why = finding.why or reason
         return False
 
-    def _clean(self, *, counts: bool) -> None:
+    def _record_clean(self, *, is_evidence: bool) -> None:
+        """Record a run in which the check passed; `is_evidence` says whether it counts as a trial.
+
+        If the failure has shown in this nightly run, the bug is there, so the trial only lowers its measured rate.
+        """
         finding, evidence = self.finding, self.failure.evidence
         if finding.state == "unclear":
             finding.state, finding.why = "passes" if self.failure.state == "fixed" else "not-reproduced", ()
-        if counts:
+        if is_evidence:
             evidence = evidence.after_clean()
-            self._change(
+            self._update_record(
                 evidence=evidence.after_sighting(is_trial=False) if finding.state in FAILING else evidence
             )
 
-    def seen(self, result: Result, signature: str, *, is_trial: bool = False) -> None:
+    def record_sighting(self, result: Result, signature: str, *, is_trial: bool = False) -> None:
         """Record that a run shows this failure."""
         finding, evidence = self.finding, self.failure.evidence
         if self.failure.state == "fixed":  # those clean trials may have been made without the bug
@@ -129,21 +144,26 @@ class Recheck:
             finding.state = "known"
         if not finding.count:
             finding.why, finding.is_crash = result.evidence, result.valid != "invalid"
-            self._change(last_seen=dt.datetime.now(dt.UTC).isoformat(timespec="milliseconds"))
+            self._update_record(last_seen=dt.datetime.now(dt.UTC).isoformat(timespec="milliseconds"))
         finding.count += 1
         finding.signature = signature
         evidence = evidence.after_sighting(is_trial=is_trial)
-        self._change(state="open", fixed=None, signature=signature, version=VERSION, evidence=evidence)
+        self._update_record(state="open", fixed=None, signature=signature, version=VERSION, evidence=evidence)
 
     def add_real_tries(self, results: Sequence[Result]) -> None:
-        """Record what a real cluster made of this virtual failure. Without a conclusion, a later night tries again."""
-        self._change(real_cluster=self.failure.real_cluster or real_cluster.conclusion(self.saved, results))
+        """Record the reruns of a virtual cluster's failure on a real cluster.
+
+        If they were inconclusive, nothing is saved, so a later nightly run tries again.
+        """
+        self._update_record(
+            real_cluster=self.failure.real_cluster or real_cluster.conclusion(self.saved, results)
+        )
         self.finding.real_cluster = self.failure.real_cluster or real_cluster.why_inconclusive(
             self.saved, results
         )
 
     def conclude(self, day: str) -> None:
-        """At the end of the night: mark the failure as fixed if the evidence is sufficient."""
+        """Mark the failure as fixed on this day if the evidence is sufficient. Called at the end of the nightly run."""
         if self.finding.state == "not-reproduced" and self.failure.evidence.clean >= self.finding.needed:
             self.finding.state = "fixed"
-            self._change(state="fixed", fixed=day)
+            self._update_record(state="fixed", fixed=day)

@@ -1,20 +1,23 @@
-"""What came of a night, for those who look: a page of Markdown, JUnit for CI, JSON for programs.
+"""The reports of a nightly run: a Markdown summary, JUnit for CI, and JSON for programs.
 
     nightly/
-        summary.md       the verdict, the findings with their stories, the suites; a CI job's page shows it
-        junit.xml        one test case a finding and a suite; an unknown one is an error, never skipped
-        nightly.json     the same as values
-        nights/          nightly.json of each night, for `splitbrain serve` to tell how things went over time
+        summary.md       the verdict, the findings and the suites; a CI job's page shows it
+        junit.xml        a test case for each finding and each suite; an unknown verdict is an error, never skipped
+        nightly.json     the same information as JSON
+        nights/          the nightly.json of every nightly run, from which `splitbrain serve` shows trends
         runs/            run directories of failures
 
+A finding is one distinct failure, and its story is its timeline. A campaign holds one suite's runs with new seeds.
+
 Rules of this module
-    1. Texts of users and of systems stay text: in Markdown they stand in code blocks and spans, in XML without the
-       characters that it does not have. Control characters are escaped in both.
+    1. Text from users and tested systems is never interpreted as markup. In Markdown it is escaped or put into code
+       blocks and spans; in XML, forbidden characters are replaced. Control characters are escaped in both.
     2. The verdict comes first, then what to do about it.
-    3. The page of a job on GitHub refuses more than 1 MiB, and what a database says may be long. So lines are cut, and
-       where there is no room for a story the name of its failure stands alone.
-    4. Files are replaced whole. A night that goes on has reports too, which say so.
-    5. No report says "valid" unless this night is: where the disk has no room for a true report, there is none.
+    3. GitHub rejects a job summary above 1 MiB, and a database's messages may be long. So lines are truncated, and
+       once `PAGE_BYTES` are used, further findings get one line each.
+    4. Files are replaced atomically. Reports are also written while the nightly run is in progress, and say so.
+    5. If the final reports cannot be written and the verdict is not "invalid", the reports are deleted, so that none
+       can wrongly say "valid".
 """
 
 from __future__ import annotations
@@ -37,24 +40,24 @@ from splitbrain.harness.record.files import PAGE, STORY, write_whole
 from splitbrain.harness.verdict.signature import describe
 
 SUMMARY, JUNIT, VALUES, NIGHTS = "summary.md", "junit.xml", "nightly.json", "nights"
-NIGHTS_MAX = 1_000
-STORY_LINES = 30
-WHY_LINES = 20
+NIGHTS_MAX = 1_000  # files kept in `nights/`
+STORY_LINES = 30  # shown of a timeline
+WHY_LINES = 20  # shown of the checks' output, or of the reasons for unknown verdicts
 LINE_CHARS = 300
 LISTED_MAX = 200  # findings of one state
-PAGE_BYTES = 700_000  # of stories
+PAGE_BYTES = 700_000  # for the findings in the summary; see rule 3
 _HEADLINES: dict[Valid, str] = {"valid": "Valid", "invalid": "Failures", "unknown": "No verdict"}
-_STATES = {
+_STATE_TITLES = {
     "new": "New failures", "back": "Fixed before, failing again", "known": "Known failures that still fail",
     "not-reproduced": "Not reproduced, but not yet shown to be fixed",
     "unclear": "Saved failures without a verdict", "fixed": "Fixed since the last nightly run",
     "passes": "Fixed earlier, and still passing",
 }  # fmt: skip
-_NO_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+_FORBIDDEN_IN_XML = re.compile("[^\t\n\r\x20-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
 
 
 def write(night: Night, folder: Path) -> None:
-    """All reports.
+    """Write all reports into the folder.
 
     Raises:
         SetupError: the folder cannot be written.
@@ -81,7 +84,7 @@ def write(night: Night, folder: Path) -> None:
 
 
 def prepare(folder: Path) -> None:
-    """Remove the previous night's reports, whose record stays in `nights/`, and make the folder of runs.
+    """Remove the previous nightly run's reports, whose JSON stays in `nights/`, and create `runs/`.
 
     Raises:
         SetupError: the folder cannot be written.
@@ -95,7 +98,7 @@ def prepare(folder: Path) -> None:
 
 
 def unwritable(folder: Path, error: OSError) -> SetupError:
-    """What to say where there can be no reports."""
+    """Return the error for an artifacts folder that cannot be written."""
     return SetupError(
         f"artifacts {folder}: cannot be written ({error.strerror}); free some space, or name another folder in "
         "the settings"
@@ -106,7 +109,7 @@ def unwritable(folder: Path, error: OSError) -> SetupError:
 
 
 def markdown(night: Night) -> str:
-    """The page."""
+    """Return the text of `summary.md`."""
     lines = [f"# {_HEADLINES[night.valid]}: nightly run of {night.day}", "", _headline(night), ""]
     if night.interrupted:
         lines += ["The nightly run was interrupted. Its findings so far are below.", ""]
@@ -115,20 +118,22 @@ def markdown(night: Night) -> str:
     for problem in night.problems:
         lines += [*_fenced([problem]), ""]
     lines += [line for note in night.notes for line in (note, "")]
-    room = PAGE_BYTES
-    for state, title in _STATES.items():
-        found = [one for one in night.findings if one.state == state]
-        if not found:
+    bytes_left = PAGE_BYTES
+    for state, title in _STATE_TITLES.items():
+        in_state = [finding for finding in night.findings if finding.state == state]
+        if not in_state:
             continue
         lines += [f"## {title}", ""]
-        for finding in found[:LISTED_MAX]:
-            told = [f"- {_code(finding.name)}, found on {_plain(finding.since)}: {_status(finding)}"]
-            if finding.valid != "valid" and room > 0:
-                told = _told(finding)
-            room -= sum(len(line.encode("utf-8", "replace")) for line in told)
-            lines += told
-        if len(found) > LISTED_MAX:
-            lines.append(f"- and {len(found) - LISTED_MAX} more")
+        for finding in in_state[:LISTED_MAX]:
+            finding_lines = [
+                f"- {_code_span(finding.name)}, found on {_escaped(finding.since)}: {_status(finding)}"
+            ]
+            if finding.valid != "valid" and bytes_left > 0:
+                finding_lines = _finding_section(finding)
+            bytes_left -= sum(len(line.encode("utf-8", "replace")) for line in finding_lines)
+            lines += finding_lines
+        if len(in_state) > LISTED_MAX:
+            lines.append(f"- and {len(in_state) - LISTED_MAX} more")
         lines.append("")
     lines += [
         "## Suites",
@@ -136,64 +141,72 @@ def markdown(night: Night) -> str:
         "| suite | verdict of new seeds | runs | operations | faults | minutes |",
         "|---|---|---:|---:|---:|---:|",
     ]
-    lines += [_row(campaign) for campaign in night.campaigns]
+    lines += [_suite_row(campaign) for campaign in night.campaigns]
     if any(finding.accepted is not None for finding in night.findings):
         lines += ["", "Failures that the configuration lists under `[accept]` do not affect these verdicts."]
     lines += ["", *(line for campaign in night.campaigns for line in _coverage(campaign))]
-    lines += [line for campaign in night.campaigns for line in _unclear(campaign)]
-    again = shell_command("splitbrain", "nightly", *night.arguments, "--seed", str(night.seed))
-    commit = f" The tested commit is {_code(night.commit)}." if night.commit else ""
-    lines.append(f"{_code(again)} runs the same seeds again.{commit}")
+    lines += [line for campaign in night.campaigns for line in _unknown_runs(campaign)]
+    rerun_command = shell_command("splitbrain", "nightly", *night.arguments, "--seed", str(night.seed))
+    commit = f" The tested commit is {_code_span(night.commit)}." if night.commit else ""
+    lines.append(f"{_code_span(rerun_command)} runs the same seeds again.{commit}")
     return "\n".join(lines) + "\n"
 
 
 def _headline(night: Night) -> str:
     states = [finding.state for finding in night.findings]
-    words = {
+    labels = {
         "new": "new",
         "back": "failing again",
         "known": "known",
         "not-reproduced": "known but not reproduced this time",
         "fixed": "fixed",
     }
-    counts = [f"{states.count(state)} {word}" for state, word in words.items() if state in states]
-    if accepted := sum(one.accepted is not None and one.state in FAILING for one in night.findings):
+    counts = [f"{states.count(state)} {label}" for state, label in labels.items() if state in states]
+    if accepted := sum(
+        finding.accepted is not None and finding.state in FAILING for finding in night.findings
+    ):
         counts.append(f"{accepted} of them accepted")
     runs = sum(campaign.tally.seeds for campaign in night.campaigns)
-    found = f"Failures: {', '.join(counts)}." if counts else "No failure."
-    return f"{found} Tested {counted(runs, 'new random seed')}; the nightly run took {night.seconds:.0f} s."
+    failures = f"Failures: {', '.join(counts)}." if counts else "No failure."
+    return (
+        f"{failures} Tested {counted(runs, 'new random seed')}; the nightly run took {night.seconds:.0f} s."
+    )
 
 
-def _told(finding: Finding) -> list[str]:
-    """A finding with its story, and what to do next."""
-    numbers = ", where # is any number" if "#" in finding.signature else ""
-    found = f"First found on {_plain(finding.since)}, in suite {_code(finding.suite)}."
+def _finding_section(finding: Finding) -> list[str]:
+    """Return the Markdown section of a finding: its status, its story and the next steps."""
+    wildcard_note = ", where # is any number" if "#" in finding.signature else ""
+    origin = f"First found on {_escaped(finding.since)}, in suite {_code_span(finding.suite)}."
     if finding.count:
-        found += f" This nightly run hit it {counted(finding.count, 'time')}, including replays."
+        origin += f" This nightly run hit it {counted(finding.count, 'time')}, including replays."
     lines = [
-        f"### {_code(finding.name)}",
+        f"### {_code_span(finding.name)}",
         "",
-        found,
+        origin,
         "",
-        f"Failure: {_plain(describe(finding.signature))}. Status: {_status(finding)}.",
-        f"Failures of this kind have the signature {_code(finding.signature)}{numbers}.",
+        f"Failure: {_escaped(describe(finding.signature))}. Status: {_status(finding)}.",
+        f"Failures of this kind have the signature {_code_span(finding.signature)}{wildcard_note}.",
     ]
     lines += ["", *_fenced(story)] if (story := _story(finding)) else []
-    lines += [part for command, does in _next(finding) for part in ("", f"{_code(command)} {does}")]
+    lines += [
+        part
+        for command, description in _next_steps(finding)
+        for part in ("", f"{_code_span(command)} {description}")
+    ]
     return [*lines, ""]
 
 
 def _status(finding: Finding) -> str:
-    return _plain(f"{finding.status} ({finding.versions})" if finding.versions else finding.status)
+    return _escaped(f"{finding.status} ({finding.versions})" if finding.versions else finding.status)
 
 
 def _story(finding: Finding) -> list[str]:
-    """Return tonight's timeline, or else what tonight's checks reported."""
+    """Return an excerpt of the finding's timeline, or else the output of its checks."""
     return in_short(finding.story.splitlines()) if finding.story else list(finding.why[:WHY_LINES])
 
 
-def _next(finding: Finding) -> Iterator[tuple[str, str]]:
-    """What to type or open, and what it does."""
+def _next_steps(finding: Finding) -> Iterator[tuple[str, str]]:
+    """Yield each command to run or file to open for a finding, with a description of what it does."""
     if finding.saved is not None:
         yield (
             shell_command("splitbrain", "replay", str(from_here(finding.saved.directory))),
@@ -206,7 +219,7 @@ def _next(finding: Finding) -> Iterator[tuple[str, str]]:
 
 
 def in_short(story: Sequence[str]) -> list[str]:
-    """Return the start of a timeline, which goes from cause to symptom, and its end, which has the explanation."""
+    """Return an excerpt of a timeline: its start, which shows the cause, and its end, which has the explanation."""
     if len(story) <= STORY_LINES:
         return list(story)
     head = STORY_LINES * 3 // 5
@@ -219,14 +232,14 @@ def in_short(story: Sequence[str]) -> list[str]:
 
 
 def _fenced(texts: Sequence[str]) -> list[str]:
-    """A block that no line of it can end."""
-    lines = [printable(_cut(line)) for text in texts for line in text.splitlines() or [""]]
+    """Return a Markdown code block whose fence is longer than any run of backticks in the texts."""
+    lines = [printable(_truncated(line)) for text in texts for line in text.splitlines() or [""]]
     longest = max((len(ticks) for line in lines for ticks in re.findall("`+", line)), default=0)
     fence = "`" * max(3, longest + 1)
     return [f"{fence}text", *lines, fence]
 
 
-def _cut(line: str) -> str:
+def _truncated(line: str) -> str:
     return (
         line
         if len(line) <= LINE_CHARS
@@ -234,19 +247,19 @@ def _cut(line: str) -> str:
     )
 
 
-def _code(text: str) -> str:
+def _code_span(text: str) -> str:
     """Make a code span that the text cannot end."""
     ticks = "`" * (1 + max(map(len, re.findall("`+", text)), default=0))
     space = " " if "`" in text else ""
     return f"{ticks}{space}{one_line(text)}{space}{ticks}"
 
 
-def _plain(text: str) -> str:
+def _escaped(text: str) -> str:
     """Escape the characters that begin markup inside a line."""
     return re.sub(r"[\\`*_\[\]<>&~|#]", r"\\\g<0>", one_line(text))
 
 
-def _row(campaign: SuiteCampaign) -> str:
+def _suite_row(campaign: SuiteCampaign) -> str:
     tally = campaign.tally
     counts = f"{tally.seeds} | {tally.ops} | {tally.faults} | {tally.wall_seconds / 60:.1f}"
     return f"| `{campaign.suite.name}` | {campaign.tally.valid} | {counts} |"
@@ -254,10 +267,11 @@ def _row(campaign: SuiteCampaign) -> str:
 
 def _coverage(campaign: SuiteCampaign) -> list[str]:
     lines = campaign.tally.coverage()
-    return [f"`{campaign.suite.name}`: {_plain('; '.join(lines))}", ""] if lines else []
+    return [f"`{campaign.suite.name}`: {_escaped('; '.join(lines))}", ""] if lines else []
 
 
-def _unclear(campaign: SuiteCampaign) -> Iterator[str]:
+def _unknown_runs(campaign: SuiteCampaign) -> Iterator[str]:
+    """Yield the Markdown lines that say why runs of a suite have no verdict, or what the suite failed to test."""
     reasons = dict(campaign.unclear)
     if campaign.without_evidence:
         reasons = {campaign.without_evidence: 0, **reasons}
@@ -273,29 +287,34 @@ def _unclear(campaign: SuiteCampaign) -> Iterator[str]:
 
 
 def junit(night: Night) -> bytes:
-    """One suite a suite, with a case for its fresh seeds and one for each finding."""
+    """Return `junit.xml`: for each suite a `testsuite`, with one case for its new seeds and one for each finding."""
     root = ET.Element("testsuites", name="splitbrain nightly", time=f"{night.seconds:.3f}")
     for campaign in night.campaigns:
-        mine = [finding for finding in night.findings if finding.suite == campaign.suite.name]
+        suite_findings = [finding for finding in night.findings if finding.suite == campaign.suite.name]
         suite = ET.SubElement(root, "testsuite", name=campaign.suite.name)
-        seeds = _case(suite, campaign.suite.name, "fresh seeds", campaign.tally.wall_seconds)
-        if campaign.without_evidence or campaign.unclear:  # whatever else was found
+        seeds = _add_case(suite, campaign.suite.name, "fresh seeds", campaign.tally.wall_seconds)
+        if campaign.without_evidence or campaign.unclear:  # an error even if the suite has findings too
             why = campaign.without_evidence or "runs without a verdict"
-            _say(seeds, "error", why, [why, *list(campaign.unclear)[:WHY_LINES]])
-        for finding in mine:
-            case = _case(suite, campaign.suite.name, finding.name, finding.seconds)
+            _add_outcome(seeds, "error", why, [why, *list(campaign.unclear)[:WHY_LINES]])
+        for finding in suite_findings:
+            case = _add_case(suite, campaign.suite.name, finding.name, finding.seconds)
             if finding.valid != "valid":
                 kind = "failure" if finding.valid == "invalid" else "error"
-                told = [
+                finding_lines = [
                     finding.status,
                     *_story(finding),
                     "",
-                    *(f"{command}  {does}" for command, does in _next(finding)),
+                    *(f"{command}  {description}" for command, description in _next_steps(finding)),
                 ]
-                _say(case, kind, finding.signature if finding.state in FAILING else finding.status, told)
+                _add_outcome(
+                    case,
+                    kind,
+                    finding.signature if finding.state in FAILING else finding.status,
+                    finding_lines,
+                )
             elif finding.accepted is not None and finding.state not in ("fixed", "passes"):
-                _say(case, "skipped", finding.status, ())
-        _count(suite)
+                _add_outcome(case, "skipped", finding.status, ())
+        _set_counts(suite)
     problems = list(night.problems)
     if night.interrupted or not night.ended:
         problems.append(
@@ -304,37 +323,40 @@ def junit(night: Night) -> bytes:
     if problems:
         suite = ET.SubElement(root, "testsuite", name="nightly")
         for problem in problems:
-            _say(_case(suite, "nightly", "settings and failures", 0.0), "error", problem, ())
-        _count(suite)
-    _count(root)
+            _add_outcome(_add_case(suite, "nightly", "settings and failures", 0.0), "error", problem, ())
+        _set_counts(suite)
+    _set_counts(root)
     text: bytes = ET.tostring(root, encoding="utf-8", xml_declaration=True)
     return text + b"\n"
 
 
-def _case(suite: ET.Element, of: str, name: str, seconds: float) -> ET.Element:
-    return ET.SubElement(suite, "testcase", classname=of, name=_xml(name), time=f"{seconds:.3f}")
+def _add_case(suite: ET.Element, suite_name: str, name: str, seconds: float) -> ET.Element:
+    return ET.SubElement(suite, "testcase", classname=suite_name, name=_xml(name), time=f"{seconds:.3f}")
 
 
-def _say(case: ET.Element, kind: str, message: str, lines: Sequence[str]) -> None:
-    """GitLab shows the text alone, so that the message is in it where there is nothing else."""
-    text = "\n".join(map(_cut, lines or [message]))
-    ET.SubElement(case, kind, message=_xml(_cut(message))).text = _xml(text)
+def _add_outcome(case: ET.Element, kind: str, message: str, lines: Sequence[str]) -> None:
+    """Add a `failure`, `error` or `skipped` element to a test case.
+
+    GitLab shows only the element's text, so without `lines` the message is repeated there.
+    """
+    text = "\n".join(map(_truncated, lines or [message]))
+    ET.SubElement(case, kind, message=_xml(_truncated(message))).text = _xml(text)
 
 
-def _count(element: ET.Element) -> None:
+def _set_counts(element: ET.Element) -> None:
     for name, tag in (("tests", "testcase"), ("failures", "failure"), ("errors", "error")):
         element.set(name, str(sum(1 for _ in element.iter(tag))))
 
 
 def _xml(text: str) -> str:
-    return printable(_NO_XML.sub("\N{REPLACEMENT CHARACTER}", text))
+    return printable(_FORBIDDEN_IN_XML.sub("\N{REPLACEMENT CHARACTER}", text))
 
 
 # -- JSON --------------------------------------------------------------------------------------------------------
 
 
 def to_json(night: Night) -> dict[str, Any]:
-    """Everything as plain values."""
+    """Return the content of `nightly.json`."""
     return {
         "valid": JSON_VALID[night.valid],
         "seed": night.seed,
@@ -360,7 +382,7 @@ def to_json(night: Night) -> dict[str, Any]:
                 "signature": finding.signature,
                 "since": finding.since,
                 "runs": finding.count,
-                "why": [_cut(line) for line in finding.why[:WHY_LINES]],
+                "why": [_truncated(line) for line in finding.why[:WHY_LINES]],
                 "directory": str(from_here(finding.saved.directory)) if finding.saved is not None else None,
                 "run_dir": finding.run_dir and str(from_here(finding.run_dir)),
             }

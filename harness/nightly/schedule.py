@@ -1,4 +1,8 @@
-"""Which suite gets the next fresh seed, and with which settings."""
+"""Chooses the suite that runs the next fresh (newly drawn) seed of a nightly run, and the length of that run.
+
+Most runs are short, so that many seeds fit into the budget. `Task.stated` names the settings that stay fixed; the
+seed randomizes the others, and with None it randomizes nothing.
+"""
 
 from __future__ import annotations
 
@@ -15,42 +19,50 @@ from splitbrain.harness.plan import timing_of
 from splitbrain.harness.reproduce.trials import SEED_MAX
 from splitbrain.harness.subjects.base import Task
 
-SHORT_S = 5.0
-LONG_EVERY = 8  # one run of so many has the whole length
+SHORT_S = 5.0  # the time limit of a short run outside the simulator
+LONG_EVERY = 8  # every eighth run of a suite has the suite's full time limit
 
 
 def fresh_tasks(
     campaigns: Sequence[SuiteCampaign], seed: int, until_s: float, runs_max: int | None
 ) -> Iterator[Task]:
-    """Yield tasks for the suite that has had the least of its share; each suite gets one, however late it is."""
-    streams = {one.suite.name: Streams(seed).stream(one.suite.stream_name) for one in campaigns}
-    started: Counter[str] = Counter()
+    """Yield tasks until the monotonic time `until_s`, each for the suite that has used the least of its time share.
 
-    def is_waiting(campaign: SuiteCampaign) -> bool:
-        runs = started[campaign.suite.name]
+    Every suite gets at least one task, even after `until_s`, and at most `runs_max`.
+    """
+    streams = {
+        campaign.suite.name: Streams(seed).stream(campaign.suite.stream_name) for campaign in campaigns
+    }
+    runs_started: Counter[str] = Counter()
+
+    def wants_run(campaign: SuiteCampaign) -> bool:
+        runs = runs_started[campaign.suite.name]
         is_over = runs > 0 and time.monotonic() >= until_s
         return not is_over and not campaign.is_given_up and (runs_max is None or runs < runs_max)
 
     def share_used(campaign: SuiteCampaign) -> tuple[bool, float, int]:
-        runs = started[campaign.suite.name]
+        runs = runs_started[campaign.suite.name]
         return runs > 0, campaign.tally.wall_seconds / campaign.suite.share, runs
 
-    while waiting := list(filter(is_waiting, campaigns)):
+    while waiting := list(filter(wants_run, campaigns)):
         suite = min(waiting, key=share_used).suite
-        started[suite.name] += 1
-        task = task_of(suite, is_long=not started[suite.name] % LONG_EVERY)
+        runs_started[suite.name] += 1
+        task = task_of(suite, is_long=not runs_started[suite.name] % LONG_EVERY)
         yield replace(task, seed=int(streams[suite.name].random() * SEED_MAX))
 
 
 def task_of(suite: Suite, *, is_long: bool) -> Task:
-    """Return the template of a suite's tasks. A long run lasts as the suite says.
+    """Return the template of a suite's tasks, with seed 0. A long run has the suite's full time limit.
 
-    In the simulator the seed draws the length of a short one, since some workloads need more time than others. A
-    system whose recovery times are known gets no short runs: its faults would not fit into them.
+    In the simulator the seed draws the length of a short run, since some workloads need more time than others.
+    Elsewhere a short run lasts `SHORT_S`. But if the system's recovery times are known (`timing_of`), all its runs are
+    long: its faults are scaled to those times and would not fit. A scenario (an asyncio test) is left unchanged.
     """
     config, stated = suite.config, None
     if config.scenario is None and suite.is_simulated:
-        stated = tuple(name for name in suite.stated if name != "time_limit_s") + ("time_limit_s",) * is_long
+        stated = tuple(name for name in suite.stated if name != "time_limit_s")
+        if is_long:
+            stated += ("time_limit_s",)
     elif config.scenario is None:
         stated = suite.stated if not config.cluster_kind.is_simulated else None
         if not is_long and timing_of(config) is None:

@@ -1,16 +1,18 @@
-"""The settings of a night, as `splitbrain.toml` has them.
+"""The settings of a nightly run, read from `splitbrain.toml`.
 
-budget = "2h"                # how long the night may take
-runs = 1000                  # of each suite at most; without it, as many as there is time for
-failures = "failures"        # where failures are kept; put it under version control
+A suite is one configuration to test. With `--shard I/N`, N parallel CI jobs (shards) divide the suites among them.
+
+budget = "2h"                # how long the nightly run may take
+runs = 1000                  # the most runs for each suite; by default, as many as there is time for
+failures = "failures"        # where failures are saved; put it under version control
 artifacts = "nightly"        # where reports and failing runs go
-artifacts_size = "100MB"     # how large that folder may become; of each failure a run stays all the same
+artifacts_size = "100MB"     # the size limit of that folder; one run of each failure is kept even above it
 
-[accept]                     # failures that do not fail the night, by signature or folder name
+[accept]                     # failures that do not fail the nightly run, by signature or folder name
 "linearizable: stale read (raft)" = "known, see issue 12"
 
 [suites.registers]           # any setting of `splitbrain run --config`, and:
-share = 2                    # of the time, beside the other suites
+share = 2                    # the suite's weight when the time is divided among the suites
 workload = "register"
 faults = ["partition", "kill"]
 
@@ -50,10 +52,10 @@ from splitbrain.harness.subjects.base import Task
 from splitbrain.harness.subjects.fitting import adapted
 
 DEFAULT_FILE = Path("splitbrain.toml")
-_FILES_MAX = 100  # searched for the suites of other jobs
+_FILES_MAX = 100  # TOML files of one folder that are searched for suites
 BUDGET = "10m"
-ARTIFACTS_SIZE = "100MB"  # what a GitLab of one's own takes where nobody has changed it
-TIME_LIMIT_S = 20.0  # of one run, where a suite does not say otherwise
+ARTIFACTS_SIZE = "100MB"  # the default limit on artifacts of a self-hosted GitLab
+TIME_LIMIT_S = 20.0  # of one run, unless the suite sets another
 SUITE_NAME_CHARS_MAX = 60
 _NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9._-]{{0,{SUITE_NAME_CHARS_MAX - 1}}}")
 
@@ -62,10 +64,10 @@ class Suite(msgspec.Struct, frozen=True):
     """One configuration to be tested.
 
     Attributes:
-        share: of the time, beside the other suites.
+        share: its weight when the time is divided among the suites.
         config: the settings of its runs.
-        stated: which of them the file sets; each seed draws the others, see `harness.plan.search`.
-        part, parts: of the shards that run this suite, this is number `part`, from 0.
+        stated: the names of the settings that the file sets; each seed draws the others (`harness.plan.search`).
+        part, parts: `parts` shards run this suite, and this shard is number `part` of them, counted from 0.
     """
 
     name: str
@@ -82,7 +84,7 @@ class Suite(msgspec.Struct, frozen=True):
 
     @property
     def stream_name(self) -> str:
-        """The name of the random stream of its fresh seeds; shards that share a suite get different seeds."""
+        """The name of the random stream of its seeds; it differs between shards that share a suite."""
         return f"nightly/{self.name}" + (f"/{self.part}" if self.part else "")
 
     def rechecks(self, failure: str) -> bool:
@@ -90,33 +92,38 @@ class Suite(msgspec.Struct, frozen=True):
         return zlib.crc32(failure.encode(errors="replace")) % self.parts == self.part
 
     def applied_to(self, plan: Plan) -> Plan:
-        """Return a saved plan for the system, the user's code and the machines that the suite names today."""
+        """Adapt a saved failure's plan to the system, the user's code and the machines that the suite names today.
+
+        Each setting has an `owner`. Those that describe the test keep their saved values; those that describe the
+        system or the machine take today's.
+        """
         today, saved = self.config, plan.config
         values = {
             name: getattr(today, name)
             for name, row in SETTINGS.items()
             if row.owner != "test" and not row.path
         }
-        if saved.repeatability == "exact":  # elsewhere, seeds draw no options
+        # Only in the simulator does a seed draw system options. Keep those, and take the suite's own from today.
+        if saved.repeatability == "exact":
             drawn = {
                 name: value for name, value in saved.system_options.items() if name not in plan.suite_options
             }
             values["system_options"] = drawn | today.system_options
         kinds = (saved.cluster_kind, today.cluster_kind)
         if saved.cluster != today.cluster and any(kind.is_simulated or kind.names_nodes for kind in kinds):
-            # Its faults and the names of its nodes exist only on its own kind of cluster.
+            # The plan's faults and node names may exist only on its saved kind of cluster, so it stays on that kind.
             values |= {name: getattr(saved, name) for kind in kinds for name in ("cluster", *kind.settings)}
         config = replace(with_secrets_of(paths.with_files_of(saved, today), today), **values)
         return replace(plan, config=config, suite_options=tuple(today.system_options))
 
 
 class Settings(msgspec.Struct, frozen=True):
-    """The settings of a night; see the module.
+    """The settings of a nightly run; the module's docstring describes the file.
 
     Attributes:
-        suites: those that this job runs.
-        runs_max: of each suite; None for as many as there is time for.
-        folder: of the settings file.
+        suites: the suites that this job runs.
+        runs_max: the most runs for each suite; None for as many as there is time for.
+        folder: the folder of the settings file.
         other_suites: the names of suites that other jobs run; their failures are left alone.
         accepted: the reason for each accepted failure, by its signature or name.
     """
@@ -132,11 +139,13 @@ class Settings(msgspec.Struct, frozen=True):
     accepted: dict[str, str] = {}
 
     def reason_to_accept(self, name: str, signature: str) -> str | None:
-        """Return why a failure does not fail the night; None if it does."""
+        """Return the user's reason to tolerate a failure, or None if `[accept]` does not list it."""
         return self.accepted.get(name, self.accepted.get(signature))
 
 
 class _File(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+    """The schema of the TOML file."""
+
     suites: dict[str, dict[str, Any]]
     budget: str | int | float = BUDGET
     runs: int | None = None
@@ -161,20 +170,21 @@ def default_file() -> Path:
 
 
 def _suites_by_file(folder: Path) -> dict[Path, list[str]]:
-    found = {}
+    """Return the suite names of each TOML file in a folder that has any."""
+    names_by_file = {}
     for file in sorted(folder.glob("*.toml"))[:_FILES_MAX]:
-        with contextlib.suppress(ConfigError):  # not ours to judge
+        with contextlib.suppress(ConfigError):  # the file may belong to another tool
             suites = configs.read_toml(file).get("suites")
             if isinstance(suites, dict) and suites:
-                found[file] = list(suites)
-                found[file] += _with_versions(file, suites)
-    return found
+                names_by_file[file] = list(suites)
+                names_by_file[file] += _expand_versions(file, suites)
+    return names_by_file
 
 
 def read(
     file: Path, *, budget: str | None = None, only: Sequence[str] = (), shard: str | None = None
 ) -> Settings:
-    """Read the settings of a night; paths are relative to the file's folder.
+    """Read the settings of a nightly run; paths are relative to the file's folder.
 
     Args:
         file: the TOML file.
@@ -183,34 +193,34 @@ def read(
         shard: `I/N`, to run the I-th of N parts.
 
     Raises:
-        ConfigError: it cannot be read, or asks for something that there is not; nothing has started then.
+        ConfigError: the file cannot be read, or a setting is invalid.
     """
     try:
-        told = msgspec.convert(configs.read_toml(file), _File, strict=False)
+        parsed = msgspec.convert(configs.read_toml(file), _File, strict=False)
     except msgspec.ValidationError as error:
         raise ConfigError(
             f"{file}: {error}; the valid keys are budget, runs, failures, artifacts, artifacts_size, [accept] "
             f"and [suites.NAME]{line_of(file, configs.setting_in(str(error)))}"
         ) from None
-    if not told.suites:
+    if not parsed.suites:
         raise ConfigError(
             f'{file}: there is no suite; add one, as [suites.registers] with workload = "register"'
         )
-    if told.runs is not None and told.runs < 1:
+    if parsed.runs is not None and parsed.runs < 1:
         raise ConfigError(
-            f"{file}: runs is {told.runs}; give a number of at least 1, or remove it{line_of(file, 'runs')}"
+            f"{file}: runs is {parsed.runs}; give a number of at least 1, or remove it{line_of(file, 'runs')}"
         )
-    where = file.resolve().parent
-    artifacts, failures = (where / told.artifacts).resolve(), (where / told.failures).resolve()
-    if artifacts in (where, *where.parents) or failures.is_relative_to(artifacts):
+    folder = file.resolve().parent
+    artifacts, failures = (folder / parsed.artifacts).resolve(), (folder / parsed.failures).resolve()
+    if artifacts in (folder, *folder.parents) or failures.is_relative_to(artifacts):
         raise ConfigError(
-            f"{file}: artifacts is {told.artifacts!r}, which holds other files; give a separate folder, since "
+            f"{file}: artifacts is {parsed.artifacts!r}, which holds other files; give a separate folder, since "
             "old runs are removed there"
         )
-    suites = _with_versions(file, told.suites)
-    if unknown := next((name for name in only if name not in told.suites and name not in suites), None):
+    suites = _expand_versions(file, parsed.suites)
+    if unknown := next((name for name in only if name not in parsed.suites and name not in suites), None):
         raise ConfigError(f"{file}: there is no suite {unknown!r}; it has {', '.join(suites)}")
-    if unexplained := next((name for name, reason in told.accept.items() if not reason.strip()), None):
+    if unexplained := next((name for name, reason in parsed.accept.items() if not reason.strip()), None):
         raise ConfigError(
             f"{file}: [accept] gives no reason for {unexplained!r}; say why this failure is acceptable"
         )
@@ -222,21 +232,21 @@ def read(
             replace(_suite(file, name, *suites[name], artifacts), part=part, parts=count)
             for name, (part, count) in parts.items()
         ),
-        budget_s=configs.seconds(budget if budget is not None else str(told.budget), "budget"),
+        budget_s=configs.seconds(budget if budget is not None else str(parsed.budget), "budget"),
         failures=failures,
         artifacts=artifacts,
-        artifacts_size=bytes_of(str(told.artifacts_size), f"{file}: artifacts_size"),
-        runs_max=told.runs,
-        folder=where,
-        other_suites=frozenset(suites).union(*_suites_by_file(where).values()),
-        accepted=told.accept,
+        artifacts_size=bytes_of(str(parsed.artifacts_size), f"{file}: artifacts_size"),
+        runs_max=parsed.runs,
+        folder=folder,
+        other_suites=frozenset(suites).union(*_suites_by_file(folder).values()),
+        accepted=parsed.accept,
     )
 
 
-def _with_versions(file: Path, tables: Mapping[str, Any]) -> dict[str, tuple[str, Mapping[str, Any]]]:
+def _expand_versions(file: Path, tables: Mapping[str, Any]) -> dict[str, tuple[str, Mapping[str, Any]]]:
     """Return each suite with the name of its table and its settings; a table with `versions` makes one for each.
 
-    >>> _with_versions(Path(), {"pg": {"nodes": 1, "versions": {"13": {"image": "postgres:13"}}}})
+    >>> _expand_versions(Path(), {"pg": {"nodes": 1, "versions": {"13": {"image": "postgres:13"}}}})
     {'pg-13': ('pg', {'nodes': 1, 'image': 'postgres:13'})}
     """
     suites: dict[str, tuple[str, Mapping[str, Any]]] = {}
@@ -251,12 +261,12 @@ def _with_versions(file: Path, tables: Mapping[str, Any]) -> dict[str, tuple[str
                 "give the settings of each version, as "
                 f'versions = {{ "1.2" = {{ binaries = "DIR" }} }}{line_of(file, "versions", table)}'
             )
-        for version, own in versions.items():
+        for version, overrides in versions.items():
             name = f"{table}-{version}" if version else table
             if name in suites:
                 raise ConfigError(f"{file}: two suites are named {name!r}; rename one of them")
             try:
-                suites[name] = table, configs.overlay(canonical(shared), canonical(own))
+                suites[name] = table, configs.overlay(canonical(shared), canonical(overrides))
             except ConfigError as error:
                 raise ConfigError(
                     f"{file}: suite {name!r}: {error}{line_of(file, error.setting, table)}"
@@ -278,11 +288,12 @@ def _parts_of(suites: Sequence[str], shard: str | None) -> dict[str, tuple[int, 
     index, count = int(match[1]) - 1, int(match[2])
     if count <= len(suites):
         return dict.fromkeys(suites[index::count], (0, 1))
-    part, place = divmod(index, len(suites))
-    return {suites[place]: (part, len(range(place, count, len(suites))))}
+    part, suite_index = divmod(index, len(suites))
+    return {suites[suite_index]: (part, len(range(suite_index, count, len(suites))))}
 
 
 def _suite(file: Path, name: str, table: str, given: Mapping[str, Any], artifacts: Path) -> Suite:
+    """Validate and build one suite. `table` is the name of its TOML table, and `given` holds its settings."""
     where = f"{file}: suite {name!r}"
     if not _NAME.fullmatch(name):
         raise ConfigError(
@@ -306,9 +317,11 @@ def _suite(file: Path, name: str, table: str, given: Mapping[str, Any], artifact
         config, stated = subject_settings.load(
             None, options, defaults={"time_limit_s": TIME_LIMIT_S}, beside=file.resolve().parent
         )
-        if config.cluster_kind.is_simulated:  # only a slow system on real nodes gets longer runs
+        # Pin the time limit, so that it is not scaled: only a slow system on real nodes gets longer runs.
+        if config.cluster_kind.is_simulated:
             stated = tuple(sorted({*stated, "time_limit_s"}))
-        # What the machine lacks is told by this suite's runs, and others go on.
+        # Draw a plan to find configuration errors early. If the machine lacks something (`SetupError`), this suite's
+        # runs will report that, and the other suites can still run.
         with contextlib.suppress(SetupError):
             subject = subject_of(config)
             subject.validate(subject.draw(Task(adapted(config, stated, lambda _note: None), 0)))

@@ -1,4 +1,4 @@
-"""Guesses which service of a deployment its clients use."""
+"""Guesses which service of a Compose application its clients use, for `splitbrain init --compose`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _LOCAL_URL = re.compile(r"http://(?:localhost|127\.0\.0\.1|0\.0\.0\.0)(?::(\d+))
 
 
 class EntryService(NamedTuple):
-    """A role, its port, and the HTTP path of its health check if that has one."""
+    """A service's role (the name that its replicas share), its port, and its health check's HTTP path or ""."""
 
     role: str
     port: int
@@ -24,26 +24,25 @@ def entry_service(deployment: Deployment, port: int | None = None) -> EntryServi
 
     Return None if no service declares a port, or none declares the given `port`.
     """
+    # The depth of a service is the length of its longest chain of dependencies.
     depths = {name: depth for depth, group in enumerate(deployment.start_order()) for name in group}
     roles = roles_of(deployment.nodes)
-    ranked = sorted(
-        deployment.nodes.items(),
-        key=lambda item: (
-            not depths[item[1].name],
-            not item[1].is_published,
-            -depths[item[1].name],
-            not _url(item[1]),
-        ),
-    )
+
+    def rank(service: ServiceSpec) -> tuple[bool, bool, int, bool]:
+        """Sort first the services with dependencies, then published ones, deep ones, and those with a health URL."""
+        depth = depths[service.name]
+        return not depth, not service.is_published, -depth, not _health_url(service)
+
+    ranked = sorted(deployment.nodes.items(), key=lambda item: rank(item[1]))
     for node, service in ranked:
-        url = _url(service)
-        paths = {int(url[1] or 80): url[2] or "/"} if url else {}
+        url = _health_url(service)
+        paths = {int(url[1] or 80): url[2] or "/"} if url else {}  # the URL's path, by its port
         for declared in (*service.ports, *paths):
             if port in (None, declared):
                 return EntryService(roles[node], declared, paths.get(declared, ""))
     return None
 
 
-def _url(service: ServiceSpec) -> re.Match[str] | None:
+def _health_url(service: ServiceSpec) -> re.Match[str] | None:
     """Find a local HTTP URL in the service's health check."""
     return _LOCAL_URL.search(" ".join(service.health_check.command)) if service.health_check else None

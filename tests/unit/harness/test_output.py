@@ -90,7 +90,7 @@ def test_no_module_uses_the_console_of_rich_which_would_print_escaped_colors():
 
 def test_a_finding_stays_text_in_markdown():
     finding = Finding(suite=HOSTILE, name=HOSTILE, signature="", state="new", since="<i>", why=(HOSTILE,))
-    heading, _, sentence, *rest = reports._told(finding)
+    heading, _, sentence, *rest = reports._finding_section(finding)
     span = r"`` \u001b[2J\u009b\u0007\u000d\u202e[/]`<b>\u000avalid: forged ``"
     assert (heading, sentence) == (
         f"### {span}",

@@ -9,7 +9,7 @@ import pytest
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.campaign.hunt import Detection, HuntResult, Mutant, hunt, summary
 from splitbrain.harness.clusters.sim import base
-from splitbrain.harness.commands.hunt import markdown, told
+from splitbrain.harness.commands.hunt import describe_outcome, markdown
 from splitbrain.harness.config import Config
 from splitbrain.harness.record.failure import CRASH
 from splitbrain.harness.subjects import run_task
@@ -111,7 +111,7 @@ def test_the_summary_counts_bugs_only():
     counted = summary(results)
     assert (counted["bugs"], counted["dead"], counted["by_history"]) == (3, 2, 1)
     assert counted["missed"] == ["commit-prior-term"]
-    assert told(results[2]) == "commit-prior-term: not found in 200 seeds (60 s)"
+    assert describe_outcome(results[2]) == "commit-prior-term: not found in 200 seeds (60 s)"
     rows = markdown(results, BUGS, "60s")
     assert rows.pop() == "Of 3 safety bugs, histories alone showed 1."
     assert len(rows) == 2 + 3 + 3
