@@ -1,8 +1,11 @@
 """The fault capabilities of each kind of cluster, each with the backend that implements it.
 
-The names are those of `nemesis.abilities`; a fault that needs one that is not listed is rejected before the run. On
-real nodes, network capabilities depend on the machine and are probed instead. The backend "library" is an `LD_PRELOAD`
-shim.
+A capability, or *ability*, is something that a fault needs from a cluster, such as "kill" or "clock-drift"; the names
+are those of `nemesis.abilities`. A fault that needs one that its cluster does not list is rejected before the run. On
+real nodes, network capabilities depend on the machine, so they are probed rather than listed.
+
+A backend is a short description for users. "library" is an `LD_PRELOAD` shim, "files" means that the harness changes
+the node's files, "requests" are sent to the system itself, and "nfqueue" is a packet queue of the kernel.
 """
 
 from __future__ import annotations
@@ -18,9 +21,12 @@ BY_CLOCK_LIBRARY = ("clock", "clock-drift", "clock-strobe")
 BY_DISK_LIBRARY = ("disk", "disk-stalled", "crash-before-sync", "crash-after-sync", "crash-snapshot")
 BY_LIBRARY_AND_FILES = ("disk-lying-sync", "disk-lose-unsynced", "disk-torn-write")
 
+# One table for each kind of cluster. The simulator has two depths: SIM simulates messages, and WHOLE the full stack.
 SIM: Mapping[str, str] = dict.fromkeys(abilities.ALL, "simulation")
 # Full-stack simulation has no operator interface for membership changes.
-WHOLE: Mapping[str, str] = {name: how for name, how in SIM.items() if name not in abilities.MEMBERSHIP}
+WHOLE: Mapping[str, str] = {
+    name: backend for name, backend in SIM.items() if name not in abilities.MEMBERSHIP
+}
 MAELSTROM = (
     "blocked", "delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt", "distribution",
     "delay_correlation", "loss_correlation", "rate_kbit", "reset", "kill", "pause",
@@ -44,8 +50,9 @@ COMPOSE: Mapping[str, str] = dict.fromkeys((*SIGNALS, "stop"), "Docker") | {
     "custom": "requests",
     abilities.CLIENT_LINKS: "nfqueue",
 }
+# A virtual cluster runs real servers under a tracer, which simulates their network, clocks and disks without shims.
 VIRTUAL: Mapping[str, str] = {
-    name: how for name, how in _REAL.items() if "library" not in how
+    name: backend for name, backend in _REAL.items() if "library" not in backend
 } | dict.fromkeys(
     (
         *abilities.NETWORK,

@@ -81,14 +81,14 @@ class OptionalFeatures(Protocol):
         """Report all later messages between nodes to the listener."""
         del listener
 
-    # -- real servers
+    # -- real servers; a one-shot job is a service that exits when its work is done, such as a migration
 
     def finished_jobs(self) -> list[str]:
         """Return the nodes that turned out to be one-shot jobs."""
         return []
 
     async def poll_violation(self) -> str:
-        """Describe a panic, or replicas that differ; "" if there is none so far."""
+        """Describe a violation that is already certain during the run: a panic, or replicas that differ; else ""."""
         return ""
 
     def role_changes(self) -> Sequence[NodeEvent]:
@@ -112,7 +112,7 @@ class OptionalFeatures(Protocol):
         del has_failed
 
     def discard_data(self) -> None:
-        """Remove that data, except for the files that the system names; call it after the run."""
+        """Remove the data that `keep_data` left, except for the files that the system always keeps; after the run."""
         return
 
     # -- systems that export their log

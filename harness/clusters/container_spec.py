@@ -1,6 +1,8 @@
-"""The container of a Compose service, as the output of `compose config` describes it.
+"""Parses the container settings of a Compose service, from the output of `compose config`.
 
-The cluster `compose` leaves all this to Docker. A virtual cluster builds the container itself.
+Only `--cluster virtual` needs them: it runs servers on simulated time without Docker, so it builds each container
+itself. Settings that it cannot apply are collected in `ContainerSpec.unsupported`; the helper functions append to that
+list. `--cluster compose` leaves all of this to Docker.
 
 >>> spec = container_of({"command": "db --name '$$HOST a'", "volumes": ["data:/data"], "pid": "host"}, {})
 >>> spec.command, spec.mounts[0].kind, spec.unsupported
@@ -23,7 +25,7 @@ _APPLIED = {
     "profiles", "read_only", "restart", "scale", "secrets", "stop_grace_period", "stop_signal", "tmpfs", "user",
     "volumes", "working_dir",
 }  # fmt: skip
-#: These concern the engine, the world outside the deployment, or resources, of which a simulation has no shortage.
+#: Keys that are safely ignored. They concern the Docker engine, the outside world, or resource limits.
 _WITHOUT_EFFECT = {
     "annotations", "attach", "cpu_count", "cpu_shares", "cpus", "cpuset", "develop", "dns", "dns_opt", "dns_search",
     "labels", "logging", "mem_limit", "mem_reservation", "memswap_limit", "oom_score_adj", "platform", "pull_policy",
@@ -92,15 +94,18 @@ def container_of(entry: Mapping[str, Any], document: Mapping[str, Any]) -> Conta
     ]
     own_names = tuple(filter(None, (entry.get("container_name"), entry.get("hostname"))))
     health = entry.get("healthcheck") or {}
-    mounts = [*_volumes(entry, document, unsupported), *_files(entry, document, unsupported)]
-    temporaries = entry.get("tmpfs") or ()
-    temporaries = [temporaries] if isinstance(temporaries, str) else temporaries
-    mounts += (Mount("tmpfs", "", text.partition(":")[0]) for text in temporaries)
+    mounts = [
+        *_volumes(entry, document, unsupported),
+        *_secret_and_config_mounts(entry, document, unsupported),
+    ]
+    tmpfs_entries = entry.get("tmpfs") or ()
+    tmpfs_entries = [tmpfs_entries] if isinstance(tmpfs_entries, str) else tmpfs_entries
+    mounts += (Mount("tmpfs", "", text.partition(":")[0]) for text in tmpfs_entries)
     return ContainerSpec(
         image=entry.get("image") or "",
         is_built=bool(entry.get("build")),
-        entry_point=_words(entry.get("entrypoint"), "entrypoint", unsupported),
-        command=_words(entry.get("command"), "command", unsupported),
+        entry_point=_parse_command(entry.get("entrypoint"), "entrypoint", unsupported),
+        command=_parse_command(entry.get("command"), "command", unsupported),
         environment={
             name: str(value)
             for name, value in sorted(_as_mapping(entry.get("environment")).items())
@@ -142,7 +147,8 @@ def _as_mapping(value: Any) -> dict[str, Any]:
     }
 
 
-def _words(value: Any, name: str, unsupported: list[str]) -> tuple[str, ...] | None:
+def _parse_command(value: Any, name: str, unsupported: list[str]) -> tuple[str, ...] | None:
+    """Return a command as a tuple of arguments; a string is split as a shell would. `name` is the setting's key."""
     try:
         return (
             None
@@ -199,7 +205,9 @@ def _long_form(text: str) -> dict[str, Any]:
     }
 
 
-def _files(entry: Mapping[str, Any], document: Mapping[str, Any], unsupported: list[str]) -> Iterator[Mount]:
+def _secret_and_config_mounts(
+    entry: Mapping[str, Any], document: Mapping[str, Any], unsupported: list[str]
+) -> Iterator[Mount]:
     """Yield the secrets and configs, which Compose mounts from files."""
     for section, folder in (("secrets", SECRETS), ("configs", "/")):
         for given in entry.get(section) or ():

@@ -1,6 +1,7 @@
-"""The description of a deployment: its services, and how they are started, watched and stopped.
+"""The description of a deployment: its services, and how they are started, health-checked and stopped.
 
-It is made from a file that Compose has resolved, and depends on no container engine.
+It is made from the output of `compose config`, and depends on no container engine. Each replica of a service is a
+*node* of the test, except that a *job*, a service that runs once and exits, has no node.
 
 >>> shop = from_compose({"services": {
 ...     "api": {"deploy": {"replicas": 2}, "depends_on": {"migrate": {"condition": "service_completed_successfully"}}},
@@ -26,7 +27,7 @@ from splitbrain.nemesis.target import CLIENTS
 Condition = Literal["service_started", "service_healthy", "service_completed_successfully"]
 
 STOP_GRACE_S = 10.0  # Docker's default between the stop signal and SIGKILL
-HEALTH_TIME_S = 30.0  # its default interval and timeout of a health check
+HEALTH_TIME_S = 30.0  # Docker's default interval and timeout of a health check
 HEALTH_CHARS = 200  # how much of a failed health check's output a message shows
 _UNITS_S = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
 _DURATION_PART = re.compile(rf"([\d.]+)({'|'.join(_UNITS_S)})")
@@ -87,7 +88,7 @@ class ServiceSpec(msgspec.Struct, frozen=True):
 
 
 class Deployment(msgspec.Struct, frozen=True):
-    """The services by name, sorted with numbers by value."""
+    """The services by name, in natural order: n2 comes before n10."""
 
     services: dict[str, ServiceSpec]
 
@@ -108,8 +109,9 @@ class Deployment(msgspec.Struct, frozen=True):
     def nodes_of(self, service: str) -> list[str]:
         """Return a name for each replica of a service."""
         numbers, prefix = range(1, self.services[service].replicas + 1), f"{service}-"
-        if len(numbers) == 1 and service != CLIENTS:
+        if len(numbers) == 1 and service != CLIENTS:  # that name is reserved for the test's clients
             return [service]
+        # If another service is called "api-1", the replicas of "api" become "api-01" and so on.
         while any(f"{prefix}{number}" in self.services for number in numbers):
             prefix += "0"
         return [f"{prefix}{number}" for number in numbers]
@@ -144,7 +146,7 @@ def from_compose(document: Mapping[str, Any], profiles: Collection[str] | None =
     return Deployment(
         {
             name: _service(name, entries[name], needs[name], document, is_job=name in jobs)
-            for name in sorted(entries, key=_natural)
+            for name in sorted(entries, key=_natural_sort_key)
         }
     )
 
@@ -192,22 +194,27 @@ def _service(
 
 def _health_check(entry: Mapping[str, Any]) -> HealthCheck | None:
     test = entry.get("test") or ["CMD"]
-    form, *words = ["CMD-SHELL", test] if isinstance(test, str) else test
-    if not entry or entry.get("disable") or form == "NONE":
+    test_kind, *arguments = ["CMD-SHELL", test] if isinstance(test, str) else test
+    if not entry or entry.get("disable") or test_kind == "NONE":
         return None
-    command = ("/bin/sh", "-c", *words) if form == "CMD-SHELL" else tuple(words)
+    command = ("/bin/sh", "-c", *arguments) if test_kind == "CMD-SHELL" else tuple(arguments)
     interval_s, timeout_s = (_seconds(entry.get(name), HEALTH_TIME_S) for name in ("interval", "timeout"))
     return HealthCheck(command, interval_s, _seconds(entry.get("start_period"), 0.0), timeout_s)
 
 
 def health_check_of_image(config: Mapping[str, Any], own: HealthCheck | None) -> HealthCheck | None:
-    """Return the health check of a service that has this one in the file, and an image with this `Config`."""
+    """Combine the health check in the Compose file, `own`, with that in an image's `Config`.
+
+    The file's check wins. If it has only timings and no command, it gets the image's command.
+    """
     if own is not None and own.command:
         return own
-    given = config.get("Healthcheck") or {}
-    times = {"interval": "Interval", "timeout": "Timeout", "start_period": "StartPeriod"}
-    entry = {name: f"{given[field]}ns" for name, field in times.items() if given.get(field)}
-    check = _health_check(entry | {"test": given.get("Test")})
+    image_check = config.get("Healthcheck") or {}
+    image_fields = {"interval": "Interval", "timeout": "Timeout", "start_period": "StartPeriod"}
+    entry = {
+        name: f"{image_check[field]}ns" for name, field in image_fields.items() if image_check.get(field)
+    }
+    check = _health_check(entry | {"test": image_check.get("Test")})
     if check is None or not check.command:
         return None
     return check if own is None else msgspec.structs.replace(own, command=check.command)
@@ -229,6 +236,6 @@ def _seconds(text: str | None, default_s: float) -> float:
     return sum(float(number) * _UNITS_S[unit] for number, unit in _DURATION_PART.findall(str(text)))
 
 
-def _natural(name: str) -> list[int | str]:
+def _natural_sort_key(name: str) -> list[int | str]:
     """Return a sort key that puts n2 before n10."""
     return [int(part) if index % 2 else part for index, part in enumerate(re.split("([0-9]+)", name))]

@@ -19,17 +19,17 @@ from splitbrain.harness.clusters.real.host import cgroups, scratch
 from splitbrain.nemesis.linux import netns
 
 COULD_NOT = "could not "
-PAUSES_S = (0.5, 1.0, 2.0, 4.0, 8.0)
-RETRY_S = 15.0
+PAUSES_S = (0.5, 1.0, 2.0, 4.0, 8.0)  # after each of the sweeps that are always made
+RETRY_S = 15.0  # between further sweeps, while a removal keeps failing
 GIVE_UP_S = 600.0
 
 
 def sweep() -> list[str]:
     """Remove all leftovers, and return a message for each."""
-    # Our containers keep the networks of a compose project in use.
-    # Logs are masked after their writers have ended, and before the scratch directories go.
-    parts = (netns, docker, compose, log_masking, scratch, cgroups)
-    return [line for part in parts for line in part.sweep()]
+    # The order matters. Our containers must go before a Compose project, whose networks they keep in use. Secrets in
+    # logs are masked after the nodes have ended, and before the scratch directories go, which list those secrets.
+    modules = (netns, docker, compose, log_masking, scratch, cgroups)
+    return [message for module in modules for message in module.sweep()]
 
 
 def main() -> None:

@@ -30,7 +30,7 @@ def masked_afterwards(run_dir: Path) -> Iterator[None]:
         return
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError):  # a full disk
-            directory = Path(stack.enter_context(scratch.passing("secrets")))  # has mode 0700
+            directory = Path(stack.enter_context(scratch.temporary("secrets")))  # has mode 0700
             (directory / _NOTE).write_text(json.dumps([str(run_dir.resolve()), *secrets]), encoding="ascii")
         try:
             yield
@@ -41,7 +41,7 @@ def masked_afterwards(run_dir: Path) -> Iterator[None]:
 def sweep() -> list[str]:
     """Mask the files of this user's killed runs; return a message for each run or failure."""
     lines = []
-    for directory in scratch.left():
+    for directory in scratch.abandoned():
         with contextlib.suppress(OSError, ValueError):  # it has no note
             if directory.lstat().st_uid == os.geteuid():
                 run_dir, *secrets = json.loads((directory / _NOTE).read_bytes())

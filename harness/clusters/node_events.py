@@ -7,7 +7,7 @@ from typing import Any
 
 from splitbrain.nemesis.target import ClusterEvent, EventKind
 
-#: The kind of `ClusterEvent` for each event of a node.
+#: The kind of `ClusterEvent` for each event that a Raft node logs; `NodeEvents._kind` has the special cases.
 KINDS: Mapping[str, EventKind] = {
     "candidate": "candidate",
     "leader": "leader",
@@ -58,7 +58,7 @@ class NodeEvents:
         return translated
 
     def _kind(self, event: str, fields: Mapping[str, Any]) -> EventKind | None:
-        if event == "configured":
+        if event == "configured":  # a membership change; it has `outgoing` voters during joint consensus
             return "joint" if fields.get("outgoing") else "configured"
         if event == "restored" and not self._has_started:
             return None

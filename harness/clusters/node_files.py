@@ -15,9 +15,12 @@ from splitbrain.harness.record.log_limit import shorten
 
 @contextlib.contextmanager
 def finished_afterwards(run_dir: Path, cluster: Cluster, *, keeps_names: bool = False) -> Iterator[None]:
-    """Finish the files when the block ends in any way; `keeps_names` is for data on which a server is to start."""
+    """Mask secrets in the nodes' files, shorten their logs and rename them, when the block ends in any way.
+
+    With `keeps_names`, files are not renamed, so that a server can still be started on the data.
+    """
     try:
-        with masked_afterwards(run_dir):  # first, because a cut may split a secret
+        with masked_afterwards(run_dir):  # first, because shortening a log could cut a secret in two
             yield
     finally:
         try:
@@ -29,6 +32,7 @@ def finished_afterwards(run_dir: Path, cluster: Cluster, *, keeps_names: bool = 
 
 
 def _shorten_logs(folder: Path, cluster: Cluster) -> None:
+    """Shorten each log that is too long, but keep the parts around panics."""
     matches = cluster.log_matches()
     panics = () if matches is None or isinstance(matches, str) else matches
     for log in folder.glob("*.log"):
@@ -36,6 +40,7 @@ def _shorten_logs(folder: Path, cluster: Cluster) -> None:
 
 
 def _rename(folder: Path) -> None:
+    """Give each file a name that is valid on all operating systems."""
     for path in sorted(folder.rglob("*"), reverse=True):  # a directory after its files
         if (name := portable_name(path.name)) != path.name:
             while path.with_name(name).exists():

@@ -1,4 +1,8 @@
-"""Loads the chosen kind of cluster, and matches a plan with the capabilities of its cluster and its driver."""
+"""Loads the chosen kind of cluster, and checks that the cluster and the system under test can perform a plan.
+
+Each kind of cluster is a package with a module `provider`, which is imported only when needed. A `Driver` is the
+harness's description of a system under test. An *ability* is a capability that a fault needs, such as "kill".
+"""
 
 from __future__ import annotations
 
@@ -66,7 +70,7 @@ def check(plan: Plan) -> None:
         SetupError: the machine lacks something.
     """
     config, is_simulated = plan.config, plan.config.cluster_kind.is_simulated
-    if not is_simulated or config.depth == "whole":
+    if not is_simulated or config.depth == "whole":  # "whole" is the full-stack simulation
         require_unix("--depth whole" if is_simulated else f"cluster {config.cluster!r}")
     require_variables(config)
     system = system_of(config)
@@ -79,7 +83,7 @@ def check(plan: Plan) -> None:
 
         preflight.check(plan, system)
         fuse_disks.check(plan)
-        watcher.start()
+        watcher.start()  # a companion process that cleans up if this one is killed
     provider_of(config.cluster).check(plan)
 
 
@@ -113,6 +117,7 @@ def _check_abilities(plan: Plan, system: Driver) -> None:
     config = plan.config
     supported = provider_of(config.cluster).abilities_for(plan)
     for event in plan.faults:
+        # A fault "at a site" is injected just before a chosen system call, which only a traced cluster can see.
         if event.is_at_site and not config.cluster_kind.is_traced:
             raise ConfigError(
                 f"fault {kind_of(event)!r} is injected at a system call, which cluster {config.cluster!r} cannot do; "

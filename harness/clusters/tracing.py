@@ -1,7 +1,8 @@
-"""Runs a program on a simulated clock, under the tracer of `nemesis.linux.tracer`.
+"""Runs a program on a simulated clock, under the *tracer* (`nemesis.linux.tracer`), which intercepts its calls.
 
-A program runs only during a step, which ends when all its threads are blocked. The tracer then reports its next
-timeout. So a pause is the absence of steps, and a clock fault is a change of the time that a step passes on.
+The program runs only during a *step*, which ends when all its threads are blocked. The tracer then reports when the
+program's next timeout expires. So a pause is the absence of steps, and a clock fault is a change of the time that a
+step passes to the program. *True time* is the simulator's own time, which no clock fault changes.
 """
 
 from __future__ import annotations
@@ -34,12 +35,13 @@ from splitbrain.nemesis.linux.tracer.control import (
 
 #: A machine's uptime at the start of a run. It is not 0, because programs take a monotonic time near 0 for "never".
 UPTIME_US = 1_000 * US_PER_S
-#: Nodes that seed their random numbers from the wall clock must not all get the same.
+#: Each wall clock gets a random offset up to this, so that nodes that take a seed from it get different seeds.
 WALL_OFFSET_NS_MAX = 500_000
 #: How late timers may fire; each process draws one of these. Exact timers would hide races between them.
 TIMER_LATENCIES_NS = (50_000, 1_000_000, 1_000_000, 10_000_000)
+SEED_LIMIT = 1 << 53  # the tracer's seeds are below this
 PROBE_TIMEOUT_S = 60
-CALL_LOG_VARIABLE = "SPLITBRAIN_LOG_CALLS"
+CALL_LOG_VARIABLE = "SPLITBRAIN_LOG_CALLS"  # if it is set, the tracer logs the program's calls
 
 
 @functools.cache
@@ -109,7 +111,8 @@ class TracedProcess:
         self.control = Control(sockets)
         self.preemptions = 0
         self._program, self._clock = program, clock
-        self._settings = below(rng, 1 << 53), pick(rng, TIMER_LATENCIES_NS)
+        self._tracer_seed = below(rng, SEED_LIMIT)
+        self._timer_latency_ns = pick(rng, TIMER_LATENCIES_NS)
         self._wall_offset_ns = below(rng, WALL_OFFSET_NS_MAX)
         self._deadline_ns = NEVER_NS
         self._rng, self._streams, self._root_seed = rng, streams, streams.seed
@@ -118,20 +121,20 @@ class TracedProcess:
     def starting(
         self, options: Sequence[str] = (), *, log: Path | None = None, preload: Path | None = None
     ) -> Iterator[tuple[list[str], int]]:
-        """Yield the words to put before the program's command line, and a descriptor that it must inherit.
+        """Yield the arguments to put before the program's command line, and a descriptor that it must inherit.
 
         Args:
             options: for the tracer.
             log: the program's log, beside which the optional log of calls is written.
             preload: the path at which the program sees the tracer's library, if the options mount it elsewhere.
         """
-        with self.control.tracer_end as end:
-            words = [self._program, end.fileno(), *self._settings]
+        with self.control.tracer_end as tracer_end:
+            wrapper = [self._program, tracer_end.fileno(), self._tracer_seed, self._timer_latency_ns]
             if log is not None and os.environ.get(CALL_LOG_VARIABLE):
-                words += ["--log", log.with_suffix(".calls")]
-            words += [*options, "--preload", preload or tracer.preload_of(self._program), "--"]
+                wrapper += ["--log", log.with_suffix(".calls")]
+            wrapper += [*options, "--preload", preload or tracer.preload_of(self._program), "--"]
             try:
-                yield list(map(str, words)), end.fileno()
+                yield list(map(str, wrapper)), tracer_end.fileno()
             except BaseException:
                 self.control.close()
                 raise
@@ -142,9 +145,9 @@ class TracedProcess:
         """Run the program at the present time; see `Control.step`."""
         monotonic_ns = (UPTIME_US + self._clock.mono_us()) * 1000
         offset_ns = self._clock.unix_ns() + self._wall_offset_ns - monotonic_ns
-        seed = 0
-        if self._root_seed != self._streams.seed:
-            self._root_seed, seed = self._streams.seed, 1 + below(self._rng, 1 << 53)
+        seed = 0  # which tells the tracer to keep its seed
+        if self._root_seed != self._streams.seed:  # the run was reseeded since the last step
+            self._root_seed, seed = self._streams.seed, 1 + below(self._rng, SEED_LIMIT)
         reply = self.control.step(monotonic_ns, offset_ns, on_wait, signal, released_tid, command, seed=seed)
         if reply is not None:
             self._deadline_ns, self.preemptions = reply.deadline_ns, reply.preemptions
@@ -154,9 +157,14 @@ class TracedProcess:
         """Return the true time of the program's next timeout, or `NEVER_US`."""
         if self._deadline_ns >= NEVER_NS:
             return NEVER_US
-        return self._clock.true_us(-(-self._deadline_ns // 1000) - UPTIME_US)
+        deadline_us = -(-self._deadline_ns // 1000)  # rounded up
+        return self._clock.true_us(deadline_us - UPTIME_US)
 
 
 def current_cpu() -> int:
-    """Return the CPU of this thread. A handover between two CPUs costs several times as much as on one."""
-    return int(Path("/proc/thread-self/stat").read_bytes().rpartition(b")")[2].split()[36])
+    """Return the CPU that runs this thread.
+
+    Switching between the simulator and a traced program is several times faster if both are on the same CPU.
+    """
+    fields_after_name = Path("/proc/thread-self/stat").read_bytes().rpartition(b")")[2].split()
+    return int(fields_after_name[36])  # `processor`, which is field 39 in proc(5)

@@ -229,7 +229,7 @@ class Verifier:
         leading: list[str] = []
         while not leading and time.monotonic() < deadline:
             # A node's status has a term only if the adapter's method `leads` says that the node is leader.
-            statuses = [(node, await self._clients.look(node)) for node in self._cluster.nodes]
+            statuses = [(node, await self._clients.status(node)) for node in self._cluster.nodes]
             leading = [node for node, answer in statuses if answer is not None and answer["term"] is not None]
         if not leading:
             return Finding(what, "unknown", f"no node reported within {RETRY_S:g} s that it is leader")

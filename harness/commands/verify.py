@@ -75,7 +75,7 @@ def main(args: argparse.Namespace) -> int:
     clusters.check(plan)
     console = Console(stderr=args.json)
     findings: list[Finding] = []
-    with scratch.passing("verify") as directory:  # a temporary directory
+    with scratch.temporary("verify") as directory:
         cluster = clusters.make_cluster(plan, system, Path(directory))
         assert isinstance(cluster, RealCluster), "`clusters.check` rejects an adapter in the simulator"
 

@@ -99,7 +99,7 @@ class ClusterSubject:
             return Rerun.of(run.checks(), run.recorder.ops, run.record)
         from splitbrain.harness.clusters.real.host import scratch  # noqa: PLC0415 - only for a failure
 
-        with scratch.passing("rerun") as directory:
+        with scratch.temporary("rerun") as directory:
             execution = self._record(plan, store.create(Path(directory), plan), QuietProgress())
             if execution.results.interrupted:  # the run has consumed the signal
                 raise KeyboardInterrupt

@@ -33,7 +33,7 @@ def check(
 
 def _differences(first: Execution, run_again: Callable[[Path], Execution]) -> list[str] | None:
     """Describe how a second run differs; return None if the user interrupts it."""
-    with scratch.passing("repeat") as directory:
+    with scratch.temporary("repeat") as directory:
         try:
             second = run_again(store.create(Path(directory), first.plan))
         except SetupError as error:

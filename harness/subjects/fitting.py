@@ -196,7 +196,7 @@ def _with_measured_times(config: Config, system: Driver, adapter: System, log: L
             *map(_rounded_up_ms, calibration.measure(plan, resolve(plan.config), adapter, log, present))
         )
 
-    timing = measurement_cache.recall(_identity(plan, system), measure, Timing)
+    timing = measurement_cache.get_or_measure(_identity(plan, system), measure, Timing)
     if config.failover_s is None and not timing.failover_ms:
         log(f"warning: {FIXED_PRIMARY_NOTE}")
         config = replace(config, assume_fixed_primary=True)

@@ -148,7 +148,7 @@ def _after_replay(plan: Plan, seconds: float | None, stored: StoredRun) -> Reduc
 
 
 def _in_temporary_store(plan: Plan, seconds: float | None) -> Reduction | None:
-    with scratch.passing("shrink") as directory:
+    with scratch.temporary("shrink") as directory:
         execution = execute(plan, store.create(Path(directory), plan), QuietProgress())
         if execution.results.interrupted:  # the run has consumed the signal
             raise KeyboardInterrupt

@@ -66,7 +66,7 @@ def engine():
     """The Docker engine, where it has an image for nodes."""
     try:
         client = connect_engine()
-        if (why := images.problem(client)) is not None:
+        if (why := images.why_unusable(client)) is not None:
             pytest.skip(why)
     except SetupError as error:
         pytest.skip(str(error))

@@ -33,7 +33,7 @@ def file(tmp_path):
     try:
         tool()
         with closing(connect_engine()) as client:
-            if images.problem(client, images.BASE):
+            if images.why_unusable(client, images.BASE):
                 pytest.skip("no base image; make it with docker/make-base")
     except SetupError as error:
         pytest.skip(str(error))

@@ -178,7 +178,7 @@ def test_votes_that_are_forgotten_are_found_by_what_nodes_say_of_themselves(engi
 BY_EXEC = """
 import sys
 from splitbrain.harness.clusters.docker.run_containers import RunContainers
-RunContainers.is_here = property(lambda self: False)
+RunContainers.has_direct_access = property(lambda self: False)
 from splitbrain.harness.cli import main
 sys.exit(main(sys.argv[1:]))
 """
@@ -377,7 +377,7 @@ def test_the_power_takes_what_was_not_synced(engine, tmp_path, way, torn):
     cluster = docker.create(plan.draw(config.load(None, asked), 1), RaftDriver(), tmp_path)
     box = cluster.machines._containers
     if way == "docker exec":
-        box._is_here = False
+        box._has_direct_access = False
 
     async def main():
         await cluster.open()
@@ -417,8 +417,8 @@ def test_latency_is_what_was_asked_and_a_container_that_ended_gets_its_rules_aga
     cluster = docker.create(planned, RaftDriver(), tmp_path)
     box = cluster.machines._containers
     if way == "docker exec":
-        box._is_here = False
-    elif not box.is_here and box._is_here is False:
+        box._has_direct_access = False
+    elif not box.has_direct_access and box._has_direct_access is False:
         pytest.skip("no nsenter, or not root")
 
     async def least_ms(src, dst, below_ms):

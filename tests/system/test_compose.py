@@ -40,7 +40,7 @@ def environment():
         pytest.skip("no docker-compose or no curl; on Debian: apt-get install docker-compose curl")
     try:
         with closing(connect_engine()) as client:
-            missing = [images.problem(client, name) for name in (None, images.IMAGE, images.LB_IMAGE)]
+            missing = [images.why_unusable(client, name) for name in (None, images.IMAGE, images.LB_IMAGE)]
     except SetupError as error:
         pytest.skip(str(error))
     if any(missing):

@@ -119,7 +119,7 @@ def sweep() -> list[str]:
                 messages.append(f"removed {kind} {resource.name}")
             except STEP_ERRORS as error:
                 messages.append(f"could not remove {kind} {resource.name}: {error_summary(error)}")
-        for directory in scratch.left():
+        for directory in scratch.abandoned():
             if os.access(directory, os.W_OK) and (directory / IDS).exists():
                 ids = (directory / IDS).read_text(encoding="utf-8").split()
                 try:

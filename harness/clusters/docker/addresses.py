@@ -22,12 +22,12 @@ from ipaddress import IPv4Network
 from pathlib import Path
 
 ROUTES = Path("/proc/net/route")
-# The second half is reserved for benchmarks (RFC 2544), and never routed.
+# The candidates, in order. 198.18.x is reserved for benchmarks (RFC 2544), so it is never routed.
 SUBNETS = (*(f"10.{second}.0" for second in range(92, 124)), *(f"198.18.{third}" for third in range(32)))
 DEFAULT_ROUTE_PREFIX_MAX = 7  # a route with a prefix up to this length is a default route, or part of one
 
 
-def here() -> str:
+def read_routing_table() -> str:
     """Return `/proc/net/route`; "" if there is none, as on macOS, where containers run in a virtual machine."""
     try:
         return ROUTES.read_text(encoding="ascii")
@@ -37,22 +37,26 @@ def here() -> str:
 
 def routes(table: str) -> list[IPv4Network]:
     """Return the destinations of a routing table, except for default routes."""
-    return [network for _, network in _parsed(table)]
+    return [network for _, network in _parse_routes(table)]
 
 
 def devices(table: str, subnet: str) -> list[str]:
     """Return the devices that have a route into this subnet."""
     wanted = ipaddress.IPv4Network(f"{subnet}.0/24")
-    return [device for device, network in _parsed(table) if network.subnet_of(wanted)]
+    return [device for device, network in _parse_routes(table) if network.subnet_of(wanted)]
 
 
-def _parsed(table: str) -> Iterator[tuple[str, IPv4Network]]:
+def _parse_routes(table: str) -> Iterator[tuple[str, IPv4Network]]:
+    """Yield the device and the destination of each route, except for default routes."""
     for line in table.splitlines()[1:]:
         fields = line.split()
-        address, mask = (socket.inet_ntoa(struct.pack("=L", int(fields[column], 16))) for column in (1, 7))
+        device, destination_hex, mask_hex = fields[0], fields[1], fields[7]
+        address, mask = (
+            socket.inet_ntoa(struct.pack("=L", int(text, 16))) for text in (destination_hex, mask_hex)
+        )
         network = ipaddress.IPv4Network(f"{address}/{mask}", strict=False)
         if network.prefixlen > DEFAULT_ROUTE_PREFIX_MAX:
-            yield fields[0], network
+            yield device, network
 
 
 def free(taken: Sequence[IPv4Network]) -> Iterator[str]:

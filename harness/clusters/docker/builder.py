@@ -1,11 +1,11 @@
 """Builds an image from a folder with a `Dockerfile`, also on an engine whose builder the SDK cannot use.
 
-The engine's builder is tried first. If it fails before any step has begun, `_Steps` performs the steps in one container
-and commits it. That fallback understands only what our own Dockerfiles use: FROM with ARG, and ENV, COPY, RUN, USER,
-VOLUME, EXPOSE and CMD.
+The engine's builder is tried first. If it fails before any step has begun, `_FallbackBuild` performs the steps in one
+container and commits that container as the image. It understands only the instructions that our own Dockerfiles use:
+ARG, FROM, ENV, COPY, RUN, USER, VOLUME, EXPOSE and CMD.
 
-The fallback's container has no owner label, because the image would inherit it. If the harness is killed, the container
-exits after `STEPS_S` and removes itself.
+Our other containers have a label by which `leftovers` finds them if the harness is killed. The fallback's container has
+none, because the image would inherit it. Instead it exits after `LIFETIME_S` and removes itself.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from splitbrain.harness.clusters.docker.engine import (
 )
 from splitbrain.harness.errors import SetupError
 
-STEPS_S = 1800
+LIFETIME_S = 1800
 TAIL_LINES = 3  # of a failed step's output, for the error message
 METADATA = ("VOLUME", "CMD")  # instructions that are passed on to the commit
 
@@ -53,14 +53,14 @@ def build(
             path=str(context), tag=tag, buildargs=dict(arguments), labels=dict(labels), rm=True, forcerm=True
         )
     except STEP_ERRORS as error:
-        if words := _output_of_failed_step(error):
-            raise BuildError(" / ".join([error_summary(error), *words])) from None
+        if last_lines := _output_of_failed_step(error):
+            raise BuildError(" / ".join([error_summary(error), *last_lines])) from None
         try:
-            return _Steps(client, context, tag, labels).perform(arguments)
-        except STEP_ERRORS as other:
+            return _FallbackBuild(client, context, tag, labels).perform(arguments)
+        except STEP_ERRORS as fallback_error:
             raise BuildError(
                 f"the engine's builder failed ({error_summary(error)}), and so did building without it: "
-                f"{error_summary(other)}"
+                f"{error_summary(fallback_error)}"
             ) from None
     return image
 
@@ -85,74 +85,80 @@ def steps(recipe: str) -> Iterator[tuple[str, str]]:
     lines = [
         line.strip() for line in recipe.splitlines() if line.strip() and not line.lstrip().startswith("#")
     ]
-    whole = "\n".join(lines).replace("\\\n", "")
-    for line in whole.splitlines():
-        word, _, rest = line.partition(" ")
-        yield word.upper(), rest.strip()
+    joined = "\n".join(lines).replace("\\\n", "")
+    for line in joined.splitlines():
+        instruction, _, arguments = line.partition(" ")
+        yield instruction.upper(), arguments.strip()
 
 
-class _Steps:
-    """Builds one image without a builder."""
+class _FallbackBuild:
+    """The fallback for one build: performs a Dockerfile's steps in a container, and commits it."""
 
     def __init__(self, client: Engine, context: Path, tag: str, labels: Mapping[str, str]) -> None:
         self._client = client
         self._context = context
         self._tag = tag
         self._labels = labels
-        self._started: Container | None = None
+        self._started_container: Container | None = None
         self._user = ""
         self._environment: dict[str, str] = {}
-        self._changes: list[str] = []
+        self._changes: list[str] = []  # Dockerfile instructions that the commit applies to the image
 
     @property
     def _container(self) -> Container:
-        if self._started is None:
+        if self._started_container is None:
             raise SetupError("the Dockerfile has a step before its FROM")
-        return self._started
+        return self._started_container
 
     def perform(self, arguments: Mapping[str, str]) -> Image:
         """Perform all steps, and return the image."""
         variables: dict[str, str] = {}
         handlers: dict[str, Callable[[str], None]] = {"RUN": self._run, "COPY": self._copy, "ENV": self._env}
         try:
-            for instruction, rest in steps((self._context / "Dockerfile").read_text(encoding="utf-8")):
+            for instruction, operands in steps((self._context / "Dockerfile").read_text(encoding="utf-8")):
                 if instruction == "ARG":
-                    name, _, value = rest.partition("=")
+                    name, _, value = operands.partition("=")
                     variables[name] = arguments.get(name, value)
                 elif instruction == "FROM":
-                    self._begin(string.Template(rest).safe_substitute(variables))
+                    self._begin(string.Template(operands).safe_substitute(variables))
                 elif instruction == "USER":
-                    self._user = rest
+                    self._user = operands
                 elif instruction in METADATA:
-                    self._changes.append(f"{instruction} {rest}")
+                    self._changes.append(f"{instruction} {operands}")
                 elif instruction == "EXPOSE":
-                    self._changes += [f"EXPOSE {port}" for port in rest.split()]
+                    self._changes += [f"EXPOSE {port}" for port in operands.split()]
                 elif instruction in handlers:
-                    handlers[instruction](rest)
+                    handlers[instruction](operands)
                 else:
                     raise SetupError(f"the step {instruction} needs a builder")
             return self._commit()
         finally:
-            if self._started is not None:
+            if self._started_container is not None:
                 with contextlib.suppress(*ENGINE_ERRORS):  # it removes itself later
-                    self._started.remove(force=True, v=True)
+                    self._started_container.remove(force=True, v=True)
 
     def _begin(self, base: str) -> None:
+        """Perform FROM: start a container of the base image that only sleeps."""
         config = self._client.images.get(base).attrs["Config"]
         self._user = config.get("User") or ""
-        entry, lifetime = config.get("Entrypoint") or [], str(STEPS_S)
-        self._changes = [f"ENTRYPOINT {json.dumps(entry)}"] if entry else []
+        entrypoint, lifetime = config.get("Entrypoint") or [], str(LIFETIME_S)
+        # The commit must restore the base's entry point and command, which `sleep` replaces in this container.
+        self._changes = [f"ENTRYPOINT {json.dumps(entrypoint)}"] if entrypoint else []
         self._changes.append(f"CMD {json.dumps(config.get('Cmd') or [])}")
         options: dict[str, Any] = (
-            {"entrypoint": ["sleep"], "command": [lifetime]} if entry else {"command": ["sleep", lifetime]}
+            {"entrypoint": ["sleep"], "command": [lifetime]}
+            if entrypoint
+            else {"command": ["sleep", lifetime]}
         )
-        self._started = self._client.containers.run(base, user="0", auto_remove=True, detach=True, **options)
+        self._started_container = self._client.containers.run(
+            base, user="0", auto_remove=True, detach=True, **options
+        )
 
     def _run(self, script: str) -> None:
         code, output = run_script(self._container, script, self._user or "0", self._environment)
         if code:
-            words = output.splitlines()[-TAIL_LINES:]
-            raise SetupError(f"{script[:80]!r} failed: {' / '.join(words)}")
+            last_lines = output.splitlines()[-TAIL_LINES:]
+            raise SetupError(f"{script[:80]!r} failed: {' / '.join(last_lines)}")
 
     def _copy(self, arguments: str) -> None:
         """Perform COPY: of a file to a path or into a folder, or of a folder's contents into another."""

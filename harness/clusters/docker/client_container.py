@@ -1,8 +1,11 @@
-"""The container in which clients run if this machine cannot reach the nodes; for `docker` and `compose`.
+"""The container in which clients run if this machine cannot reach the nodes; for the clusters `docker` and `compose`.
 
-It has our image. An adapter's clients get a copy of their code, since the engine may be on another machine: installed
-libraries beside splitbrain, and the user's own files at the paths that they have here. The clients of the reference
-system are part of the harness, so for them the container only relays connections.
+The container has our node image. What runs in it depends on the system:
+
+- The clients of a user's adapter run in the container. Their code is copied in, not mounted, since the engine may be on
+  another machine. Installed libraries go beside splitbrain, and the user's files go to the paths that they have here.
+- The clients of the reference system (our own Raft store) stay in the harness. For them, and for checks that a port is
+  open, the container runs a relay (`nemesis.linux.relay`), which forwards TCP connections over its standard streams.
 """
 
 from __future__ import annotations
@@ -43,7 +46,8 @@ NAME = "clients"
 ROUTE_TIMEOUT_S = 1.0
 IMPORT_TIMEOUT_S = 120
 FILES_BYTES_MAX = 1 << 30
-INTERPRETERS = re.compile(r"(/usr(/local)?)?/bin/(sh|bash|env|python[\d.]*)")  # the container has its own
+#: These programs are never copied, because the container has its own.
+INTERPRETERS = re.compile(r"(/usr(/local)?)?/bin/(sh|bash|env|python[\d.]*)")
 
 
 async def has_route(address: str, port: int) -> bool:
@@ -66,25 +70,25 @@ class ClientContainer:
         self._relay: relay.Relay | None = None
 
     async def open(self, networks: Sequence[str] = (), address: str | None = None) -> None:
-        """Start the container in the user's networks, or at an address in the network of the run."""
+        """Start the container, either in these networks of a Compose project, or at `address` in the run's network."""
         machines = self._machines
         await in_thread(
             machines.plan.config.cluster,
             "the clients' container was not started",
             lambda: self._start(networks, address),
         )
-        if (
-            machines.service.access == "http"
-            or machines.plan.is_application
-            or not machines.service.has_leader
-        ):
+        # Applications and leaderless systems need the relay for the check that a node's port is open.
+        checks_ports = machines.plan.is_application or not machines.service.has_leader
+        if machines.service.access == "http" or checks_ports:
             process = await machines.start_clients([sys.executable, "-m", relay.__name__])
             assert process.stdin is not None, "a pipe was asked for"
             assert process.stdout is not None, "a pipe was asked for"
             self._relay = relay.Relay(process.stdout, process.stdin.write)
 
     def _start(self, networks: Sequence[str], address: str | None) -> None:
-        code, environment = self._code() if self._machines.service.access == "adapter" else (b"", {})
+        archive, environment = (
+            self._pack_client_files() if self._machines.service.access == "adapter" else (b"", {})
+        )
         options: dict[str, Any] = {"network_mode": networks[0]} if networks else {"address": address}
         self._containers.create(
             NAME,
@@ -98,23 +102,27 @@ class ClientContainer:
         )
         for network in networks[1:]:
             self._client.networks.get(network).connect(self._containers.container(NAME))
-        if code:
-            self._containers.container(NAME).put_archive("/", code)
+        if archive:
+            self._containers.container(NAME).put_archive("/", archive)
         self._containers.start(NAME)
 
-    def _code(self) -> tuple[bytes, dict[str, str]]:
-        """Return an archive of all that an adapter's clients need, and their environment."""
+    def _pack_client_files(self) -> tuple[bytes, dict[str, str]]:
+        """Return a tar archive of all files that an adapter's clients need, and their environment variables."""
         service, packed = self._machines.service, io.BytesIO()
-        with scratch.passing(NAME) as name, tarfile.open(fileobj=packed, mode="w", dereference=True) as tar:
-            libraries = Path(name)
+        with (
+            scratch.temporary(NAME) as folder,
+            tarfile.open(fileobj=packed, mode="w", dereference=True) as tar,
+        ):
+            libraries = Path(folder)
             imports = _imports_of(service.serving_argv()[-1], libraries / "imports.json")
             bundle.add_libraries(libraries, imports.requirements, *images.platform_of(self._client))
+            # Maps each path in the container to the local file that is copied there.
             files = {Path(images.ROOT, file.relative_to(libraries)): file for file in _files_in([libraries])}
             files |= dict(_our_modules())
             for file in _files_in([*map(Path, imports.files), *service.client_files()]):
                 if not INTERPRETERS.fullmatch(str(file)):
                     files[file] = file
-            if Path(sys.executable) in files:
+            if Path(sys.executable) in files:  # replace our Python by a script that runs the container's
                 files[Path(sys.executable)] = wrapper = libraries / "python"
                 wrapper.write_text('#!/bin/sh\nexec python3 "$@"\n', encoding="ascii")
                 wrapper.chmod(0o755)
@@ -124,11 +132,13 @@ class ClientContainer:
                 )
             for target, file in files.items():
                 tar.add(file, str(target), filter=owned_by_root)
-        environment = {name: os.environ[name] for name in imports.variables if name in os.environ}
+        environment = {
+            variable: os.environ[variable] for variable in imports.variables if variable in os.environ
+        }
         return packed.getvalue(), environment | {"PYTHONPATH": ":".join([str(images.ROOT), *imports.path])}
 
     def command(self, argv: Sequence[str]) -> list[str]:
-        """Return the command line that runs a Python command line in the container."""
+        """Turn a Python command line into one that runs in the container, with the container's Python."""
         return self._containers.exec_command(NAME, ["python3", *argv[1:]])
 
     async def dial(self, address: str, port: int) -> Connection:
@@ -143,6 +153,7 @@ class ClientContainer:
 
 
 def _imports_of(spec: str, file: Path) -> client_imports.Imports:
+    """Find out in a subprocess what the adapter of the system `spec` imports; the result is passed through `file`."""
     argv = [sys.executable, "-m", client_imports.__name__, system_name(spec), str(file)]
     result = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=IMPORT_TIMEOUT_S)  # noqa: S603
     if result.returncode:
@@ -156,7 +167,7 @@ def _files_in(paths: Iterable[Path]) -> Iterator[Path]:
 
 
 def _our_modules() -> Iterator[tuple[Path, Path]]:
-    """Yield the modules that the image of a node lacks: where each goes, and where it is."""
+    """Yield each of our modules that the node image lacks, as its path in the container and its local path."""
     for package, pattern in (
         (splitbrain, "*.py"),
         (_compat, "*.py"),

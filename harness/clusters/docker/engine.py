@@ -40,12 +40,13 @@ CONNECTIONS_MAX = 64  # each log that is being followed holds one
 CAUSES_MAX = 10  # how far a chain of exceptions is followed
 
 #: What a call of the SDK can raise. It passes on the errors of its transports: those of `requests` are `OSError`s, and
-#: a response that is not JSON is a `ValueError`. The SDK has loaded paramiko, for `ssh://`, if that is installed.
+#: a response that is not JSON is a `ValueError`. For `ssh://` engines it uses paramiko, which is optional; if paramiko
+#: is installed, importing the SDK has put it into `sys.modules`.
 ENGINE_ERRORS: tuple[type[Exception], ...] = (
     DockerException, StreamParseError, OSError, EOFError, ValueError, http.client.HTTPException,
     urllib3.exceptions.HTTPError, *([paramiko.SSHException] if (paramiko := sys.modules.get("paramiko")) else []),
 )  # fmt: skip
-#: The same, with the errors of our own steps around those calls.
+#: What a step of ours that calls the SDK can raise: `ENGINE_ERRORS`, and the errors of our own code.
 STEP_ERRORS: tuple[type[Exception], ...] = (
     *ENGINE_ERRORS,
     SetupError,
@@ -63,7 +64,8 @@ def connect_engine() -> Engine:
         _close_unconnected_socket(error)
         raise SetupError(f"cluster 'docker': {_why_unreachable(error)}") from None
     try:
-        engine_address()  # for an unknown context, the SDK has silently taken the local engine
+        # This raises for an unknown Docker context, for which the SDK has silently taken the local engine.
+        engine_address()
     except SetupError:
         client.close()
         raise
@@ -74,7 +76,7 @@ def _why_unreachable(error: Exception) -> str:
     reason = os_reason(error) or error_summary(error)
     if "Permission denied" in reason:
         return "no permission to use the Docker engine; run as root or as a member of the group docker"
-    if "URL scheme" in reason:  # before 7.1, with requests 2.32 or newer
+    if "URL scheme" in reason:  # an SDK older than 7.1, with requests 2.32 or newer
         return (
             f"the Docker SDK {docker.__version__} does not work with the library requests that is installed; "
             "pip install 'docker>=7.2'"
@@ -135,7 +137,7 @@ async def in_thread(cluster: str, failure: str, call: Callable[[], T]) -> T:
 
 
 def responds(client: Engine) -> bool:
-    """Whether the engine responds within `PING_TIMEOUT_S`; otherwise each further call would wait for its timeout."""
+    """Whether the engine answers a ping within `PING_TIMEOUT_S`; callers then skip calls that would only time out."""
     is_alive = threading.Event()
 
     def ping() -> None:
@@ -194,6 +196,7 @@ def this_container(client: Engine) -> str | None:
     """Return the ID of the container in which this process runs, if that is one of this engine's."""
     try:
         mounts = Path("/proc/self/mountinfo").read_text(encoding="utf-8", errors="replace")
+        # Docker mounts these files from a directory that is named after the container's ID.
         match = re.search(r"/containers/([0-9a-f]{64})/(?:hostname|resolv\.conf|hosts) /etc/", mounts)
         return id_of(client.containers.get(match[1])) if match else None
     except ENGINE_ERRORS:
@@ -201,7 +204,10 @@ def this_container(client: Engine) -> str | None:
 
 
 def sees_our_files(client: Engine, directory: Path) -> bool:
-    """Whether a local engine finds this directory at the same path. In a container, it must be mounted from there."""
+    """Whether a local engine finds this directory at the same path.
+
+    If the harness itself runs in a container, that requires a mount with the same path inside and outside.
+    """
     container = this_container(client)
     if container is None:
         return True

@@ -1,7 +1,9 @@
 """Builds the images that `--cluster docker` runs: that of a node, and that of the load balancer.
 
-A build downloads nothing, since it often cannot reach a package index; `bundle` supplies the code and the libraries. A
-node's image is tagged with the digest of its code, so a run gets its own code even while another checkout builds. The
+A build downloads nothing, since it often cannot reach a package index. Instead `bundle` supplies our code, its
+libraries, and the *shims*: the `LD_PRELOAD` libraries for clock and disk faults.
+
+A node's image is tagged with the digest of its code, so a run gets its own code even while another checkout builds. The
 tag `latest` is only for use by hand.
 """
 
@@ -39,12 +41,14 @@ from splitbrain.harness.config.paths import is_image_archive
 from splitbrain.harness.errors import SetupError
 
 IMAGE, LB_IMAGE = "splitbrain-node", "splitbrain-lb"
-NAME_LABEL, SHIMS_LABEL = "splitbrain.image", "splitbrain.shims"
+NAME_LABEL = "splitbrain.image"  # the image's name, without its tag
+SHIMS_LABEL = "splitbrain.shims"  # the kinds of shim in the image, separated by spaces
+PYTHON_LABEL = "splitbrain.python"  # the version of the image's Python
 TAG_LENGTH = 12
-VERSIONS_KEPT = 6  # of each name, the newest stay
-BASE, REGISTRY_BASE = "splitbrain-base", "python:3.11-slim"
-ROOT = PurePosixPath("/opt/splitbrain")
-PYTHON_LABEL = "splitbrain.python"
+VERSIONS_KEPT = 6  # a build removes all but this many of the newest images with its name
+BASE = "splitbrain-base"  # the base image that the script docker/make-base makes without a registry
+REGISTRY_BASE = "python:3.11-slim"
+ROOT = PurePosixPath("/opt/splitbrain")  # where the image has our code
 _PRINT_VERSION = (
     "import sys; assert sys.version_info >= (3, 11), sys.version; print(*sys.version_info[:2], sep='.')"
 )
@@ -54,13 +58,13 @@ PROGRESS_INTERVAL_S = 10.0
 Log = Callable[[str], None]  # shows a line of progress to the user
 
 
-def recipes() -> Path:
-    """Return the folder `docker/`: beside the packages in a checkout, and among them in an installation."""
-    here = Path(splitbrain.__file__).parent
-    for place in (here.parent / "docker", here / "docker"):
-        if (place / "Dockerfile").exists():
-            return place
-    raise SetupError(f"{here / 'docker' / 'Dockerfile'} not found; install splitbrain again")
+def dockerfiles() -> Path:
+    """Return the folder `docker/`, which is beside the package in a checkout, and inside it in an installation."""
+    package = Path(splitbrain.__file__).parent
+    for folder in (package.parent / "docker", package / "docker"):
+        if (folder / "Dockerfile").exists():
+            return folder
+    raise SetupError(f"{package / 'docker' / 'Dockerfile'} not found; install splitbrain again")
 
 
 def library(kind: str) -> PurePosixPath:
@@ -71,11 +75,11 @@ def library(kind: str) -> PurePosixPath:
 @functools.cache
 def node_image() -> str:
     """Return the name and tag of the node image for the installed code and Dockerfile."""
-    inputs = bundle.digest().encode() + (recipes() / "Dockerfile").read_bytes()
+    inputs = bundle.digest().encode() + (dockerfiles() / "Dockerfile").read_bytes()
     return f"{IMAGE}:{hashlib.sha256(inputs).hexdigest()[:TAG_LENGTH]}"
 
 
-def problem(client: Engine, image: str | None = None) -> str | None:
+def why_unusable(client: Engine, image: str | None = None) -> str | None:
     """Return why an image, by default `node_image()`, cannot be used; None if it can."""
     wanted = image or node_image()
     try:
@@ -94,8 +98,8 @@ def shims_of(client: Engine) -> tuple[str, ...]:
 
 def ensure(client: Engine, log: Log, *, balancer: bool = False) -> None:
     """Build the images that are missing or outdated, or raise `SetupError`."""
-    for image in (node_image(), LB_IMAGE)[: 1 + balancer]:
-        if (why := problem(client, image)) is not None:
+    for image in (node_image(), LB_IMAGE) if balancer else (node_image(),):
+        if (why := why_unusable(client, image)) is not None:
             log(f"{why}; building it")
             base = find_base(client, None, log)
             with progress(log, f"building {image} on {base}"):
@@ -147,22 +151,25 @@ def find_base(client: Engine, wanted: str | None, log: Log) -> str:
 
 
 def _make_base() -> None:
-    argv = ["sh", str(recipes() / "make-base"), BASE]
+    argv = ["sh", str(dockerfiles() / "make-base"), BASE]
     try:
-        done = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=BASE_TIMEOUT_S)  # noqa: S603
+        result = subprocess.run(argv, capture_output=True, text=True, check=False, timeout=BASE_TIMEOUT_S)  # noqa: S603
     except (OSError, subprocess.TimeoutExpired) as error:
         raise SetupError(f"image {BASE}: {error}; make it by hand with docker/make-base") from None
-    if done.returncode:
-        words = done.stderr.strip().splitlines()[-1:] or ["docker/make-base failed"]
-        raise SetupError(f"image {BASE}: {words[0]}")
+    if result.returncode:
+        error_lines = result.stderr.strip().splitlines() or ["docker/make-base failed"]
+        raise SetupError(f"image {BASE}: {error_lines[-1]}")
 
 
-def pulled(client: Engine, name: str, log: Log, remedy: str = "build it first") -> Image:
-    """Return an image, after pulling it if the engine lacks it, or loading its archive; or raise `SetupError`."""
+def get_or_pull(client: Engine, name: str, log: Log, remedy: str = "build it first") -> Image:
+    """Return an image, pulling it first if the engine lacks it; or raise `SetupError`.
+
+    `name` may also be the path of an archive from `docker save`, which is then loaded.
+    """
     if is_image_archive(name):
-        return _loaded(client, name)
+        return _load_archive(client, name)
     try:
-        if problem(client, name) is not None:
+        if why_unusable(client, name) is not None:
             with progress(log, f"pulling {name}"):
                 client.images.pull(name)
         return client.images.get(name)
@@ -172,7 +179,7 @@ def pulled(client: Engine, name: str, log: Log, remedy: str = "build it first") 
         ) from None
 
 
-def _loaded(client: Engine, archive: str) -> Image:
+def _load_archive(client: Engine, archive: str) -> Image:
     try:
         with Path(archive).open("rb") as file:
             (image,) = {candidate.id: candidate for candidate in client.images.load(file)}.values()
@@ -218,26 +225,25 @@ def build(client: Engine, image: str, base: str) -> None:
                 "and give it with --base"
             ) from None
     built.tag(name, "latest")
-    for old in sorted(client.images.list(name=name), key=lambda candidate: candidate.attrs["Created"])[
-        :-VERSIONS_KEPT
-    ]:
+    oldest_first = sorted(client.images.list(name=name), key=lambda candidate: candidate.attrs["Created"])
+    for old in oldest_first[:-VERSIONS_KEPT]:
         with contextlib.suppress(*ENGINE_ERRORS):  # another run is using it
             client.images.remove(id_of(old), force=True)
     client.images.prune(filters={"dangling": True, "label": f"{NAME_LABEL}={name}"})
 
 
 @contextlib.contextmanager
-def _context(image: str, labels: dict[str, str], machine: str) -> Iterator[Path]:
+def _context(image: str, labels: dict[str, str], architecture: str) -> Iterator[Path]:
     """Yield a temporary build context for this architecture. For a node's image, add `SHIMS_LABEL` to the labels."""
-    with scratch.passing("image") as name:
+    with scratch.temporary("image") as name:
         context = Path(name)
         if image == node_image():
-            shutil.copy(recipes() / "Dockerfile", context / "Dockerfile")
-            kinds = bundle.fill(context / "packages", labels[PYTHON_LABEL], machine, KINDS)
+            shutil.copy(dockerfiles() / "Dockerfile", context / "Dockerfile")
+            kinds = bundle.fill(context / "packages", labels[PYTHON_LABEL], architecture, KINDS)
             labels[SHIMS_LABEL] = " ".join(kinds)
         else:
-            shutil.copy(recipes() / "Dockerfile.lb", context / "Dockerfile")
-            shutil.copy(recipes() / "haproxy.cfg", context)
+            shutil.copy(dockerfiles() / "Dockerfile.lb", context / "Dockerfile")
+            shutil.copy(dockerfiles() / "haproxy.cfg", context)
         yield context
 
 
@@ -245,7 +251,9 @@ def build_all(base: str | None, log: Log) -> list[str]:
     """Build both images, and return their names."""
     with contextlib.closing(connect_engine()) as client:
         chosen_base = find_base(client, base, log)
-        pulled(client, chosen_base, log, "where no registry is reachable, make a base with docker/make-base")
+        get_or_pull(
+            client, chosen_base, log, "where no registry is reachable, make a base with docker/make-base"
+        )
         for image in (node_image(), LB_IMAGE):
             with progress(log, f"building {image} on {chosen_base}"):
                 build(client, image, chosen_base)

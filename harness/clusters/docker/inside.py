@@ -1,4 +1,4 @@
-"""Runs a command in a container, as `docker exec -i -u USER` does, on a machine without that program.
+"""Runs a command in a container, as `docker exec -i -u USER` does, through the SDK; for machines without `docker`.
 
 It is run as a file, `python .../inside.py CONTAINER USER COMMAND...`, so that it starts without importing the harness.
 """
@@ -15,8 +15,9 @@ import threading
 from pathlib import Path
 from typing import Any
 
-HEADER_BYTES = 8  # of a frame of output: the stream, three bytes of padding, and the length
-STREAMS = {1: 1, 2: 2}  # from the stream in a frame to our file descriptor
+# The engine sends output in frames. A frame's header has the stream's number, three bytes of padding, and the length.
+HEADER_BYTES = 8
+STDOUT, STDERR = 1, 2  # the numbers of the engine's streams, and also of our file descriptors
 
 
 def main() -> int:
@@ -26,14 +27,15 @@ def main() -> int:
         entry for entry in sys.path if Path(entry or ".").resolve() != Path(__file__).parent.resolve()
     ]
     api = importlib.import_module("docker").from_env().api
-    exec_id = api.exec_create(sys.argv[1], sys.argv[3:], stdin=True, user=sys.argv[2])["Id"]
+    container, user, *command = sys.argv[1:]
+    exec_id = api.exec_create(container, command, stdin=True, user=user)["Id"]
     stream: Any = api.exec_start(exec_id, socket=True)
     sock: socket.socket = getattr(stream, "_sock", stream)
     sock.settimeout(None)
     threading.Thread(target=_relay_input, args=(sock,), daemon=True).start()
     while header := _read_exactly(sock, HEADER_BYTES):
-        kind, length = struct.unpack(">BxxxL", header)
-        os.write(STREAMS.get(kind, 2), _read_exactly(sock, length))
+        stream_number, length = struct.unpack(">BxxxL", header)
+        os.write(STDOUT if stream_number == STDOUT else STDERR, _read_exactly(sock, length))
     return int(api.exec_inspect(exec_id)["ExitCode"] or 0)
 
 

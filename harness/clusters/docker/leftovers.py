@@ -30,7 +30,7 @@ from splitbrain.nemesis.linux import owners
 OWNER_LABEL = "splitbrain.owner"  # the process, as `owners.identity` names it
 HOST_LABEL = "splitbrain.host"  # its machine
 CONTAINER_LABEL = "splitbrain.container"  # the container in which it runs, if any
-HELPER_LABEL = "splitbrain.helper"  # on a helper container: its node
+HELPER_LABEL = "splitbrain.helper"  # marks a helper, the sidecar container of a node; the value is the node
 
 
 def owner_labels(client: Engine) -> dict[str, str]:
@@ -57,8 +57,8 @@ def sweep() -> list[str]:
     try:
         client = connect_engine()
     except SetupError as error:
-        is_used = "DOCKER_HOST" in os.environ or Path(DEFAULT_ENGINE.removeprefix("unix://")).exists()
-        return [f"could not look for containers: {error}"] if is_used else []
+        has_docker = "DOCKER_HOST" in os.environ or Path(DEFAULT_ENGINE.removeprefix("unix://")).exists()
+        return [f"could not look for containers: {error}"] if has_docker else []
     messages = []
     with contextlib.closing(client):
         try:
@@ -79,27 +79,32 @@ def sweep() -> list[str]:
 
 def _abandoned(client: Engine) -> list[Container | Network]:
     """Return the resources whose owners are gone; containers come first, because they keep a network in use."""
-    running = {id_of(container) for container in client.containers.list(ignore_removed=True)}
+    running_ids = {id_of(container) for container in client.containers.list(ignore_removed=True)}
     helpers, others = split_helpers(
         client.containers.list(all=True, filters={"label": OWNER_LABEL}, ignore_removed=True)
     )
     networks = client.networks.list(filters={"label": OWNER_LABEL})
     return [
-        *(container for container in (*helpers, *others) if _is_abandoned(container.labels, running)),
-        *(network for network in networks if _is_abandoned(network.attrs["Labels"], running)),
+        *(container for container in (*helpers, *others) if _is_abandoned(container.labels, running_ids)),
+        *(network for network in networks if _is_abandoned(network.attrs["Labels"], running_ids)),
     ]
 
 
-def _is_abandoned(labels: Mapping[str, str], running: Collection[str]) -> bool:
+def _is_abandoned(labels: Mapping[str, str], running_ids: Collection[str]) -> bool:
     """Whether the owner is known to be gone: it ran on this machine and has ended, or its container has stopped."""
     if labels.get(HOST_LABEL) == this_host():
         return not owners.is_alive(labels[OWNER_LABEL])
-    container = labels.get(CONTAINER_LABEL)
-    return bool(container) and not any(other.startswith(str(container)) for other in running)
+    owner_container = labels.get(CONTAINER_LABEL)
+    return bool(owner_container) and not any(
+        running_id.startswith(str(owner_container)) for running_id in running_ids
+    )
 
 
 def split_helpers(containers: Sequence[Container]) -> tuple[list[Container], list[Container]]:
-    """Return the helpers, and the others. Remove them in that order: a volume that is still shared would stay."""
+    """Return the helper containers, and all others.
+
+    Remove the helpers first: they share their nodes' volumes, and Docker does not remove a volume that is still in use.
+    """
     helpers = [container for container in containers if HELPER_LABEL in container.labels]
     return helpers, [container for container in containers if container not in helpers]
 

@@ -14,6 +14,7 @@ from splitbrain.harness.errors import ConfigError
 
 def check(client: Engine, limits: Limits) -> None:
     """Raise `ConfigError` if the engine would ignore one of these limits."""
+    # For each command-line option: its value, and the field of `docker info` that says whether it is supported.
     options = {
         "--node-cpus": (limits.cpus, "CpuCfsQuota"),
         "--node-memory": (limits.memory_mb, "MemoryLimit"),

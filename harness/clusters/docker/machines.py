@@ -1,4 +1,10 @@
-"""The machines of `--cluster docker`: a container for each node, and if needed for the load balancer and clients."""
+"""The machines of `--cluster docker`: a container for each node, and if needed for the load balancer and the clients.
+
+`real.machines.Machines` documents the methods. A node's container keeps running when the node is killed: a shell
+script in it, the *keeper*, starts the node again on request (`docker.node`). With a user's image (`--image`), each node
+also has a *helper*, a sidecar container with our tools (`user_image`). *Shims* are the `LD_PRELOAD` libraries that
+inject clock and disk faults.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +41,7 @@ from splitbrain.harness.clusters.real.host import balancer, scratch
 from splitbrain.harness.clusters.real.host.commands import run_process
 from splitbrain.harness.clusters.real.host.process import CLOCK_SCRIPT, ahead_ms, state_of
 from splitbrain.harness.clusters.real.http import Connection
-from splitbrain.harness.clusters.real.machines import Launch, Machines, Restart, beside_node
+from splitbrain.harness.clusters.real.machines import Launch, Machines, Restart, command_as_node
 from splitbrain.harness.errors import SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.sim.properties import SDK_OUTPUT_VARIABLE
@@ -49,13 +55,12 @@ from splitbrain.nemesis.target import Damage, ProcessState
 
 T = TypeVar("T")
 
-KEPT_ARCHIVE = PurePosixPath(
-    "/run/kept.tar"
-)  # in a container: the archive of the files to keep after the run
+#: Where a container packs the files that are to be stored with the run.
+KEPT_ARCHIVE = PurePosixPath("/run/kept.tar")
 
 
 def installations(plan: Plan) -> tuple[Path, ...]:
-    """Return the directories of this machine that hold the system's programs, in either version."""
+    """Return the directories of this machine that hold the system's programs, before and after an upgrade."""
     directories = (plan.config.binaries, plan.config.upgrade_to)
     return tuple(
         dict.fromkeys(path for directory in directories for path in system_image.installation(directory))
@@ -74,8 +79,8 @@ class DockerMachines(Machines):
         self._scratch: Path | None = None
         self._image: UserImage | None = None
         self._clients: client_container.ClientContainer | None = None
-        self._first_argv: dict[str, list[str]] = {}
-        self._options: dict[str, list[str]] = {}  # what is appended to it at the node's next start
+        self._first_argv: dict[str, list[str]] = {}  # the command line with which each container was created
+        self._options: dict[str, list[str]] = {}  # the arguments that the keeper appends to `_first_argv`
         self._started: set[str] = set()  # nodes whose container was started once
 
     async def open(self, launch: Launch) -> None:
@@ -101,7 +106,7 @@ class DockerMachines(Machines):
         if self.plan.config.via == "lb":
             await self._call("the load balancer was not started", lambda: self._start_balancer(lb_address))
             self._addresses[LOAD_BALANCER] = lb_address
-        await asyncio.to_thread(lambda: containers.is_here)  # the first call may block
+        await asyncio.to_thread(lambda: containers.has_direct_access)  # only the first use blocks
         if not await self._can_dial_directly():
             self._clients = client_container.ClientContainer(self._client, containers, self)
             await self._clients.open(address=self._addresses[client_container.NAME])
@@ -115,16 +120,18 @@ class DockerMachines(Machines):
         )
 
     async def repair_start(self, restart: Restart) -> bool:
+        """If a node of the user's image refuses to run as root, restart all nodes as an ordinary user."""
         image = self._image
-        refusal = next(filter(image.refuses_root, self.nodes.values()), None) if image else None
-        if image is None or refusal is None:
+        refusing_node = next(filter(image.refuses_root, self.nodes.values()), None) if image else None
+        if image is None or refusing_node is None:
             return False
-        image.give_up_root(f"{refusal.name} did not start as root ({refusal.log_tail()})")
+        image.give_up_root(f"{refusing_node.name} did not start as root ({refusing_node.log_tail()})")
 
         async def reset(node: str) -> None:
             await self.wipe(node)
             await asyncio.to_thread(self._outputs.drain, node)
-            self.log_file(node).write_bytes(b"")  # the refusal may have been a panic
+            # The refusal may be logged as a panic, which must not be reported as a finding.
+            self.log_file(node).write_bytes(b"")
             await self._call(
                 f"the user of {node} was not changed", lambda: image.hand_over(self._containers, node)
             )
@@ -143,7 +150,7 @@ class DockerMachines(Machines):
         if self._image is not None:
             self._image.create(self._containers, node, argv, **options)
         else:
-            command = docker_node.keeper(argv, waits=self.fuse.is_used)
+            command = docker_node.keeper_command(argv, waits=self.fuse.is_used)
             self._containers.create(node, system_image.image_of(self.service), command, **options)
 
     def _environment(self, node: str) -> dict[str, str]:
@@ -173,11 +180,12 @@ class DockerMachines(Machines):
         self._containers.start(name)
 
     async def _call(self, failure: str, call: Callable[[], T]) -> T:
+        """Make a blocking Docker call in a thread; if it fails, raise a `SetupError` with the text `failure`."""
         return await in_thread(self.plan.config.cluster, failure, call)
 
     async def _can_dial_directly(self) -> bool:
         """Whether containers are reachable by their addresses."""
-        return self._containers.is_near() and await client_container.has_route(
+        return self._containers.are_addresses_local() and await client_container.has_route(
             self._addresses[self._names[0]], self.service.client_port
         )
 
@@ -206,8 +214,9 @@ class DockerMachines(Machines):
         keep = self.service.keep or ()
         for node in self._names if keep or self.fetches_data else ():
             with contextlib.suppress(*STEP_ERRORS):  # no verdict depends on them, and the cleanup must go on
-                script = retention.packing(PurePosixPath(DATA), keep, with_data=self.fetches_data)
+                script = retention.archive_script(PurePosixPath(DATA), keep, with_data=self.fetches_data)
                 self._containers.run(node, f"{script} >{KEPT_ARCHIVE}")
+                # Docker wraps the file in an archive of its own, so there are two layers to unpack.
                 retention.unpack(self._containers.get(node, KEPT_ARCHIVE), self.directory / "nodes")
                 retention.unpack(
                     (self.directory / "nodes" / KEPT_ARCHIVE.name).read_bytes(),
@@ -222,15 +231,15 @@ class DockerMachines(Machines):
         return Connection(*await asyncio.open_connection(self._addresses[node], port))
 
     def facts(self) -> dict[str, Any]:
-        reached = {"network_reached_by": "nsenter" if self._containers.uses_nsenter else "docker exec"}
-        dialled = {"clients_dial": "from a container" if self._clients else "addresses"}
-        return super().facts() | reached | dialled
+        network_access = {"network_reached_by": "nsenter" if self._containers.uses_nsenter else "docker exec"}
+        client_access = {"clients_dial": "from a container" if self._clients else "addresses"}
+        return super().facts() | network_access | client_access
 
     # -- processes ----------------------------------------------------------------------------------------------
 
     async def exit_status(self, node: str) -> str | None:
         status = await self._call(
-            f"{node} could not be inspected", lambda: docker_node.ended(self._containers, node)
+            f"{node} could not be inspected", lambda: docker_node.exit_status(self._containers, node)
         )
         if status is not None:
             await asyncio.to_thread(self._outputs.drain, node)
@@ -244,7 +253,7 @@ class DockerMachines(Machines):
     async def lose_unsynced(self, node: str, *, torn: bool) -> power.Loss:
         """Discard unsynced data; directly if the container's files are visible here, which takes milliseconds."""
         containers = self._containers
-        if containers.is_here:
+        if containers.has_direct_access:
             assert self.shims is not None, "the cluster is open"
             data = Path(f"/proc/{containers.pid(node)}/root{DATA}")
             return await asyncio.to_thread(power.cut, data, self.shims.synced(node), torn=torn)
@@ -259,6 +268,7 @@ class DockerMachines(Machines):
             await self._update_command_line(node)
             await self._call(f"{node} was not started", lambda: docker_node.start(self._containers, node))
             return
+        # The container itself must be started: for the first time, or because it has stopped.
         await self._call(f"{node} was not started", lambda: self._start_container(node))
         if image := self._image:
             await self._call(
@@ -270,13 +280,14 @@ class DockerMachines(Machines):
         if node in self._started and self.network is not None:
             async with self.network_lock:
                 await self.network.refresh(node)
-        if self._image or self.fuse.is_used:
+        if self._image or self.fuse.is_used:  # in these cases the keeper has waited for the steps above
             await self._call(f"{node} was not started", lambda: docker_node.start(self._containers, node))
         self._started.add(node)
 
     async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
-        argv = beside_node(self._argv("python3", node, DATA), command, timeout_s)
+        argv = command_as_node(self._argv("python3", node, DATA), command, timeout_s)
         if self._image is not None:
+            # The image may have no Python or shell, so use those that were copied in (`nemesis.linux.launcher`).
             argv = [
                 *launcher.tool("sh"),
                 "-c",
@@ -288,9 +299,9 @@ class DockerMachines(Machines):
         return await run_process(exec_in(id_of(self._containers.container(node)), argv))
 
     async def _update_command_line(self, node: str) -> None:
-        """A container's command line is fixed, so the words that differ from it now are appended."""
+        """Have the keeper append the arguments that have changed, since a container's own command line is fixed."""
         pairs = itertools.zip_longest(self._argv("python3", node, DATA), self._first_argv[node])
-        options = [word for word, first in pairs if word != first]
+        options = [argument for argument, original in pairs if argument != original]
         if options != self._options.get(node, []):
             await self._call(
                 f"cannot change the command line of {node}",
@@ -300,19 +311,19 @@ class DockerMachines(Machines):
 
     async def _mount_in_container(self, node: str) -> None:
         """Put a FUSE disk over the volume of a container that has just started."""
-        if not await asyncio.to_thread(lambda: self._containers.is_here):
+        if not await asyncio.to_thread(lambda: self._containers.has_direct_access):
             raise SetupError(
                 "cluster 'docker': a FUSE disk needs containers whose processes are visible from here; give "
                 "--disk-backend shim, or use --cluster local"
             )
         pid = self._containers.pid(node)
         assert self.shims is not None, "the cluster is open"
-        real = Path(f"/proc/{pid}/root{DATA}")
-        await self.fuse.mount(node, pid, DATA, real=real, rule_file=self.shims.disk_rule(node))
+        backing_directory = Path(f"/proc/{pid}/root{DATA}")
+        await self.fuse.mount(node, pid, DATA, real=backing_directory, rule_file=self.shims.disk_rule(node))
 
     def pids(self, node: str) -> Sequence[int]:
         # The first two processes are Docker's init and the keeper.
-        return tree.members(self._containers.pid(node))[2:] if self._containers.is_here else ()
+        return tree.members(self._containers.pid(node))[2:] if self._containers.has_direct_access else ()
 
     async def send_signal(self, node: str, number: signal.Signals) -> None:
         await self._call(

@@ -1,18 +1,23 @@
-"""Controls a node's process inside its container, where a shell script (the *keeper*) restarts it on request.
+"""Starts, signals and inspects a node's process inside its Docker container.
 
-The container outlives the process: killing a process takes microseconds, while stopping a container takes a second and
-destroys its network namespace with all rules.
+The container keeps running when the node is killed: killing a process takes microseconds, while stopping a container
+takes a second and destroys its network namespace with all the rules of network faults.
 
-The keeper is the node's parent, so it gets the exit code. It never restarts the node by itself. It writes the exit code
-without starting a process, because signals go to any child of the keeper until that code is written.
+The container's command is therefore not the node, but a small shell script, the *keeper* (`_KEEPER_SCRIPT`):
 
-If we are root and the containers' processes are visible here, signals and files are accessed directly; otherwise
-through `docker exec`. The keeper's files are in `CONTROL`:
+    Docker's init -> keeper -> node
+
+The keeper starts the node, records its exit code, and waits until the harness asks for the next start. The harness and
+the keeper communicate through files in the directory `CONTROL`:
 
     pid      the node's process ID in the container
-    exit     its exit code, once it has exited
-    start    a named pipe; a line on it starts the node
+    exit     the node's exit code, once it has exited
+    start    a named pipe; writing a line to it makes the keeper start the node
     options  arguments to append to the node's command line at its next start
+
+Most functions here have two paths. If the harness is root on the machine that runs the containers
+(`RunContainers.has_direct_access`), it sends signals and opens files itself, through /proc. Otherwise it runs a shell
+command in the container with `docker exec`, which is slower.
 """
 
 from __future__ import annotations
@@ -28,38 +33,45 @@ from splitbrain.harness.clusters.docker.run_containers import RunContainers
 from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux import launcher, tree
 
-DATA = Path("/data")
-CONTROL = PurePosixPath("/run/splitbrain-control")
-SHIM_FILES = PurePosixPath("/run/splitbrain")
-WAIT_S = 10.0
-POLL_S = 0.002
+# Directories in the container.
+DATA = Path("/data")  # the node's data
+CONTROL = PurePosixPath("/run/splitbrain-control")  # the keeper's files
+SHIM_FILES = PurePosixPath("/run/splitbrain")  # the files that control clock and disk faults
 
-_KEEPER = f"""
-until [ -w {CONTROL} ]; do {{tools}}sleep 0.05; done  # a new volume belongs to root, until the helper has started
-cd {CONTROL} && {{tools}}rm -f start exit && {{tools}}mkfifo start || exit 1
-{{first}}
+WAIT_S = 10.0  # the time limit for a node to exit or to start
+POLL_S = 0.002
+SIGNAL_EXIT_BASE = 128  # a shell reports death by signal N as the exit code 128 + N
+
+# `keeper_command` fills in the two placeholders. The first line matters only with a user's image: there `CONTROL` is a
+# volume, which is not writable until the "helper", a sidecar container, has given it to the node's user (`user_image`).
+# The exit code is written by a shell builtin, because until then `send` would signal any child of the keeper.
+_KEEPER_SCRIPT = f"""
+until [ -w {CONTROL} ]; do {{tool_prefix}}sleep 0.05; done  # a new volume belongs to root, until the helper has started
+cd {CONTROL} && {{tool_prefix}}rm -f start exit && {{tool_prefix}}mkfifo start || exit 1
+{{initial_wait}}
 while :; do
-  "$@" $({{tools}}cat options 2>/dev/null) &
-  echo $! >pid.new; {{tools}}mv pid.new pid
+  "$@" $({{tool_prefix}}cat options 2>/dev/null) &
+  echo $! >pid.new; {{tool_prefix}}mv pid.new pid
   wait $!; echo $? >exit
   read -r _ <start
 done
 """
 
 
-def keeper(argv: Sequence[str], *, waits: bool = False, has_launcher: bool = False) -> list[str]:
-    """Return the command line of a node's container; with `waits`, the node's first start also needs `start`.
+def keeper_command(argv: Sequence[str], *, waits: bool = False, has_launcher: bool = False) -> list[str]:
+    """Return the command line of a node's container: the keeper, with the node's command line as its arguments.
 
-    With `has_launcher`, the script uses the launcher's shell and tools, since the image may have none.
+    Args:
+        argv: the node's command line.
+        waits: do not start the node with the container, but only when `start` is called.
+        has_launcher: use the shell and utilities of the launcher (`nemesis.linux.launcher`), a self-contained set of
+            programs that is copied into a user's image, since that image may have no shell.
     """
-    shell, tools = (launcher.tool("sh"), " ".join(launcher.tool(""))) if has_launcher else (["sh"], "")
-    return [
-        *shell,
-        "-c",
-        _KEEPER.format(first="read -r _ <start" if waits else "", tools=tools),
-        "node",
-        *argv,
-    ]
+    shell = launcher.tool("sh") if has_launcher else ["sh"]
+    # With a program's name appended, the prefix is the command line of the launcher's copy of that program.
+    tool_prefix = " ".join(launcher.tool("")) if has_launcher else ""
+    script = _KEEPER_SCRIPT.format(initial_wait="read -r _ <start" if waits else "", tool_prefix=tool_prefix)
+    return [*shell, "-c", script, "node", *argv]  # "node" becomes the script's $0
 
 
 def kill(containers: RunContainers, node: str) -> None:
@@ -67,28 +79,29 @@ def kill(containers: RunContainers, node: str) -> None:
     send(containers, node, signal.SIGKILL)
 
     def has_ended() -> bool:
-        if ended(containers, node) is not None:
+        if exit_status(containers, node) is not None:
             return True
-        send(
-            containers, node, signal.SIGKILL
-        )  # the first signal may have come just before the keeper started it
+        # The first signal is lost if it was sent just before the keeper started the node.
+        send(containers, node, signal.SIGKILL)
         return False
 
     _wait_until(has_ended, f"{node} did not end")
 
 
 def send(containers: RunContainers, node: str, number: signal.Signals) -> None:
-    if containers.is_here:
+    """Send a signal to the node's process and all its descendants."""
+    if containers.has_direct_access:
         for keeper_pid in _children(containers.pid(node)):
             for pid in _children(keeper_pid):
                 tree.send(pid, number)
     else:
+        # `tree.SHELL` defines the shell function `signal`, which does the same as `tree.send`.
         containers.run(node, f"{tree.SHELL}; signal {int(number)} $(cat {CONTROL}/pid)")
 
 
 def stat(containers: RunContainers, node: str) -> str:
     """Return the node's `/proc/PID/stat`; "" if the process is gone."""
-    if not containers.is_here:
+    if not containers.has_direct_access:
         return containers.run(node, f"cat /proc/$(cat {CONTROL}/pid)/stat 2>/dev/null || true")
     for keeper_pid in _children(containers.pid(node)):
         for pid in _children(keeper_pid):
@@ -99,21 +112,23 @@ def stat(containers: RunContainers, node: str) -> str:
     return ""
 
 
-def ended(containers: RunContainers, node: str) -> str | None:
-    """Describe how the node exited; None while it runs."""
+def exit_status(containers: RunContainers, node: str) -> str | None:
+    """Return how the node exited, such as "exit code 1" or "signal SIGKILL"; None while it runs."""
     if not containers.is_running(node):
         return f"its container, {containers.how_it_ended(node)}"
-    if containers.is_here:
+    if containers.has_direct_access:
         try:
-            code = (_control(containers, node) / "exit").read_text(encoding="ascii").strip()
+            code = (_control_directory(containers, node) / "exit").read_text(encoding="ascii").strip()
         except FileNotFoundError:
             return None
     else:
         code = containers.run(node, f"cat {CONTROL}/exit 2>/dev/null || true")
     if not code:
         return None
-    number = int(code) - 128
-    return f"signal {signal.Signals(number).name}" if 0 < number < signal.NSIG else f"exit code {code}"
+    signal_number = int(code) - SIGNAL_EXIT_BASE
+    if 0 < signal_number < signal.NSIG:
+        return f"signal {signal.Signals(signal_number).name}"
+    return f"exit code {code}"
 
 
 def add_options(containers: RunContainers, node: str, options: Sequence[str]) -> None:
@@ -123,27 +138,28 @@ def add_options(containers: RunContainers, node: str, options: Sequence[str]) ->
 
 def start(containers: RunContainers, node: str) -> None:
     """Start a node that has exited, or that waits for its first start."""
-    if not containers.is_here:
+    if not containers.has_direct_access:
         script = f"cd {CONTROL}; until [ -p start ]; do sleep 0.01; done; rm -f exit; echo >start"
         containers.run(node, f"timeout {WAIT_S:g} sh -c {shlex.quote(script)}")
         return
-    control = _control(containers, node)
+    control = _control_directory(containers, node)
     (control / "exit").unlink(missing_ok=True)
-    _wait_until(lambda: _try_to_signal_start(control / "start"), f"{node} did not start")
+    _wait_until(lambda: _try_to_request_start(control / "start"), f"{node} did not start")
 
 
-def _try_to_signal_start(pipe: Path) -> bool:
+def _try_to_request_start(pipe: Path) -> bool:
     """Write a line to the keeper's pipe; return False if the keeper is not reading it yet."""
     try:
         descriptor = os.open(pipe, os.O_WRONLY | os.O_NONBLOCK)
-    except OSError:  # the script is not listening yet
+    except OSError:  # the keeper has not opened the pipe yet
         return False
     with os.fdopen(descriptor, "wb") as file:
         file.write(b"\n")
     return True
 
 
-def _control(containers: RunContainers, node: str) -> Path:
+def _control_directory(containers: RunContainers, node: str) -> Path:
+    """Return the path at which this machine sees the container's `CONTROL`."""
     return Path(f"/proc/{containers.pid(node)}/root{CONTROL}")
 
 

@@ -1,7 +1,8 @@
-"""Copies the output of containers into their logs, on `docker` and `compose`.
+"""Copies the output of containers into the nodes' log files, on the clusters `docker` and `compose`.
 
-The engine's own logs are rotated, and some drivers keep none. An attachment gets every byte, if it is made before the
-container starts. It ends when the container stops, so each start needs a new one.
+The engine's own logs are rotated, and some logging drivers keep none. So the harness attaches to each container, as
+`docker attach` does. Such an *attachment* gets every byte if it is made before the container starts. It ends when the
+container stops, so each start needs a new one.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ from splitbrain.harness.clusters.docker.engine import (
 )
 from splitbrain.harness.clusters.real.machines import Machines
 
-QUIET_S = 0.2  # without output, after which none is taken to be in transit
+QUIET_S = 0.2  # after this long without output, we assume that no more is in transit
 DRAIN_S_MAX = 2.0
-_FRAME_HEADER = struct.Struct(">4xI")
+_FRAME_HEADER = struct.Struct(">4xI")  # the stream's number and padding, which are skipped, and the length
 _LINE_BYTES_MAX = 64 << 10
-#: Of the connection, of the disk, or of a truncated frame.
+#: What copying raises if the connection breaks, the disk fails, or a frame is truncated.
 _COPY_ERRORS: tuple[type[Exception], ...] = (*ENGINE_ERRORS, struct.error)
 
 
@@ -68,6 +69,8 @@ class Outputs:
 
 
 class _Attachment:
+    """A connection to one container's output, and the thread that copies it to a log file."""
+
     def __init__(self, container: Container, log: Path) -> None:
         assert container.client is not None, "it came from an engine"
         api = container.client.api
@@ -80,11 +83,11 @@ class _Attachment:
             timeout=(CALL_TIMEOUT_S, None),
         )
         self._response.raise_for_status()
-        parts = _parts(self._response.raw, has_terminal=container.attrs["Config"].get("Tty", False))
-        self._stream = CancellableStream(parts, self._response)
+        chunks = _read_chunks(self._response.raw, has_terminal=container.attrs["Config"].get("Tty", False))
+        self._stream = CancellableStream(chunks, self._response)
         self._error = ""
-        self._received_s = 0.0
-        self._thread = threading.Thread(target=self._copy, args=(parts, log), daemon=True)
+        self._last_output_s = 0.0
+        self._thread = threading.Thread(target=self._copy, args=(chunks, log), daemon=True)
         self._thread.start()
 
     @property
@@ -92,20 +95,20 @@ class _Attachment:
         """Whether more output can arrive."""
         return self._thread.is_alive()
 
-    def _copy(self, parts: Iterator[bytes], log: Path) -> None:
+    def _copy(self, chunks: Iterator[bytes], log: Path) -> None:
         try:
             with self._response, log.open("ab") as file:
-                for part in parts:
-                    file.write(part)
+                for chunk in chunks:
+                    file.write(chunk)
                     file.flush()
-                    self._received_s = time.monotonic()
+                    self._last_output_s = time.monotonic()
         except _COPY_ERRORS as error:  # `close` returns it
             self._error = error_summary(error)
 
     def drain(self, started_s: float) -> None:
-        """Wait for the end of the output, or for a pause in it."""
+        """Wait until the output ends or pauses for `QUIET_S`, but at most until `DRAIN_S_MAX` after `started_s`."""
         while self.is_open:
-            until_s = min(max(started_s, self._received_s) + QUIET_S, started_s + DRAIN_S_MAX)
+            until_s = min(max(started_s, self._last_output_s) + QUIET_S, started_s + DRAIN_S_MAX)
             if (left_s := until_s - time.monotonic()) <= 0:
                 return
             self._thread.join(left_s)
@@ -114,14 +117,14 @@ class _Attachment:
         """Stop copying; return why output was lost, or ""."""
         if not self.is_open:
             return self._error or ("the engine closed the connection" if is_running else "")
-        # The stream may just have ended; over ssh it cannot be closed, and ends with the client.
+        # Closing fails if the stream has just ended, and over ssh, where the stream ends with the SDK's client.
         with contextlib.suppress(*ENGINE_ERRORS, AttributeError):
             self._stream.close()
         self._thread.join(DRAIN_S_MAX)
         return ""
 
 
-def _parts(stream: Any, *, has_terminal: bool) -> Iterator[bytes]:
+def _read_chunks(stream: Any, *, has_terminal: bool) -> Iterator[bytes]:
     """Yield the output as it arrives. Without a terminal, the engine sends it in frames."""
     if has_terminal:
         yield from iter(lambda: stream.readline(_LINE_BYTES_MAX), b"")

@@ -1,4 +1,8 @@
-"""Checks, examines and creates `--cluster docker`; a `harness.clusters.registry.Provider`."""
+"""The entry points of `--cluster docker`, as `harness.clusters.registry.Provider` specifies them.
+
+They validate a plan, find out which faults work here, and create the cluster. A *shim* is an `LD_PRELOAD` library that
+injects faults; there are two kinds, "clock" and "disk".
+"""
 
 from __future__ import annotations
 
@@ -56,7 +60,7 @@ def probe() -> Abilities:
         SetupError: no engine, no image, or the container did not start.
     """
     with contextlib.closing(connect_engine()) as client:
-        if (why := images.problem(client)) is not None:
+        if (why := images.why_unusable(client)) is not None:
             raise SetupError(f"cluster 'docker': {why}; make it with: splitbrain images build")
         containers = RunContainers(client)
         try:
@@ -73,11 +77,16 @@ def probe() -> Abilities:
 
 def cached_probe() -> Abilities:
     """Return the cached result of `probe` for this image and this engine."""
-    return measurement_cache.recall(f"docker {images.node_image()} {engine_address()}", probe, Abilities)
+    return measurement_cache.get_or_measure(
+        f"docker {images.node_image()} {engine_address()}", probe, Abilities
+    )
 
 
 async def _probe_container(containers: RunContainers) -> Abilities:
-    """Probe a new container. The engine completes its creation even after an interrupt, so that is awaited."""
+    """Test the network faults in a new container.
+
+    The creation runs in a thread, which is awaited even after an interrupt, because the engine completes it anyway.
+    """
     await asyncio.to_thread(containers.create, "probe", images.node_image(), ["sleep", "60"])
     await asyncio.to_thread(containers.start, "probe")
     reach = containers.reach()
@@ -100,19 +109,20 @@ def check(plan: Plan) -> None:
         ConfigError: a fault has no backend.
         SetupError: there is no engine, or an image cannot be built.
     """
-    service, unusable = system_of(plan.config).service, {}
+    service = system_of(plan.config).service
+    unusable_shims: dict[str, str] = {}  # each kind that cannot work, with the reason
     with contextlib.closing(connect_engine()) as client:
         limits.check(client, limits_of(plan))
         images.ensure(client, _log, balancer=plan.config.via == "lb")
         if service is not None and service.image is not None:
-            images.pulled(client, service.image, _log)
-            unusable = UserImage(client, service, plan).check()
+            images.get_or_pull(client, service.image, _log)
+            unusable_shims = UserImage(client, service, plan).check()
         system_image.ensure(client, service, _log)
         system_image.check_programs(client, system_of(plan.config), plan.nodes)
-        for prefix in installations(plan):
-            if not _can_mount(client, prefix):
+        for folder in installations(plan):
+            if not _can_mount(client, folder):
                 raise ConfigError(
-                    f"binaries are mounted from {prefix}, which the Docker engine does not see; give --image instead"
+                    f"binaries are mounted from {folder}, which the Docker engine does not see; give --image instead"
                 )
         temporary_directory = Path(tempfile.gettempdir()).resolve()
         if (kinds := shims.needed(plan)) and not _can_mount_scratch(client):
@@ -122,17 +132,19 @@ def check(plan: Plan) -> None:
                 f"{temporary_directory}:{temporary_directory}), or remove these faults"
             )
     backend = backends.choose(cached_probe())
-    unusable |= dict.fromkeys(set(shims.KINDS) - set(libraries()), NO_SHIM)
+    unusable_shims |= dict.fromkeys(set(shims.KINDS) - set(libraries()), NO_SHIM)
     if fuse_disks.is_used(plan):
-        unusable.pop("disk", None)
-    reasons = {
-        name: reason
-        for name in abilities.DOCKER
-        if (reason := unusable.get(abilities.library_of(name) or ""))
+        unusable_shims.pop("disk", None)  # a FUSE disk replaces the disk shim
+    why_unsupported = {
+        ability: reason
+        for ability in abilities.DOCKER
+        if (reason := unusable_shims.get(abilities.library_of(ability) or ""))
     }
-    supported = [name for name in abilities.DOCKER if name not in reasons]
+    supported = [ability for ability in abilities.DOCKER if ability not in why_unsupported]
     try:
-        backends.check_faults((event.fault for event in plan.faults), plan.nodes, backend, supported, reasons)
+        backends.check_faults(
+            (event.fault for event in plan.faults), plan.nodes, backend, supported, why_unsupported
+        )
     except FaultError as error:
         raise ConfigError(str(error)) from None
 
@@ -150,7 +162,7 @@ def _can_mount(client: Engine, directory: Path) -> bool:
 
 
 def _can_mount_scratch(client: Engine) -> bool:
-    with scratch.passing("mount") as name:
+    with scratch.temporary("mount") as name:
         return _can_mount(client, Path(name).resolve())
 
 
@@ -167,8 +179,8 @@ def abilities_for(plan: Plan) -> Collection[str]:
 def examine(config: Config) -> Examination:
     """Find out which faults work here, or raise `SetupError`."""
     del config
-    network, built = probe(), libraries()
-    missing = {kind: NO_SHIM for kind in shims.KINDS if kind not in built}
+    network, built_shims = probe(), libraries()
+    missing = {kind: NO_SHIM for kind in shims.KINDS if kind not in built_shims}
     return Examination(network, *with_fuse("docker", abilities.DOCKER, missing))
 
 

@@ -1,10 +1,12 @@
 """Creates, controls and removes the containers and the network of one run.
 
-Containers get `NET_ADMIN` and are never privileged. Their first process is Docker's init. Commands for a node run in
-our own image, which has the tools; a node of any other image gets a *helper* container for them, which shares its
-network namespace.
+Containers get the capability `NET_ADMIN` and are never privileged. Their first process is Docker's init.
 
-All methods block on the engine; see `engine.in_thread`.
+The harness runs commands for a node, such as tc and iptables, which only our own image is sure to have. So a node with
+any other image gets a *helper*: a sidecar container of our image that shares the node's network namespace, and in which
+those commands run.
+
+All methods block on the Docker engine, so coroutines call them through `engine.in_thread`.
 """
 
 from __future__ import annotations
@@ -50,13 +52,12 @@ from splitbrain.harness.errors import SetupError
 from splitbrain.nemesis.linux.shells import ShellReach
 
 RUN_LABEL = "splitbrain.run"
-RUN_VARIABLE = (
-    "SPLITBRAIN_RUN"  # in each container's environment; it identifies the container's processes in /proc
-)
-VISIBLE_TIMEOUT_S = 1.0  # for that variable to appear after a start
+#: Set to the run's name in each container, so that the container's processes can be recognized in /proc.
+RUN_VARIABLE = "SPLITBRAIN_RUN"
+VISIBLE_TIMEOUT_S = 1.0  # how long to wait for `RUN_VARIABLE` to appear in /proc after a start
 HARNESS_HOST_NUMBER = 253  # the last byte of the address of the container in which the harness runs
 LOG_LIMITS = {"max-size": "64m", "max-file": "2"}
-IDLE = ("sleep", "infinity")
+IDLE = ("sleep", "infinity")  # the command of a container that exists only for `docker exec`
 UNLIMITED = Limits()
 
 
@@ -84,39 +85,43 @@ class RunContainers:
 
     def __init__(self, client: Engine) -> None:
         self.shared: Sequence[Path] = ()
-        number = uuid.uuid4().hex[:8]
-        self.name = f"splitbrain-{number}"
-        self.bridge = f"sb-{number}"
-        self._is_here: bool | None = None if os.geteuid() == 0 and shutil.which("nsenter") else False
+        run_id = uuid.uuid4().hex[:8]
+        self.name = f"splitbrain-{run_id}"
+        self.bridge = f"sb-{run_id}"
+        # None means not determined yet. Without root and nsenter, the answer is known at once.
+        self._has_direct_access: bool | None = (
+            None if os.geteuid() == 0 and shutil.which("nsenter") else False
+        )
         self._client = client
         self._labels = {RUN_LABEL: self.name, **owner_labels(client)}
         self._containers: dict[str, Container] = {}
         self._helpers: dict[str, Container] = {}
         self._pids: dict[str, int] = {}
-        self._is_used = False  # whether anything may have been created
-        self._subnet = ""
-        self._has_joined = False
+        self._may_have_resources = False
+        self._subnet = ""  # the first three numbers of a /24
+        self._has_joined = False  # the harness runs in a container, which was connected to the run's network
 
     @property
-    def is_here(self) -> bool:
-        """Whether the containers' processes are visible to us as root, so that nsenter and kill reach them.
+    def has_direct_access(self) -> bool:
+        """Whether we are root and see the containers' processes, so that nsenter and kill work without `docker exec`.
 
-        It is determined once, from the first container. That may take a moment, until its process has called exec.
+        It is determined once, by looking for `RUN_VARIABLE` in the first container's process. That may block for a
+        moment, because the variable appears only when that process has called exec.
         """
         deadline = time.monotonic() + VISIBLE_TIMEOUT_S
-        while self._is_here is None and self._pids:
+        while self._has_direct_access is None and self._pids:
             pid = next(iter(self._pids.values()))
             if f"{RUN_VARIABLE}={self.name}".encode() in _environ(pid):
-                self._is_here = True
+                self._has_direct_access = True
             elif time.monotonic() > deadline:
-                self._is_here = False
+                self._has_direct_access = False
             else:
                 time.sleep(0.01)
-        return bool(self._is_here)
+        return bool(self._has_direct_access)
 
     @property
     def python(self) -> str:
-        """The Python for commands that run through `reach`."""
+        """The Python interpreter for commands that run in a node's network namespace (see `reach`)."""
         return sys.executable if self.uses_nsenter else "python3"
 
     @property
@@ -125,7 +130,7 @@ class RunContainers:
         path = f"{os.environ.get('PATH', os.defpath)}:/usr/sbin:/sbin"
         return (
             not self._helpers
-            and self.is_here
+            and self.has_direct_access
             and all(shutil.which(tool, path=path) for tool in ("tc", "iptables"))
         )
 
@@ -136,11 +141,12 @@ class RunContainers:
 
     def make_network(self, nodes: Sequence[str]) -> dict[str, str]:
         """Create a private network in a free subnet, and return the address of each node."""
-        self._is_used = True
-        refusal = "all overlap routes of this machine"
-        free = [*addresses.free(addresses.routes(addresses.here()))]
-        first = int(self.bridge.partition("-")[2], 16) % max(1, len(free))  # concurrent runs start elsewhere
-        for subnet in free[first:] + free[:first]:
+        self._may_have_resources = True
+        last_error = "all overlap routes of this machine"
+        free_subnets = [*addresses.free(addresses.routes(addresses.read_routing_table()))]
+        # The bridge's name is random, so concurrent runs usually try different subnets first.
+        first = int(self.bridge.partition("-")[2], 16) % max(1, len(free_subnets))
+        for subnet in free_subnets[first:] + free_subnets[:first]:
             pool = IPAMPool(subnet=f"{subnet}.0/24", gateway=f"{subnet}.254")
             try:
                 self._client.networks.create(
@@ -151,29 +157,30 @@ class RunContainers:
                     labels=self._labels,
                 )
             except ENGINE_ERRORS as error:  # usually another network has taken the subnet
-                refusal = error_summary(error)
+                last_error = error_summary(error)
                 continue
             self._subnet = subnet
             self._join(f"{subnet}.{HARNESS_HOST_NUMBER}")
             return {node: f"{subnet}.{number}" for number, node in enumerate(nodes, start=1)}
         raise SetupError(
             "cluster 'docker': none of the subnets 10.92.0.0/24 to 10.123.0.0/24 and 198.18.0.0/24 to 198.18.31.0/24 "
-            f"is free ({refusal}); remove unused networks with docker network prune"
+            f"is free ({last_error}); remove unused networks with docker network prune"
         )
 
     def _join(self, address: str) -> None:
         """If the harness runs in a container of this engine, connect it to the network, so that it reaches nodes."""
         container = self._labels.get(CONTAINER_LABEL)
         if container is not None:
-            with contextlib.suppress(*ENGINE_ERRORS):  # it uses the host's network, which has a route already
+            # This fails if that container uses the host's network, but then it has a route already.
+            with contextlib.suppress(*ENGINE_ERRORS):
                 self._client.networks.get(self.name).connect(container, ipv4_address=address)
                 self._has_joined = True
 
-    def is_near(self) -> bool:
-        """Whether the containers' addresses lead to them from this machine.
+    def are_addresses_local(self) -> bool:
+        """Whether a connection from this machine to a container's address arrives at that container.
 
-        They do not with a rootless engine or one in a virtual machine. The same addresses may then lead to the nodes of
-        another run.
+        That is not so with a rootless engine, or with one in a virtual machine. On this machine, the same addresses may
+        then belong to the nodes of another run.
 
         Raises:
             SetupError: two networks of this machine have our subnet.
@@ -184,7 +191,7 @@ class RunContainers:
             socket.if_nametoindex(self.bridge)
         except OSError:
             return False
-        devices = addresses.devices(addresses.here(), self._subnet)
+        devices = addresses.devices(addresses.read_routing_table(), self._subnet)
         if others := [device for device in devices if device != self.bridge]:
             raise SetupError(
                 f"cluster 'docker': the subnet {self._subnet}.0/24 was taken by {others[0]} at the same moment; start "
@@ -216,7 +223,7 @@ class RunContainers:
             limits: its limits of CPU and memory.
             overrides: further options of the SDK's `containers.create`.
         """
-        self._is_used = True
+        self._may_have_resources = True
         options: dict[str, Any] = {"network_mode": "none"}
         if address is not None:
             endpoint = self._client.api.create_endpoint_config(ipv4_address=address, aliases=[node])
@@ -225,7 +232,10 @@ class RunContainers:
             options["nano_cpus"] = round(limits.cpus * 1e9)
         if limits.memory_mb is not None:
             options["mem_limit"] = options["memswap_limit"] = limits.memory_mb << 20
-        binds = {str(here): {"bind": str(there), "mode": "rw"} for here, there in (directories or {}).items()}
+        binds = {
+            str(host_path): {"bind": str(container_path), "mode": "rw"}
+            for host_path, container_path in (directories or {}).items()
+        }
         binds |= {str(path): {"bind": str(path), "mode": "ro"} for path in self.shared}
         options |= {"hostname": node, "cap_add": ["NET_ADMIN"], **overrides}
         self._containers[node] = self._client.containers.create(
@@ -239,8 +249,8 @@ class RunContainers:
         return self._containers[node]
 
     def start_helper(self, node: str, image: str, target: Container, **options: Any) -> None:
-        """Start the helper of a node in the network namespace of the container `target`, after each of its starts."""
-        self._is_used = True
+        """Start a node's helper in the network namespace of `target`; call this after each start of that container."""
+        self._may_have_resources = True
         self.stop_helper(node)
         if node not in self._helpers:
             self._helpers[node] = self._client.containers.create(
@@ -250,12 +260,12 @@ class RunContainers:
         self._helpers[node].start()
 
     def stop_helper(self, node: str) -> None:
-        """Stop the helper of a node, which keeps the namespace of an ended container alive."""
+        """Stop a node's helper, which would otherwise keep the network namespace of a stopped container alive."""
         if node in self._helpers:
             self._helpers[node].stop(timeout=0)
 
-    def _tools(self, node: str) -> Container:
-        """Return the container in which commands for this node run."""
+    def _command_container(self, node: str) -> Container:
+        """Return the container in which commands for this node run: its helper if it has one, or else its own."""
         return self._helpers.get(node) or self._containers[node]
 
     def start(self, node: str) -> None:
@@ -267,7 +277,7 @@ class RunContainers:
 
     def is_running(self, node: str) -> bool:
         """Whether the container runs, even if the node's process in it has exited."""
-        if self.is_here:
+        if self.has_direct_access:
             return Path(f"/proc/{self._pids[node]}").exists()
         state = self._state(node)
         return state is not None and bool(state["Running"])
@@ -283,7 +293,7 @@ class RunContainers:
         return state
 
     def how_it_ended(self, node: str) -> str:
-        """Describe why a container is not running."""
+        """Describe why a container is not running, in words that can follow "its container, "."""
         state = self._state(node)
         if state is None:
             return "which was removed externally"
@@ -291,7 +301,7 @@ class RunContainers:
 
     def run(self, node: str, script: str) -> str:
         """Run a shell script as root in a container and return its output; raise `SetupError` if it fails."""
-        code, text = run_script(self._tools(node), script, user="0")
+        code, text = run_script(self._command_container(node), script, user="0")
         if code:
             raise SetupError(f"{script[:80]!r} in {node} failed: {text}")
         return text
@@ -307,7 +317,7 @@ class RunContainers:
     def get(self, node: str, path: PurePosixPath, size_max_bytes: int = 64 << 20) -> bytes:
         """Return a file or a directory of a container, running or not, as a tar archive."""
         packed = bytearray()
-        for part in self._tools(node).get_archive(str(path))[0]:
+        for part in self._command_container(node).get_archive(str(path))[0]:
             packed += part
             if len(packed) > size_max_bytes:
                 raise SetupError(
@@ -355,7 +365,11 @@ class RunContainers:
                 ]
             failures += map(_try_removing, self._client.networks.list(filters={"label": label}))
         except ENGINE_ERRORS as error:
-            failures = [f"all that is named {self.name} ({error_summary(error)})"] if self._is_used else []
+            failures = (
+                [f"all that is named {self.name} ({error_summary(error)})"]
+                if self._may_have_resources
+                else []
+            )
         if left := [text for text in failures if text]:
             raise SetupError(
                 f"cluster 'docker': the engine did not remove {', '.join(left)}; `splitbrain doctor --heal` removes it "

@@ -24,15 +24,18 @@ from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.systems.base import Driver, Service
 
 NAME = "splitbrain-system"
+#: A shell script that prints those of its arguments that are not installed programs.
 _PRINT_MISSING = 'for name; do command -v -- "$name" >/dev/null || printf "%s\\n" "$name"; done'
 _SYSTEM_PREFIXES = (Path("/"), Path("/usr"))
 
 
 def installation(binaries: str | None) -> tuple[Path, ...]:
-    """Return what a container must see of this machine to run these binaries: a `bin` comes with its `lib`.
+    """Return the directory to mount so that a container can run the programs in `binaries`; nothing for None.
+
+    For a directory called `bin` or `sbin` that is its parent, so that the `lib` beside it is mounted too.
 
     Raises:
-        ConfigError: they are part of the operating system, which would hide that of the container.
+        ConfigError: the directory is / or /usr, which would hide the container's own operating system.
     """
     if binaries is None:
         return ()
@@ -47,16 +50,16 @@ def installation(binaries: str | None) -> tuple[Path, ...]:
 
 
 def image_of(service: Service | None) -> str:
-    """Return the name and tag of the image for a service's nodes."""
+    """Return the name and tag of the image for a service's nodes. A server bundled with splitbrain needs no new one."""
     if service is None or service.is_bundled:
         return images.node_image()
-    digest = hashlib.sha256(_recipe(service).encode())
+    digest = hashlib.sha256(_dockerfile(service).encode())
     for program in service.programs:
         digest.update(program.read_bytes())
     return f"{NAME}:{digest.hexdigest()[: images.TAG_LENGTH]}"
 
 
-def _recipe(service: Service) -> str:
+def _dockerfile(service: Service) -> str:
     copies = "".join(f"COPY {program.name} /usr/local/bin/\n" for program in service.programs)
     base = f"FROM {images.node_image()}\nUSER root\n"
     return (
@@ -68,9 +71,9 @@ def _recipe(service: Service) -> str:
 @contextlib.contextmanager
 def _context(service: Service) -> Iterator[Path]:
     """Yield a temporary build context."""
-    with scratch.passing("image") as name:
+    with scratch.temporary("image") as name:
         context = Path(name)
-        (context / "Dockerfile").write_text(_recipe(service), encoding="utf-8")
+        (context / "Dockerfile").write_text(_dockerfile(service), encoding="utf-8")
         for program in service.programs:
             shutil.copy(program, context / program.name)
         yield context
@@ -82,7 +85,7 @@ def ensure(client: Engine, service: Service | None, log: images.Log) -> None:
         service is None
         or service.is_bundled
         or service.image
-        or images.problem(client, image_of(service)) is None
+        or images.why_unusable(client, image_of(service)) is None
     ):
         return
     try:
@@ -99,9 +102,9 @@ def ensure(client: Engine, service: Service | None, log: images.Log) -> None:
 def with_python(client: Engine, image_id: str) -> str:
     """Return a copy of a Debian image with Python, which is built once; or raise `builder.BuildError`."""
     tag = f"{NAME}:python-{image_id[-images.TAG_LENGTH :]}"
-    if images.problem(client, tag) is not None:
+    if images.why_unusable(client, tag) is not None:
         install = "apt-get update && apt-get install -y --no-install-recommends python3"
-        with scratch.passing("image") as context:
+        with scratch.temporary("image") as context:
             Path(context, "Dockerfile").write_text(
                 f"FROM {image_id}\nUSER root\nRUN {install}\n", encoding="utf-8"
             )

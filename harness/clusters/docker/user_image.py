@@ -1,10 +1,14 @@
-"""`--image`: nodes run in the user's image as it is, which may have no shell, no C library and no root user.
+"""Runs nodes in the image that the user gives with `--image`, which may have no shell, no C library and no root user.
 
-Each container gets a copy of the launcher (`nemesis.linux.launcher`), which only starts the server. Everything else
-happens in the helper container. Besides the network, that shares the node's processes for signals, and its volumes.
+Two things make up for what the image lacks:
 
-Release 0.3.0 added Python to the image, and ran it as an ordinary user. Each still happens, with a warning, where the
-nodes cannot start without it.
+- The *launcher* (`nemesis.linux.launcher`) is a self-contained Python with a shell, which is copied into each node's
+  container. It starts the server, and can inspect the image.
+- The *helper* is a sidecar container of our own image, in which all other commands for the node run. It shares the
+  node's network, its volumes, and its PID namespace for signals.
+
+Release 0.3.0 always added Python to the image and ran the nodes as an ordinary user. For compatibility each of the two
+is still done, with a deprecation warning, if the nodes cannot start otherwise.
 """
 
 from __future__ import annotations
@@ -29,7 +33,7 @@ from splitbrain.harness.clusters.docker.engine import (
     id_of,
     output_of,
 )
-from splitbrain.harness.clusters.docker.node import CONTROL, DATA, SHIM_FILES, keeper
+from splitbrain.harness.clusters.docker.node import CONTROL, DATA, SHIM_FILES, keeper_command
 from splitbrain.harness.clusters.docker.run_containers import RunContainers, temporary
 from splitbrain.harness.clusters.real.host import bundle
 from splitbrain.harness.clusters.real.node import TAIL_BYTES, RealNode
@@ -42,8 +46,9 @@ from splitbrain.nemesis.linux.programs import RETRYING
 from splitbrain.nemesis.plan.faults import Custom
 
 ROOT_USERS = ("", "0", "root")
-_ABOUT_ROOT = re.compile(r"(?<!/)\broot\b|super-?user|privilege|\be?uid\b", re.IGNORECASE)
-#: The results of the launcher's `--inspect`, by image and encoded start commands (`nemesis.linux.programs.Order`).
+#: Matches the output of a server that refuses to run as root.
+_ROOT_COMPLAINT = re.compile(r"(?<!/)\broot\b|super-?user|privilege|\be?uid\b", re.IGNORECASE)
+#: A cache for `UserImage._inspect`, keyed by the image's ID and the nodes' start commands.
 _inspections: dict[tuple[str, ...], dict[str, Any]] = {}
 
 
@@ -52,29 +57,34 @@ class UserImage:
 
     def __init__(self, client: Engine, service: Service, plan: Plan) -> None:
         self._client, self._service = client, service
-        image = images.pulled(client, str(service.image), _warn)
+        image = images.get_or_pull(client, str(service.image), _warn)
         self._id, self._config = id_of(image), image.attrs["Config"] or {}
-        with temporary(client, images.node_image(), ["true"]) as ours:
+        with temporary(client, images.node_image(), ["true"]) as our_container:
             folders = (launcher.ROOT, images.ROOT / bundle.SHIMS)
-            self._archives = [b"".join(ours.get_archive(str(folder))[0]) for folder in folders]
+            # The launcher and the `LD_PRELOAD` shims are taken from our own image.
+            self._launcher_archives = [
+                b"".join(our_container.get_archive(str(folder))[0]) for folder in folders
+            ]
         self._inspection = self._inspect(plan)
         if self._inspection["lacks_python"]:
             self._add_python(plan)
         self._user = self._config.get("User") or ""
-        self._may_give_up_root = self._gives_up_root = False
+        self._may_give_up_root = False  # the nodes run as root only because no other user was chosen
+        self._gives_up_root = False  # the launcher must switch from root to an ordinary user
         if self._user.partition(":")[0] in ROOT_USERS:
-            name = service.user.partition(":")[0]
-            if not name:
+            wanted_user = service.user.partition(":")[0]
+            if not wanted_user:
                 self._may_give_up_root = True
-            elif name.isdecimal() or name in self._inspection["users"]:
+            elif wanted_user.isdecimal() or wanted_user in self._inspection["users"]:
                 self._user = service.user
-            elif name != "root":
-                self.give_up_root(f"the image has no user {name}")
+            elif wanted_user != "root":
+                self.give_up_root(f"the image has no user {wanted_user}")
 
     def _add_python(self, plan: Plan) -> None:
         try:
             self._id = system_image.with_python(self._client, self._id)
-        except builder.BuildError as error:  # a script may only mention it; `check` reports a missing program
+        except builder.BuildError as error:
+            # Not fatal: a script may mention python3 without running it. `check` reports programs that are missing.
             _warn(f"the image {self._service.image} has no python3, and it cannot be added: {error}")
             return
         _warn(
@@ -87,7 +97,8 @@ class UserImage:
         if not self._may_give_up_root:
             return False
         output = "\n".join(read_tail(node.log, 4 * TAIL_BYTES))
-        return (not node.is_up or RETRYING in output) and (not output or bool(_ABOUT_ROOT.search(output)))
+        has_failed = not node.is_up or RETRYING in output  # a failing preparation command is retried
+        return has_failed and (not output or bool(_ROOT_COMPLAINT.search(output)))
 
     def give_up_root(self, reason: str) -> None:
         """Let the nodes run as an ordinary user from their next `hand_over` on."""
@@ -100,13 +111,15 @@ class UserImage:
         container.put_archive(
             "/", archive_of(PurePosixPath(launcher.IMAGE_CONFIG), json.dumps(self._config).encode())
         )
-        for archive in self._archives:
+        for archive in self._launcher_archives:
             container.put_archive(str(images.ROOT), archive)
 
     def _inspect(self, plan: Plan) -> dict[str, Any]:
+        """Run the launcher's `--inspect` in the image, and return its report on what the plan's nodes would lack."""
         service, addresses = self._service, dict.fromkeys(plan.nodes, "10.0.0.1")
         faults = (event.fault for event in plan.faults)
         wipes = any(isinstance(fault, Custom) and service.faults[fault.name].traits.wipes for fault in faults)
+        # The last argument of a node's command line is its encoded `nemesis.linux.programs.Order`: what to start.
         orders = [
             service.argv("python3", node, addresses, DATA, None, is_wiped=is_wiped)[-1]
             for node in plan.nodes
@@ -125,7 +138,11 @@ class UserImage:
         return _inspections[key]
 
     def check(self) -> dict[str, str]:
-        """Raise `ConfigError` if a program is missing; return the kinds of shim that cannot work, with the reasons."""
+        """Return each kind of `LD_PRELOAD` shim that cannot work in the image, with the reason.
+
+        Raises:
+            ConfigError: the image lacks a program that the nodes need.
+        """
         service, inspection = self._service, self._inspection
         if inspection["missing"] and not service.binaries:
             raise ConfigError(
@@ -151,12 +168,16 @@ class UserImage:
         environment: Mapping[str, str],
         **options: Any,
     ) -> None:
-        """Create the container of a node, which waits for `node.start`; `argv` is that of `Service.argv`."""
+        """Create a node's container. The server in it will not run until `docker.node.start` is called.
+
+        `argv` comes from `Service.argv`. Only its last argument, which specifies the programs, goes to the launcher.
+        """
         containers.create(
             node,
             self._id,
-            keeper([*launcher.COMMAND, argv[-1]], waits=True, has_launcher=True),
-            environment={"LD_PRELOAD": "", **environment},  # the image's libraries are not for the launcher
+            keeper_command([*launcher.COMMAND, argv[-1]], waits=True, has_launcher=True),
+            # Libraries that the image preloads must not be loaded into the launcher.
+            environment={"LD_PRELOAD": "", **environment},
             user=self._user,
             mounts=[Mount(str(path), None) for path in (DATA, CONTROL)],
             healthcheck={"test": ["NONE"]},
@@ -184,12 +205,12 @@ class UserImage:
         self.hand_over(containers, node)
 
     def hand_over(self, containers: RunContainers, node: str) -> None:
-        """Give the volumes to the user as whom the node runs."""
+        """Make the container's user the owner of the volumes; if root is given up, leave the launcher a marker file."""
         containers.run(node, f"chown --reference=/proc/1 {DATA} {CONTROL}")
         if self._gives_up_root:
             containers.run(node, f"touch {CONTROL / launcher.NOT_AS_ROOT}")
 
 
-@functools.lru_cache(maxsize=16)  # once for a series of runs
+@functools.lru_cache(maxsize=16)  # so that a series of runs prints each warning only once
 def _warn(message: str) -> None:
     sys.stderr.write(f"warning: {message}\n")

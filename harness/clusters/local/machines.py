@@ -1,4 +1,9 @@
-"""The machines of `--cluster local`."""
+"""The machines of `--cluster local`: each node is a process of this machine, in a network namespace of its own.
+
+`real.machines.Machines` documents the methods. *Shims* are the `LD_PRELOAD` libraries for clock and disk faults.
+`Netns.command(node, argv)` wraps a command line so that it runs in a node's namespace. With None for the node, it runs
+in the namespace of the bridge between the nodes, where the clients and the load balancer are.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +30,7 @@ from splitbrain.harness.clusters.real.http import Connection
 from splitbrain.harness.clusters.real.machines import (
     Launch,
     Machines,
-    beside_node,
+    command_as_node,
     empty_directory,
     read_local_assertions,
 )
@@ -67,9 +72,9 @@ class LocalMachines(Machines):
         super().__init__(plan, service, directory, backend)
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
         self._net: Netns | None = None
-        self._scratch: Path | None = None
-        self._groups: Groups | None = None
-        self._libraries: Mapping[str, PurePosixPath] = {}
+        self._scratch: Path | None = None  # a temporary directory for the shims and their control files
+        self._cgroups: Groups | None = None
+        self._libraries: Mapping[str, PurePosixPath] = {}  # the compiled shim of each kind
 
     # -- opening and closing ------------------------------------------------------------------------------------
 
@@ -77,7 +82,7 @@ class LocalMachines(Machines):
         self._scratch = scratch.make(self.plan.config.cluster)
         self._libraries = build_shims(self.shim_kinds, self._scratch)
         self.shims = ShimFiles(self._scratch, self._names)
-        self._groups = Groups(self._names, self.limits)
+        self._cgroups = Groups(self._names, self.limits)
         try:
             self._net = Netns(self._names)
         except NetnsError as error:
@@ -101,10 +106,10 @@ class LocalMachines(Machines):
         """Put a FUSE disk over the node's directory; this process still sees the real one."""
         assert self._net is not None, "the cluster is opening"
         assert self.shims is not None, "the cluster is opening"
-        data, enter = self._data_of(node), self._net.command(None, [])
+        data, enter_namespace = self._data_of(node), self._net.command(None, [])
         data.mkdir(exist_ok=True)
         await self.fuse.mount(
-            node, self._net.pid, data, real=data, rule_file=self.shims.disk_rule(node), prefix=enter
+            node, self._net.pid, data, real=data, rule_file=self.shims.disk_rule(node), prefix=enter_namespace
         )
 
     def client_command(self, argv: Sequence[str]) -> Sequence[str]:
@@ -121,8 +126,8 @@ class LocalMachines(Machines):
         self.fuse.close()
         for process in self._processes.values():
             process.wait(KILL_TIMEOUT_S)
-        if self._groups is not None:
-            self._groups.remove()
+        if self._cgroups is not None:
+            self._cgroups.remove()
         if self._net is not None:
             self._net.close()
         if self._scratch is not None:
@@ -162,17 +167,18 @@ class LocalMachines(Machines):
         assert self._net is not None, "the cluster is open"
         data = self._data_of(node)
         argv = self._argv(sys.executable, node, data)
+        # setpriv makes the kernel kill the node when the harness exits.
         command = self._net.command(
             node, ["setpriv", "--pdeathsig", "KILL", *argv], sees_mounts=self.fuse.is_used
         )
-        if self._groups is not None:
-            command = self._groups.command(node, command)
+        if self._cgroups is not None:
+            command = self._cgroups.command(node, command)
         with self.log_file(node).open("ab") as log:
             self._processes[node] = self._spawn(command, log, self._environment(node, data))
 
     async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
         assert self._net is not None, "the cluster is open"
-        argv = beside_node(self._argv(sys.executable, node, self._data_of(node)), command, timeout_s)
+        argv = command_as_node(self._argv(sys.executable, node, self._data_of(node)), command, timeout_s)
         return await run_process(self._net.command(node, argv, sees_mounts=self.fuse.is_used))
 
     def _spawn(
@@ -188,11 +194,11 @@ class LocalMachines(Machines):
         )
 
     def _environment(self, node: str, data: Path) -> dict[str, str]:
-        files = PurePosixPath(str(self._scratch))
+        control_directory = PurePosixPath(str(self._scratch))
         variables = shims.environment(
-            self.shim_kinds, self._libraries, files, node, data, notes_synced=self._notes_synced
+            self.shim_kinds, self._libraries, control_directory, node, data, notes_synced=self._notes_synced
         )
-        variables[SDK_OUTPUT_VARIABLE] = self._assertions_file(node, data, files)
+        variables[SDK_OUTPUT_VARIABLE] = self._assertions_file(node, data, control_directory)
         return dict(os.environ) | variables | self.fuse.environment(data)
 
     async def read_assertions(self, node: str) -> bytes:

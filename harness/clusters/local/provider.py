@@ -1,4 +1,7 @@
-"""Checks, examines and creates `--cluster local`; a `harness.clusters.registry.Provider`."""
+"""The entry points of `--cluster local`, as `harness.clusters.registry.Provider` specifies them.
+
+They validate a plan, find out which faults work on this machine, and create the cluster.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +47,7 @@ def probe() -> Abilities:
 
 def _cached_probe() -> Abilities:
     """Return the cached result of `probe`."""
-    return measurement_cache.recall("local", probe, Abilities)
+    return measurement_cache.get_or_measure("local", probe, Abilities)
 
 
 def check(plan: Plan) -> None:
@@ -63,8 +66,9 @@ def check(plan: Plan) -> None:
         raise ConfigError(str(error)) from None
     if plan.config.via == "lb":
         balancer.require()
+    # Create a control group and compile the `LD_PRELOAD` shims as a trial; each raises if it cannot be done here.
     Groups(("probe",), limits_of(plan)).remove()
-    with scratch.passing("shims") as directory:
+    with scratch.temporary("shims") as directory:
         build_shims(shims.needed(plan), Path(directory))
 
 

@@ -1,4 +1,8 @@
-"""One interface to the running nodes of any system, with two implementations: HTTP, and a user's adapter."""
+"""One interface for the harness's requests to running nodes, with two implementations.
+
+`HttpAccess` speaks HTTP to the nodes itself. `AdapterAccess` passes each request to a user's adapter, which runs in a
+subprocess (`real.clients`).
+"""
 
 from __future__ import annotations
 
@@ -41,7 +45,7 @@ class NodeAccess(ABC):
 
     @abstractmethod
     def why_silent(self, nodes: Sequence[str]) -> str:
-        """Describe the nodes that have no status."""
+        """Return an error message about these nodes, for which `status` has returned None."""
 
     @abstractmethod
     async def digests(self, node: str) -> Digests | str | None:
@@ -57,7 +61,7 @@ class NodeAccess(ABC):
         return ""
 
     async def call(self, node: str, call: Call) -> bytes:
-        """Make an operator's request and return the body of the response, or raise `RefusedError`."""
+        """Make an administrative HTTP request and return the body of the response, or raise `RefusedError`."""
         raise NotImplementedError
 
     async def fault(self, name: str, step: CustomStep, node: str, arguments: Mapping[str, Any]) -> bool:
@@ -69,7 +73,7 @@ class NodeAccess(ABC):
         """Close all connections."""
 
     def abort(self) -> None:  # noqa: B027 - optional
-        """End what `close` has not, without an event loop."""
+        """Release whatever `close` has not released; this works without an event loop."""
 
 
 class HttpAccess(NodeAccess):
@@ -139,7 +143,7 @@ class AdapterAccess(NodeAccess):
         return ClientsTransport(self.clients)
 
     async def status(self, node: str) -> Any:
-        return await self.clients.look(node)
+        return await self.clients.status(node)
 
     def why_silent(self, nodes: Sequence[str]) -> str:
         why = (
@@ -167,4 +171,5 @@ class AdapterAccess(NodeAccess):
         self.clients.kill()
 
 
+#: The implementation for each value of `Service.access`.
 ACCESS: Mapping[str, Callable[[Machines], NodeAccess]] = {"http": HttpAccess, "adapter": AdapterAccess}

@@ -1,4 +1,7 @@
-"""Collects the assertions that servers make with an Antithesis SDK, from the SDK's local output.
+"""Collects the assertions that servers make with an Antithesis SDK, which writes them to a file as lines of JSON.
+
+There are two sorts. "Always" and "unreachable" assertions fail on a single bad evaluation. "Sometimes" and "reachable"
+assertions state what a good test should reach at least once.
 
 The Go SDK empties its file at each start, so the file is read before every restart, and at the end of the run.
 """
@@ -20,7 +23,13 @@ TEXT_CHARS_MAX = 200
 
 
 class _Assertion(msgspec.Struct):
-    """One evaluation; without `hit`, only a declaration."""
+    """One evaluation of an assertion, in the SDK's format.
+
+    Attributes:
+        assert_type: "always", "sometimes" or "reachability".
+        hit: False if the line only declares that the assertion exists.
+        must_hit: for "reachability", True means "reachable" and False means "unreachable".
+    """
 
     message: str
     assert_type: str
@@ -38,7 +47,7 @@ class ServerAssertions:
     """The assertions of one run.
 
     Attributes:
-        problems: why some may be missing.
+        problems: the reasons why some assertions may be missing from `outcomes`.
     """
 
     def __init__(self, machines: Machines) -> None:
@@ -65,10 +74,8 @@ class ServerAssertions:
                 self._add(node, msgspec.convert(json.loads(line), _Line).antithesis_assert)
 
     def _add(self, node: str, assertion: _Assertion) -> None:
-        name, is_reachability = (
-            mask(assertion.message)[:TEXT_CHARS_MAX],
-            assertion.assert_type == "reachability",
-        )
+        name = mask(assertion.message)[:TEXT_CHARS_MAX]
+        is_reachability = assertion.assert_type == "reachability"
         if assertion.assert_type == "sometimes" or (is_reachability and assertion.must_hit):
             self.outcomes.sometimes(assertion.hit and (is_reachability or bool(assertion.condition)), name)
         elif assertion.hit and (is_reachability or not assertion.condition):

@@ -1,9 +1,15 @@
-"""The harness's side of the clients' process, in which a user's adapter runs.
+"""Starts and talks to the *clients' process*: the subprocess in which a user's adapter runs, in the nodes' network.
 
-`harness.systems.serving` is the other side, and defines the protocol: one JSON line for each request and response.
+That process runs `harness.systems.serving`, which defines the protocol. Each message is one line of JSON:
 
-The process is started in the nodes' network at the first request, and exits when its standard input closes. If it exits
-earlier, the run ends with the last line of its log, because no outcome could be trusted any more.
+    harness -> process    [ID, KIND, ARGUMENT...]                    a request
+    process -> harness    [ID, RESPONSE]                             its response; these come in any order
+    process -> harness    [null, [COMMAND_ID, NODE, ARGV, SECONDS]]  the adapter wants a command run on a node
+
+Only the harness can run a command on a node. It sends the result back as a request of the kind `COMMAND_RESULT`.
+
+The process is started at the first request, and exits when its standard input closes. If it exits earlier, the run ends
+with the last line of its log, because no outcome could be trusted any more.
 
 Polls of one kind for one node are coalesced, so that they do not pile up on a node that does not respond.
 """
@@ -24,10 +30,13 @@ from splitbrain.harness.errors import SetupError
 from splitbrain.harness.systems.base import Digests
 from splitbrain.harness.systems.node_commands import CommandResult
 
-UNANSWERED = ("open", "close", "ran")  # the requests that get no response
-VERSION_CHARS = 200
-TAIL_BYTES = 4096
-DIGESTS_TIMEOUT_S = 5.0
+# Some kinds of request, as the protocol spells them.
+NODE_STATUS, OPEN_CLIENT, CLOSE_CLIENT, COMMAND_RESULT = "look", "open", "close", "ran"
+KINDS_WITHOUT_RESPONSE = (OPEN_CLIENT, CLOSE_CLIENT, COMMAND_RESULT)
+
+VERSION_CHARS = 200  # a longer version is truncated
+TAIL_BYTES = 4096  # how much of the log's end is read to find its last line
+POLL_TIMEOUT_S = 5.0  # for a poll of a node's digests or version
 
 
 class Clients:
@@ -38,16 +47,16 @@ class Clients:
         self._log = machines.log_file("clients")
         self._process: PipedProcess | None = None
         self._reader: asyncio.Task[None] | None = None
-        self._starting = asyncio.Lock()
-        self._numbers = itertools.count()
-        self._waiting: dict[int, asyncio.Future[Any]] = {}
-        self._polls: dict[tuple[str, str], asyncio.Task[Any]] = {}
-        self._commands: set[asyncio.Task[None]] = set()
+        self._start_lock = asyncio.Lock()
+        self._request_ids = itertools.count()
+        self._pending_responses: dict[int, asyncio.Future[Any]] = {}  # by request ID
+        self._polls: dict[tuple[str, str], asyncio.Task[Any]] = {}  # in flight, by kind and node
+        self._commands: set[asyncio.Task[None]] = set()  # running on nodes for the adapter
         self.errors: dict[str, str] = {}  # for each node, the adapter's error in the last status poll
 
-    async def ask(self, *request_fields: Any) -> Any:
+    async def ask(self, kind: str, *arguments: Any) -> Any:
         """Send a request and return its response, if it has one; raise `SetupError` if the process has exited."""
-        async with self._starting:
+        async with self._start_lock:
             if self._process is None:
                 await self._start()
         process = self._process
@@ -55,43 +64,46 @@ class Clients:
         assert process.stdin is not None, "a pipe was asked for"
         if process.returncode is not None or process.stdin.is_closing():
             raise self._exit_error()
-        number = next(self._numbers)
-        line = json.dumps([number, *request_fields]).encode() + b"\n"
-        if request_fields[0] in UNANSWERED:
+        request_id = next(self._request_ids)
+        line = json.dumps([request_id, kind, *arguments]).encode() + b"\n"
+        if kind in KINDS_WITHOUT_RESPONSE:
             process.stdin.write(line)
             return None
-        answer = self._waiting[number] = asyncio.get_running_loop().create_future()
+        response = self._pending_responses[request_id] = asyncio.get_running_loop().create_future()
         process.stdin.write(line)
         try:
-            return await answer
+            return await response
         finally:
-            self._waiting.pop(number, None)
+            self._pending_responses.pop(request_id, None)
 
-    async def look(self, node: str) -> dict[str, Any] | None:
-        """Poll a node with the adapter's `leads`; return None if it is not ready or does not respond in time."""
-        response = await self._poll("look", node, self._service.status_timeout_s)
+    async def status(self, node: str) -> dict[str, Any] | None:
+        """Return `{"term": T}` if the adapter says that a node leads, and `{"term": None}` if it follows.
+
+        Return None if the node is not ready or does not respond in time; `errors` then has the reason.
+        """
+        response = await self._poll(NODE_STATUS, node, self._service.status_timeout_s)
         self.errors[node] = response.get("error", "")
         return None if self.errors[node] else response
 
     async def digests(self, node: str) -> Digests | str:
         """Return the digests of a node's data, or the adapter's error message."""
-        response = await self._poll("digests", node, DIGESTS_TIMEOUT_S)
+        response = await self._poll("digests", node, POLL_TIMEOUT_S)
         digests: Digests = response.get("digests", {})
         return response.get("error") or digests
 
     async def server_version(self) -> str:
-        """Return the versions that the nodes report, each once; "" if the system has none."""
+        """Return the distinct versions that the nodes report; if the adapter cannot ask, digests of their programs."""
         if not self._service.reports_version:
             return self._service.program_digests()[:VERSION_CHARS]
-        answers = await asyncio.gather(
-            *(self._poll("version", node, DIGESTS_TIMEOUT_S) for node in self._addresses())
+        responses = await asyncio.gather(
+            *(self._poll("version", node, POLL_TIMEOUT_S) for node in self._addresses())
         )
-        versions = dict.fromkeys(answer["version"] for answer in answers if "version" in answer)
-        return (", ".join(versions) if versions else f"unknown ({answers[0].get('error')})")[:VERSION_CHARS]
+        versions = dict.fromkeys(response["version"] for response in responses if "version" in response)
+        return (", ".join(versions) if versions else f"unknown ({responses[0].get('error')})")[:VERSION_CHARS]
 
     async def version(self, node: str) -> str | None:
         """Return the version that a node reports; None if it does not answer."""
-        version: str | None = (await self._poll("version", node, DIGESTS_TIMEOUT_S)).get("version")
+        version: str | None = (await self._poll("version", node, POLL_TIMEOUT_S)).get("version")
         return version and version[:VERSION_CHARS]
 
     async def fault(self, name: str, step: str, node: str, arguments: Mapping[str, Any]) -> bool:
@@ -99,12 +111,12 @@ class Clients:
         timeout_s = self._service.faults[name].timeout_s
         try:
             async with asyncio.timeout(timeout_s):
-                answer = await self.ask("fault", name, step, self.node(node), arguments)
+                response = await self.ask("fault", name, step, self.node(node), arguments)
         except TimeoutError:
             raise RefusedError(f"TimeoutError: it did not return within {timeout_s:g} s") from None
-        if "error" in answer:
-            raise RefusedError(answer["error"])
-        return bool(answer["result"])
+        if "error" in response:
+            raise RefusedError(response["error"])
+        return bool(response["result"])
 
     async def _poll(self, kind: str, node: str, timeout_s: float) -> dict[str, Any]:
         """Send a poll for a node, or wait for the same poll if it is still in flight."""
@@ -120,30 +132,35 @@ class Clients:
         return response
 
     def node(self, name: str) -> list[Any]:
-        """Return the fields of a `Node` for a request, without a data directory."""
+        """Return the adapter's `Node` as a request has it: name, address, an empty data directory, all addresses."""
         addresses = self._addresses()
         return [name, addresses[name], "", addresses]
 
     async def _start(self) -> None:
         self._process = await self._machines.start_clients(self._service.serving_argv())
-        self._reader = asyncio.create_task(self._read(self._process))
+        self._reader = asyncio.create_task(self._read_messages(self._process))
 
-    async def _read(self, process: PipedProcess) -> None:
+    async def _read_messages(self, process: PipedProcess) -> None:
+        """Dispatch the process's messages until it exits, and then fail the requests that still await a response."""
         assert process.stdout is not None, "a pipe was asked for"
         async for line in process.stdout:
-            number, payload = json.loads(line)
-            if number is None:
-                self._commands.add(command := asyncio.create_task(self._run_command(*payload)))
+            request_id, payload = json.loads(line)
+            is_command_request = request_id is None
+            if is_command_request:
+                command = asyncio.create_task(self._run_command(*payload))
+                self._commands.add(command)
                 command.add_done_callback(self._commands.discard)
-            future = self._waiting.get(number)
+                continue
+            future = self._pending_responses.get(request_id)
             if future is not None and not future.done():
                 future.set_result(payload)
         await process.wait()
-        for future in list(self._waiting.values()):
+        for future in list(self._pending_responses.values()):
             if not future.done():
                 future.set_exception(self._exit_error())
 
-    async def _run_command(self, number: int, node: str, argv: list[str], timeout_s: float) -> None:
+    async def _run_command(self, command_id: int, node: str, argv: list[str], timeout_s: float) -> None:
+        """Run a command on a node for the adapter's `Node.run`, and send the result to the clients' process."""
         result = CommandResult(failure="the node is down or paused")
         try:
             async with asyncio.timeout(timeout_s):
@@ -151,16 +168,15 @@ class Clients:
                     result = await self._machines.run_command(node, argv, timeout_s)
         except TimeoutError:
             result = CommandResult(failure=f"it did not end within {timeout_s:g} s")
-        except Exception as error:  # noqa: BLE001 - of any transport; the adapter gets it
+        except Exception as error:  # noqa: BLE001 - each cluster has its own errors; all go to the adapter
             result = CommandResult(failure=f"{type(error).__name__}: {error}")
-        with contextlib.suppress(SetupError):  # the next request reports the end of the process
-            await self.ask("ran", number, *result)
+        with contextlib.suppress(SetupError):  # the process has exited, which the next request will report
+            await self.ask(COMMAND_RESULT, command_id, *result)
 
     def _exit_error(self) -> SetupError:
-        words = list(filter(str.strip, read_tail(self._log, TAIL_BYTES)))[-1:]
-        return SetupError(
-            f"the client process exited, last output: {words[0] if words else 'nothing'}; see {self._log}"
-        )
+        lines = [line for line in read_tail(self._log, TAIL_BYTES) if line.strip()]
+        last_line = lines[-1] if lines else "nothing"
+        return SetupError(f"the client process exited, last output: {last_line}; see {self._log}")
 
     async def close(self) -> None:
         """Cancel all requests, kill the process, and wait for its exit."""
@@ -186,10 +202,11 @@ class ClientsTransport:
     async def request(self, node: str, request: Any, timeout_s: float | None = None) -> Any:
         """Return the response. The caller enforces the timeout."""
         del node, timeout_s
-        kind, *rest = request
-        if kind == "open":
-            rest[1] = [self._clients.node(name) for name in rest[1]]
-        return await self._clients.ask(kind, *rest)
+        kind, *arguments = request
+        if kind == OPEN_CLIENT:  # the caller knows only the nodes' names, but the adapter needs addresses too
+            client, node_names, *settings = arguments
+            arguments = [client, [self._clients.node(name) for name in node_names], *settings]
+        return await self._clients.ask(kind, *arguments)
 
     async def close(self) -> None:
         """Do nothing: the process is shared by all clients."""

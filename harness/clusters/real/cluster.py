@@ -1,4 +1,8 @@
-"""The life of a cluster of real processes: it is opened, closed and removed, and reports its results.
+"""`RealCluster`: opens, closes and removes a cluster of real processes, and collects what was observed on it.
+
+`harness.clusters.base` documents the public methods. The base class `RealTarget` injects the faults, and holds the
+parts that are used here: `machines` (processes, files and network), `supervisor` (starts and exits), `monitor` (polls),
+`access` (requests to nodes) and `events`.
 
 A cluster is ready when every node responds and one of them leads. Whatever ends a run, `Machines.remove` is called
 last, outside the event loop, and leaves nothing behind.
@@ -78,7 +82,7 @@ class RealCluster(RealTarget, OptionalFeatures):
             if isinstance(error, OSError):
                 where = f"{error.filename}: " if error.filename else ""
                 raise SetupError(f"cluster {self.kind!r}: {where}{error.strerror or error}") from None
-            if isinstance(error, NetworkError):  # such as a helper that a busy machine did not start in time
+            if isinstance(error, NetworkError):  # e.g. a busy machine was too slow to start a network tool
                 raise SetupError(f"cluster {self.kind!r}: {error}") from None
             raise
         self._loop.start_clock()
@@ -101,7 +105,8 @@ class RealCluster(RealTarget, OptionalFeatures):
             try:
                 await asyncio.gather(*steps)
             finally:
-                await cancel(*steps)  # a step that continued would start something after the cleanup
+                # If one step fails, the other must not go on to start processes after the cleanup.
+                await cancel(*steps)
 
     async def _close_after_failure(self) -> None:
         """Clean up without raising an error, since there is a worse one to report."""
@@ -125,7 +130,7 @@ class RealCluster(RealTarget, OptionalFeatures):
         await self.monitor.close()
         await self.supervisor.slowness.close()
         for node in self.nodes:
-            await loop.close_step(self.supervisor.is_up(node))
+            await loop.close_step(self.supervisor.is_up(node))  # records an exit that was not noticed yet
             await loop.close_step(self.supervisor.disks[node].note_exposure())
             await loop.close_step(self.supervisor.assertions.collect(node))
         problems = (
@@ -137,7 +142,7 @@ class RealCluster(RealTarget, OptionalFeatures):
         await loop.close_step(self.access.close())
         if machines.network is not None:
             await loop.close_step(machines.network.heal())
-        await asyncio.sleep(0)  # lets dropped connections go
+        await asyncio.sleep(0)  # lets the event loop finish closing the aborted connections
         await loop.close_step(machines.close())
 
     async def poll_violation(self) -> str:
@@ -149,14 +154,17 @@ class RealCluster(RealTarget, OptionalFeatures):
         return "the replicas hold different data" if replicas and replicas.difference else ""
 
     def role_changes(self) -> Sequence[NodeEvent]:
+        # With a leader for each shard, several simultaneous leaders are normal.
         return () if self.monitor.assumes_shards else self.events.role_changes
 
     def keep_data(self, *, has_failed: bool) -> None:
-        if not masking.known():  # a secret cannot be masked in data that is compressed or encoded
+        # If the run has secrets, no data is kept: they cannot be masked in files that are compressed or encoded.
+        if not masking.known():
             self.machines.keeps_data, self.machines.fetches_data = True, has_failed
 
     def discard_data(self) -> None:
         if (patterns := self.machines.service.keep) is not None:
+            # Files may have been renamed to portable names by now, so match those too.
             patterns = (*patterns, *(portable_name(pattern, is_pattern=True) for pattern in patterns))
             for node in self.nodes:
                 retention.tidy(self.machines.directory / "nodes" / node, patterns)
@@ -212,7 +220,9 @@ class RealCluster(RealTarget, OptionalFeatures):
         return self.monitor.replicas.replicas if self.monitor.replicas is not None else None
 
     def facts(self) -> dict[str, Any]:
-        machines, excused = self.machines, count_excused(self.exits())
+        machines = self.machines
+        excused = count_excused(self.exits())  # the exits that a fault explains, by kind of fault
+        shim_backend = "shim" if "disk" in machines.shim_kinds else None
         return {
             "server_version": self._server_version or None,
             "failed_assertions": self.supervisor.assertions.outcomes.broken,
@@ -223,11 +233,7 @@ class RealCluster(RealTarget, OptionalFeatures):
             "first_leaders": self.monitor.first_leaders,
             "assumes_shards": self.monitor.assumes_shards,
             "network_backend": msgspec.to_builtins(machines.backend),
-            "disk_backend": "fuse"
-            if machines.fuse.is_used
-            else "shim"
-            if "disk" in machines.shim_kinds
-            else None,
+            "disk_backend": "fuse" if machines.fuse.is_used else shim_backend,
             "packets_met_by_faults": self._packets_met.total(),
             "packets_met_by_link": {
                 f"{src}->{dst}": n for (src, dst), n in sorted(self._packets_met.items())

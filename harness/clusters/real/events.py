@@ -1,8 +1,12 @@
-"""Collects the events of real nodes from their logs, from polls and from the supervisor.
+"""Collects the events of real nodes, such as elections and restarts, from logs, polls and the supervisor.
 
-Listeners get them during the run, for reactive faults. After the run, `EventStream.recorded` has all of them on the
-run's clock. A node stamps what it logs with its monotonic clock, which no fault moves; that of another machine is known
-to half a round trip.
+Events serve two purposes. During the run, `publish` passes them to listeners, for faults that wait for an event. After
+the run, `recorded` returns all of them for the results, with times on the run's clock.
+
+A node stamps what it logs with its machine's monotonic clock, which no fault moves. If that is another machine, its
+offset from our clock (`RealNode.ahead_ns`) is known to within half a round trip.
+
+Other log lines have no time that we can parse. So the growth of each log is sampled, which dates every line roughly.
 """
 
 from __future__ import annotations
@@ -14,7 +18,7 @@ import itertools
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 from splitbrain.harness.clusters.node_events import NodeEvents
 from splitbrain.harness.clusters.real.node import RealNode
@@ -33,6 +37,14 @@ ROLE_CHANGES_MAX = 1_000
 READ_BYTES_MAX = 1 << 20
 
 
+class _LogSample(NamedTuple):
+    """The length of a node's log at one time of the run."""
+
+    size: int
+    at_ns: int
+    line_count: int
+
+
 class EventStream:
     """The events of one run.
 
@@ -45,9 +57,8 @@ class EventStream:
         self.role_changes: deque[NodeEvent] = deque(maxlen=ROLE_CHANGES_MAX)
         self._service, self._nodes, self._loop = service, nodes, loop
         self._translators = {name: NodeEvents(name, loop.now_ns) for name in nodes}
-        self._observed: list[NodeEvent] = []  # on our monotonic clock
-        # For each log: its size in bytes, the time of the run, and its number of lines.
-        self._growth: dict[str, list[tuple[int, int, int]]] = {name: [(0, 0, 0)] for name in nodes}
+        self._observed: list[NodeEvent] = []  # from `record`, with times on our monotonic clock
+        self._growth = {name: [_LogSample(0, 0, 0)] for name in nodes}
 
     def record(self, node: str, event: str, **fields: Any) -> None:
         """Store an event that the harness has observed."""
@@ -72,9 +83,12 @@ class EventStream:
             self.record(node, "started")
 
     async def follow_logs(self, on_configured: Callable[[str], Awaitable[None]]) -> None:
-        """Publish what the nodes log, until cancelled; `on_configured` is the first to see a membership change."""
+        """Publish the events that the nodes log, until cancelled.
+
+        When a node logs a membership change, `on_configured` is awaited with its name before any listener is told.
+        """
         offsets = dict.fromkeys(self._nodes, 0)
-        unfinished = dict.fromkeys(self._nodes, b"")
+        partial_lines = dict.fromkeys(self._nodes, b"")
         while True:
             for name, node in self._nodes.items():
                 self.note_output(name)
@@ -82,7 +96,7 @@ class EventStream:
                     continue
                 data = _read_from(node.log, offsets[name])
                 offsets[name] += len(data)
-                *lines, unfinished[name] = (unfinished[name] + data).split(b"\n")
+                *lines, partial_lines[name] = (partial_lines[name] + data).split(b"\n")
                 for _, event, fields in filter(
                     None, (self._service.event(line.decode(errors="replace")) for line in lines)
                 ):
@@ -93,17 +107,17 @@ class EventStream:
             await asyncio.sleep(INTERVAL_S)
 
     def note_output(self, node: str) -> None:
-        """Give the present time to what a node has logged since the last call."""
+        """Sample the length of a node's log, so that its new output is dated to the present time."""
         growth = self._growth[node]
         size, _, line_count = growth[-1]
         if len(growth) < EVENTS_MAX and (data := _read_from(self._nodes[node].log, size)):
-            growth.append((size + len(data), self._loop.now_ns(), line_count + data.count(b"\n")))
+            growth.append(_LogSample(size + len(data), self._loop.now_ns(), line_count + data.count(b"\n")))
 
     def time_of(self, node: str, offset: int) -> float:
-        """Return the second of the run in which this part of a node's log appeared."""
+        """Return when this byte offset of a node's log was first seen, in seconds of the run."""
         growth = self._growth[node]
-        index = bisect.bisect_right(growth, offset, key=lambda step: step[0])
-        return (growth[index][1] if index < len(growth) else self._loop.now_ns()) / 1e9
+        index = bisect.bisect_right(growth, offset, key=lambda sample: sample.size)
+        return (growth[index].at_ns if index < len(growth) else self._loop.now_ns()) / 1e9
 
     def log_times(self) -> LogTimes:
         """Return when the lines of each log appeared; those that were not seen yet get the current time."""
@@ -111,7 +125,7 @@ class EventStream:
         return {
             name: [
                 *((lines, at_ns // 1000 / 1000) for _, at_ns, lines in growth),
-                (growth[-1][2] + 1, now_ms),
+                (growth[-1].line_count + 1, now_ms),
             ]
             for name, growth in self._growth.items()
         }
@@ -119,14 +133,14 @@ class EventStream:
     def recorded(self) -> list[NodeEvent]:
         """Return all events, once the logs are complete."""
         logged = [
-            itertools.islice(self._logged(node), EVENTS_MAX)
+            itertools.islice(self._parse_log(node), EVENTS_MAX)
             for node in self._nodes.values()
             if self._service.logs_events
         ]
         opened_s = self._loop.opened_ns / 1e9
         return [event._replace(at_s=event.at_s - opened_s) for event in merge(*logged, self._observed)]
 
-    def _logged(self, node: RealNode) -> Iterator[NodeEvent]:
+    def _parse_log(self, node: RealNode) -> Iterator[NodeEvent]:
         with contextlib.suppress(OSError), node.log.open(encoding="utf-8", errors="replace") as lines:
             for at_ns, event, fields in filter(None, map(self._service.event, lines)):
                 yield NodeEvent((at_ns - node.ahead_ns) / 1e9, node.name, event, fields)

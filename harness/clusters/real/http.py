@@ -21,8 +21,8 @@ from typing import Any, NamedTuple
 from splitbrain.harness.systems.base import Call, HttpCodec, Service
 from splitbrain.harness.systems.transport import Lost, NotSent
 
-# Shorter than the client's timeout for an attempt, so that the transport gives up first: only it knows that nothing was
-# sent. Still long for a connection within one machine.
+# This must be shorter than a client's timeout for an attempt. If the transport gives up first, it can report `NotSent`;
+# if the client does, the outcome is unknown. It is still ample for a connection within one machine.
 CONNECT_TIMEOUT_S = 0.2
 BODY_BYTES_MAX = 16 << 20
 
@@ -45,11 +45,11 @@ class Connection(NamedTuple):
 
 
 class Answer(NamedTuple):
-    """An HTTP response; `keeps` is whether the connection stays open."""
+    """An HTTP response; `is_keep_alive` is whether the connection stays open."""
 
     status: int
     body: bytes
-    keeps: bool
+    is_keep_alive: bool
 
 
 class BadAnswer(Exception):
@@ -93,7 +93,7 @@ class HttpTransport:
         except BaseException:
             connection.drop()
             raise
-        if answer.keeps and node not in self._idle:
+        if answer.is_keep_alive and node not in self._idle:
             self._idle[node] = connection
         else:
             connection.drop()
@@ -136,27 +136,31 @@ async def exchange(connection: Connection, call: Call, host: str) -> Answer:
     )
     connection.writer.write(head.encode("latin-1") + call.body)
     await connection.writer.drain()
-    status, length, keeps = _head(await connection.reader.readuntil(b"\r\n\r\n"))
-    return Answer(status, await connection.reader.readexactly(length), keeps)
+    status, length, is_keep_alive = _parse_head(await connection.reader.readuntil(b"\r\n\r\n"))
+    return Answer(status, await connection.reader.readexactly(length), is_keep_alive)
 
 
-@functools.lru_cache(maxsize=256)  # most heads differ in the length alone
-def _head(head: bytes) -> tuple[int, int, bool]:
+@functools.lru_cache(maxsize=256)  # most heads differ only in their Content-Length
+def _parse_head(head: bytes) -> tuple[int, int, bool]:
     """Parse a response's head into its status, the length of its body, and whether the connection stays open."""
-    first, *lines = head.decode("latin-1").split("\r\n")
-    version, _, rest = first.partition(" ")
-    if not version.startswith("HTTP/1.") or not rest[:3].isdigit():
-        raise BadAnswer(f"{first[:100]!r} is not an HTTP/1.1 response")
-    headers = dict(_header(line) for line in lines if line)
-    return int(rest[:3]), _length(headers), headers.get("connection", "").lower() != "close"
+    status_line, *lines = head.decode("latin-1").split("\r\n")
+    version, _, code_and_reason = status_line.partition(" ")
+    if not version.startswith("HTTP/1.") or not code_and_reason[:3].isdigit():
+        raise BadAnswer(f"{status_line[:100]!r} is not an HTTP/1.1 response")
+    headers = dict(_parse_header(line) for line in lines if line)
+    return (
+        int(code_and_reason[:3]),
+        _content_length(headers),
+        headers.get("connection", "").lower() != "close",
+    )
 
 
-def _header(line: str) -> tuple[str, str]:
+def _parse_header(line: str) -> tuple[str, str]:
     name, _, value = line.partition(":")
     return name.strip().lower(), value.strip()
 
 
-def _length(headers: Mapping[str, str]) -> int:
+def _content_length(headers: Mapping[str, str]) -> int:
     length = headers.get("content-length", "")
     if not length.isdigit() or int(length) > BODY_BYTES_MAX:
         raise BadAnswer(f"a body of {length[:20] or 'unknown'} bytes; at most {BODY_BYTES_MAX} are read")

@@ -1,7 +1,10 @@
-"""Finds the leader of real nodes from their statuses.
+"""Finds the leader of real nodes from their statuses, which are their answers to polls.
 
-The nodes of a system whose logs cannot be parsed are polled, so faults that wait for a new leader work with every
-system. They come up to `INTERVAL_S` later than from a log.
+A *claim* is a status in which a node says that it leads. Several nodes can claim at once, since a deposed leader may
+not know that it is deposed.
+
+Polling lets faults that wait for a new leader work with systems whose logs cannot be parsed. Such a fault is triggered
+up to `INTERVAL_S` later than it would be from a log.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from splitbrain.harness.clusters.real.events import EventStream
 from splitbrain.harness.clusters.real.node import RealNode
 
 INTERVAL_S = 0.1
-#: For a system without failover. A poll may cost the server a new connection, which takes CPU time from the load.
+#: A system without failover is polled less often, since a poll may cost the server a new connection and thus CPU time.
 FIXED_LEADER_INTERVAL_S = 0.5
 
 
@@ -21,7 +24,7 @@ class Claims:
     """The nodes that claim to be the leader.
 
     Attributes:
-        is_leaderless: all nodes made that claim in the healthy cluster, because they serve alike.
+        is_leaderless: the system has no single leader; for example, all nodes claimed to lead in the healthy cluster.
     """
 
     def __init__(self, term_of: Callable[[Any], int | None]) -> None:
@@ -51,32 +54,34 @@ class Claims:
                 self._order.pop(node, None)
             else:
                 terms[node] = term
-        self._order = dict.fromkeys(terms, max(self._order.values(), default=0) + 1) | self._order
+        # New claims get the next number; claims that were known already keep theirs.
+        next_number = max(self._order.values(), default=0) + 1
+        self._order = dict.fromkeys(terms, next_number) | self._order
         return max(terms, key=lambda node: (terms[node], self._order[node]), default=None)
 
 
 class ClaimRecorder:
-    """Turns the polls of one node into events, as its log would have them."""
+    """Turns the polls of one node into the events "leader", "still-leader" and "follower"."""
 
     def __init__(self, node: RealNode, events: EventStream) -> None:
         self._node, self._events = node, events
-        self._claim: tuple[int, int] | None = None  # the incarnation and its term
-        self._polls = 0  # that gave this claim
+        self._claim: tuple[int, int] | None = None  # how often the node had been started, and the term
+        self._streak = 0  # how many polls in a row have given `_claim`
 
     @property
     def is_confirmed(self) -> bool:
         """Whether the last two responses claimed the same leadership."""
-        return self._claim is not None and self._polls > 1
+        return self._claim is not None and self._streak > 1
 
     def take(self, term: int | None) -> None:
         """Record a response: the term that the node leads, True if it has no number, or None from a follower."""
         name = self._node.name
         claim = None if term is None else (len(self._node.incarnations), term)
-        self._polls = self._polls + 1 if claim == self._claim else 1
+        self._streak = self._streak + 1 if claim == self._claim else 1
         if claim is None and self._claim is not None:
             self._events.record(name, "follower")
-        elif claim is not None and self._polls == 1:
+        elif claim is not None and self._streak == 1:
             self._events.record(name, "leader", term=None if term is True else term, is_polled=True)
-        elif claim is not None and self._polls == 2:
+        elif claim is not None and self._streak == 2:
             self._events.record(name, "still-leader")
         self._claim = claim

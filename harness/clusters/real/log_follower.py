@@ -48,8 +48,8 @@ class LogFollower:
         self._ask = ask
         self._now_ns = now_ns
         self._entries: list[LoggedEntry] = []  # entry 1, 2, ...
-        self._at_ns: list[int] = []
-        self._problem = ""
+        self._first_seen_ns: list[int] = []  # when each entry was first seen
+        self._problem = ""  # why the copy cannot be trusted
 
     async def follow(self) -> None:
         """Poll the nodes in turn, until cancelled."""
@@ -70,8 +70,9 @@ class LogFollower:
             return self._problem
         if not commit_index or self._entries[commit_index - 1].term != term:
             return "the leader had committed nothing of its own term at the end of the run"
+        # Maps (client, request number) to the index (`place`) and the time of the first entry with that request.
         requests: dict[tuple[str, int], tuple[int, int]] = {}
-        for entry, at_ns in zip(self._entries, self._at_ns, strict=True):
+        for entry, at_ns in zip(self._entries, self._first_seen_ns, strict=True):
             if entry.request is not None:
                 requests.setdefault(entry.request, (entry.place, at_ns))
         return requests
@@ -79,14 +80,14 @@ class LogFollower:
     async def _read(self, node: str) -> int | None:
         """Append a node's new entries, and return its commit index; None on a failure."""
         for _ in range(PARTS_MAX):
-            part = await self._part(node, len(self._entries))
+            part = await self._fetch_part(node, len(self._entries))
             if part is None or self._problem:
                 return None
             if part.after > len(self._entries):
                 self._problem = f"entry {len(self._entries) + 1} of the log was compacted before it was seen"
                 return part.commit_index
             self._entries += part.entries
-            self._at_ns += [self._now_ns()] * len(part.entries)
+            self._first_seen_ns += [self._now_ns()] * len(part.entries)
             if len(self._entries) >= part.commit_index:
                 return part.commit_index
         return None
@@ -95,7 +96,7 @@ class LogFollower:
         """Record a problem if an entry that the node still has differs from the copy."""
         after = 0
         while after < len(self._entries):
-            part = await self._part(node, after)
+            part = await self._fetch_part(node, after)
             if part is None or not part.entries:
                 return
             for entry in part.entries[: len(self._entries) - part.after]:
@@ -107,7 +108,11 @@ class LogFollower:
                     return
             after = part.after + len(part.entries)
 
-    async def _part(self, node: str, after: int) -> LogPart | None:
+    async def _fetch_part(self, node: str, after: int) -> LogPart | None:
+        """Fetch a batch of the node's committed entries after this index; None on a failure.
+
+        If the node has compacted some of them, the batch begins later: its own `after` is then higher.
+        """
         body = await self._ask(node, self._service.log_call(after))
         if body is not None:
             with contextlib.suppress(ValueError, KeyError, TypeError):

@@ -1,7 +1,7 @@
 """Searches the output of the nodes for panics and failed assertions.
 
-To stop is the right response to a disk that fails or has lost synced data. So a match is not a finding if such a
-fault had reached the incarnation that wrote it (`nemesis.node_exits`).
+A node is right to stop if its disk fails or has lost synced data. So a match is *excused*, and not reported as a bug,
+if such a fault had affected the process that logged it (`nemesis.node_exits`).
 """
 
 from __future__ import annotations
@@ -20,10 +20,10 @@ from splitbrain.harness.record.facts import LogMatch
 from splitbrain.nemesis.node_exits import excuse_of
 
 LINE_BYTES_MAX = 64 << 10  # a longer line is searched in pieces
-POLL_BYTES_MAX = 128 << 10  # of each log, so that a poll does not hold up the load
-SHOWN_CHARS = 300
-LINES_AFTER = 8
-MATCHES_MAX = 10  # for each node, of unexcused matches and of excused ones
+POLL_BYTES_MAX = 128 << 10  # `search_new` reads at most this much of each log, so as not to stall the clients
+SHOWN_CHARS = 300  # reported lines are cut to this length
+LINES_AFTER = 8  # the lines of context that are reported after a match
+MATCHES_MAX = 10  # for each node; excused and unexcused matches are counted separately
 
 
 class LogPatterns:
@@ -32,7 +32,7 @@ class LogPatterns:
     def __init__(self, patterns: Sequence[str], nodes: Mapping[str, RealNode]) -> None:
         self._patterns = [re.compile(pattern) for pattern in patterns]
         self._nodes = nodes
-        self._searched = dict.fromkeys(nodes, 0)  # bytes
+        self._searched = dict.fromkeys(nodes, 0)  # the byte offset up to which `search_new` has read
 
     def search_new(self) -> list[LogMatch]:
         """Return the matches in the lines that were completed since the last call; line numbers count from there."""
@@ -41,6 +41,7 @@ class LogPatterns:
             with contextlib.suppress(OSError), node.log.open("rb") as file:  # `search` reports the error
                 base = file.seek(self._searched[name])
                 data = file.read(POLL_BYTES_MAX)
+                # Leave an incomplete last line for the next call, unless it alone fills the buffer.
                 if b"\n" in data or len(data) < POLL_BYTES_MAX:
                     data = data[: data.rfind(b"\n") + 1]
                 self._searched[name] += len(data)
@@ -48,7 +49,11 @@ class LogPatterns:
         return matches
 
     def search(self) -> list[LogMatch] | str | None:
-        """Return the first matches of each node; None without patterns; or the reason why a panic may be missing."""
+        """Search the whole logs, and return the first matches of each node; None if there are no patterns.
+
+        If a log is incomplete or unreadable and no unexcused match was found, return that error message instead, since
+        the missing part may hold a panic.
+        """
         if not self._patterns:
             return None
         matches: list[LogMatch] = []
@@ -66,34 +71,39 @@ class LogPatterns:
         return gaps[0] if gaps and all(match.is_excused for match in matches) else matches
 
     def _matches(self, node: str, file: BinaryIO, base: int = 0) -> Iterator[LogMatch]:
-        counts = {True: 0, False: 0}
-        for number, raw in self._candidates(file):
-            line = raw.decode(errors="replace").rstrip("\r\n")
+        """Yield the matches in `file`, which holds the node's log from the byte offset `base` on."""
+        counts = {True: 0, False: 0}  # the matches so far, by whether they are excused
+        for line_number, raw_line in self._candidates(file):
+            line = raw_line.decode(errors="replace").rstrip("\r\n")
             match = next(filter(None, (pattern.search(line) for pattern in self._patterns)), None)
-            offset = base + file.tell() - len(raw)
+            offset = base + file.tell() - len(raw_line)
             if match and counts[is_excused := self.is_excused(node, offset)] < MATCHES_MAX:
                 counts[is_excused] += 1
                 masked = mask(line)
+                # Masking secrets can change the line's length, so find where the match begins in the masked line.
                 start = len(os.path.commonprefix([masked, mask(line[: match.start()])]))  # noqa: RUF071 - no paths
                 shown = masked[max(0, start - SHOWN_CHARS // 2) :][:SHOWN_CHARS]
                 message = masked[start:][:SHOWN_CHARS]
-                yield LogMatch(node, number, message, (shown, *_peek(file)), is_excused, offset)
+                yield LogMatch(node, line_number, message, (shown, *_peek(file)), is_excused, offset)
             if counts[False] == MATCHES_MAX:
                 return
 
     def _candidates(self, file: BinaryIO) -> Iterator[tuple[int, bytes]]:
-        """Read and yield the numbered lines of each block that has a match. Skipping the others is much faster."""
-        number = 1
+        """Yield the lines that may match, each with its number, leaving the file positioned just after that line.
+
+        The file is read in blocks. A block without any match is skipped, which is much faster than yielding its lines.
+        """
+        line_number = 1
         while block := file.read(LINE_BYTES_MAX) + file.readline(LINE_BYTES_MAX):
             lines = [line.rstrip("\r") for line in set(block.decode(errors="replace").split("\n"))]
             if not any(any(map(pattern.search, lines)) for pattern in self._patterns):
-                number += block.count(b"\n")
+                line_number += block.count(b"\n")
                 continue
             end = file.tell()
             file.seek(end - len(block))
-            while file.tell() < end and (raw := file.readline(LINE_BYTES_MAX)):
-                yield number, raw
-                number += raw.endswith(b"\n")
+            while file.tell() < end and (raw_line := file.readline(LINE_BYTES_MAX)):
+                yield line_number, raw_line
+                line_number += raw_line.endswith(b"\n")
 
     def is_excused(self, node: str, offset: int) -> bool:
         """Return whether a fault excuses a panic at this offset of a node's log."""

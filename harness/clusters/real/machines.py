@@ -1,4 +1,12 @@
-"""The machines on which real nodes run. Each kind of cluster implements this interface in its own way."""
+"""`Machines`: the interface by which the harness controls the processes, files and network of real nodes.
+
+Each kind of cluster (local, docker, compose, ssh, virtual) implements it in its own way. Terms:
+
+    service           the description of how the system's nodes run (`harness.systems.base.Service`)
+    clients' process  the subprocess in which a user's adapter runs (`real.clients`)
+    shim              an `LD_PRELOAD` library that injects clock or disk faults, controlled through a file
+    one-shot job      a service of a Compose file that exits when its work is done, such as a migration
+"""
 
 from __future__ import annotations
 
@@ -36,12 +44,13 @@ from splitbrain.nemesis.target import (
 
 PROBE_TIMEOUT_MS = 400.0
 
+#: Starts the node with this name, and does the bookkeeping for its new process.
 Launch = Callable[[str], Awaitable[None]]
-#: Kills all nodes, calls a function for each, and starts them as if for the first time.
+#: Kills all nodes, calls the given function to reset each, and starts them as if for the first time.
 Restart = Callable[[Callable[[str], Awaitable[None]]], Awaitable[None]]
 
 ASSERTION_BYTES_MAX = 32 << 20
-LINE_BYTES_MAX = 64 << 20  # from the clients' process
+LINE_BYTES_MAX = 64 << 20  # the longest message that is read from the clients' process
 
 
 class Input(Protocol):
@@ -73,16 +82,23 @@ class PipedProcess(Protocol):
 
 
 class Machines(ABC):
-    """The processes, files and network of one run. A method is called only if there is something to do.
+    """The processes, files and network of one run.
+
+    The methods need not be idempotent: `Supervisor` tracks each node's state, and kills only a node that is up, for
+    example.
 
     Attributes:
-        nodes: by name.
-        specs: how each node is deployed.
-        network, shims: set by `open`.
+        directory: the run directory.
+        backend: how network faults are injected on these machines.
+        nodes: the state of each node, by name.
+        layout: the role of each node.
+        specs: how each node is deployed: its restart policy and its dependencies.
+        network, shims: inject network faults, and control the shims; None until `open` sets them.
         network_lock: allows one change of the network at a time.
-        keeps_data: the nodes' data that is in the run directory stays there, within `retention.DATA_BYTES_MAX`.
-        fetches_data: the nodes' data that is elsewhere is copied there, within the same limit.
-        shim_kinds: the `LD_PRELOAD` libraries that the plan's faults need.
+        keeps_data: whether to keep node data that is already in the run directory, up to `retention.DATA_BYTES_MAX`.
+        fetches_data: whether to copy node data from other machines into the run directory, up to the same limit.
+        shim_kinds: the shims that the plan's faults need.
+        fuse: the nodes' FUSE disks, which replace the disk shim where they are available.
         poll_s_min: the shortest pause between two requests for a node's status.
     """
 
@@ -106,6 +122,7 @@ class Machines(ABC):
         self.fuse = FuseDisks(plan, directory / "nodes")
         self._names = tuple(plan.nodes)
         self._addresses: dict[str, str] = {}
+        # To simulate a power loss, the disk shim must record which writes were synced.
         self._notes_synced = shims.loses_power(plan)
 
     @abstractmethod
@@ -143,7 +160,7 @@ class Machines(ABC):
         return {name: self._addresses[name] for name in self._names}
 
     def client_command(self, argv: Sequence[str]) -> Sequence[str]:
-        """Wrap a command line, so that it runs where those addresses can be reached."""
+        """Wrap a command line, so that it runs where the nodes' addresses can be reached."""
         return argv
 
     async def start_clients(self, argv: Sequence[str]) -> PipedProcess:
@@ -155,7 +172,7 @@ class Machines(ABC):
             )  # fmt: skip
 
     def kill_clients(self, process: PipedProcess) -> None:
-        """Kill that process and the programs that it has started; this needs no event loop."""
+        """Kill the clients' process and the programs that it has started; this needs no event loop."""
         tree.send(process.pid, signal.SIGKILL)
 
     @abstractmethod
@@ -165,9 +182,9 @@ class Machines(ABC):
     async def probe_link(self, src: str, dst: str, count: int = 1) -> LinkProbe:
         """Time connections from the machine of one node to that of another."""
         assert self.network is not None, "the cluster is open"
-        took_ms = await self.network.probe(src, dst, PROBE_PORT, count, PROBE_TIMEOUT_MS)
-        answered = tuple(one_ms for one_ms in took_ms if one_ms is not None)
-        return LinkProbe(count, len(answered), answered)
+        round_trips_ms = await self.network.probe(src, dst, PROBE_PORT, count, PROBE_TIMEOUT_MS)
+        successful_ms = tuple(time_ms for time_ms in round_trips_ms if time_ms is not None)
+        return LinkProbe(count, len(successful_ms), successful_ms)
 
     # -- processes
 
@@ -213,15 +230,18 @@ class Machines(ABC):
             python, name, self.addresses(), data, config.bug, first_path=first_path, is_wiped=node.is_wiped
         )
 
-    # -- the local output of an Antithesis SDK
+    # -- assertions: a server that uses an Antithesis SDK writes their outcomes to a file
 
     async def read_assertions(self, node: str) -> bytes:
-        """Return the first `ASSERTION_BYTES_MAX` of it; nothing if there is none, or if we do not start the server."""
+        """Return up to `ASSERTION_BYTES_MAX` of a node's assertions file; b"" if it has none that we know of."""
         del node
         return b""
 
     def _assertions_file(self, node: str, data: PurePath, outside: PurePath) -> str:
-        """Return the file: in a directory that no disk fault reaches, unless the adapter has chosen one."""
+        """Return the path of a node's assertions file.
+
+        That is the adapter's choice within `data`, or else a file in `outside`, a directory that no disk fault affects.
+        """
         chosen = self.service.assertions_file
         return str(data / chosen if chosen else outside / f"{node}-assertions.jsonl")
 
@@ -232,7 +252,7 @@ class Machines(ABC):
         raise NotImplementedError
 
     async def clock_file(self, node: str) -> Path:
-        """Return the file that the node's clock follows, as the node has it now."""
+        """Return a local, up-to-date path of the file that controls the node's clock shim."""
         assert self.shims is not None, "clocks are probed only where they are changed"
         return self.shims.directory / shims.file_of(node, "clock")
 
@@ -242,8 +262,8 @@ class Machines(ABC):
         await self.shims.set_disk(node, rule)
 
     async def disk_counts(self, node: str) -> Mapping[str, int]:
-        """Return how many calls each disk fault has met since the start of the run."""
-        return self.shims.struck(node) if self.shims is not None else {}
+        """Return how many system calls each disk fault has affected since the start of the run."""
+        return self.shims.disk_fault_counts(node) if self.shims is not None else {}
 
     async def lose_unsynced(self, node: str, *, torn: bool) -> power.Loss:
         """Discard what a node that is down has not synced, according to the shim."""
@@ -258,8 +278,11 @@ class Machines(ABC):
         raise NotImplementedError
 
 
-def beside_node(argv: Sequence[str], command: Sequence[str], timeout_s: float) -> list[str]:
-    """Turn the command line of a node into one that runs a command with its user, directory and variables."""
+def command_as_node(argv: Sequence[str], command: Sequence[str], timeout_s: float) -> list[str]:
+    """Turn a node's command line into one that runs `command` with the node's user, directory and variables.
+
+    The last argument of a node's command line is an encoded `programs.Order`, which specifies what to run and how.
+    """
     order = dataclasses.replace(
         programs.order_of(argv[-1]), commands=[list(command)], prepare=[], files={}, timeout_s=timeout_s
     )

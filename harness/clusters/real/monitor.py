@@ -1,5 +1,11 @@
 """Polls real nodes for their readiness, leaders, digests, versions and committed log.
 
+A node's *status* is its answer to a poll, or None if it gave none. `Service.leader_term` reads from a status whether
+the node *claims* to lead: it returns the term, True for a leader in a system without terms, or None for a follower.
+
+Nodes are polled in two ways. `statuses` polls all of them together, on demand. If faults wait for leader changes and
+the system's logs cannot be parsed, each node also has a polling loop of its own, `_poll_leadership`.
+
 Once a second, each node's status is written to `nodes/status.jsonl`.
 """
 
@@ -32,9 +38,9 @@ from splitbrain.harness.systems.base import (
 )
 from splitbrain.nemesis.node_exits import unexcused
 
-RECENT_S = 0.01  # a status is reused for so long
+RECENT_S = 0.01  # `primaries` reuses statuses that are younger than this
 SAMPLE_INTERVAL_S = 1.0
-SHARD_ELECTION_S = 1.0  # by which the first election of one shard may follow that of another
+SHARD_ELECTION_S = 1.0  # how long to wait for further shards to elect their first leaders
 
 
 class Monitor:
@@ -60,18 +66,20 @@ class Monitor:
         self.versions = Versions(access.version, now_ns)
         self.replicas: ReplicaWatch | None = None
         self.first_leaders: dict[str, int | None] = {}
-        self._polled: dict[str, Any] = {}  # the latest status from each node's own polls
-        self._polled_claims = leaders.Claims(self._service.leader_term)
-        self._confirmed: set[str] = set()  # the nodes that led in their last two polls
-        self._leader: str | None = None  # as it was last published
+        # The state of the loops of `_poll_leadership`.
+        self._loop_statuses: dict[str, Any] = {}  # each node's latest status
+        self._loop_claims = leaders.Claims(self._service.leader_term)
+        self._confirmed_leaders: set[str] = set()  # the nodes that led in their last two polls
+        self._published_leader: str | None = None  # the leader that listeners were last told about
         self._is_sharded = False  # the healthy cluster had several leaders, and followers
-        self._log: LogFollower | None = None
+        self._log_follower: LogFollower | None = None
         self._tasks: dict[str, asyncio.Task[None]] = {}
-        self._latest: tuple[float, dict[str, Any]] = -math.inf, {}  # the time and the result of the last poll
+        self._latest_statuses: dict[str, Any] = {}  # the last result of `statuses`
+        self._latest_at_s = -math.inf  # when it was obtained
 
     @property
     def assumes_shards(self) -> bool:
-        """Whether several nodes led a term from the start, and the adapter does not say what that means."""
+        """Whether we take the system to be sharded: its adapter leaves that open, and it began with several leaders."""
         return (
             self._service.may_have_shards
             and sum(term is not None for term in self.first_leaders.values()) > 1
@@ -79,15 +87,16 @@ class Monitor:
 
     async def find_first_leaders(self) -> None:
         """Record the leaders of a cluster that is ready. If it may have shards, wait until no further one appears."""
-        for _ in self._nodes:
+        for _ in self._nodes:  # at most one round for each node that could become a leader
             terms = {
                 name: self._service.leader_term(status)
-                for name, status in self._latest[1].items()
+                for name, status in self._latest_statuses.items()
                 if status is not None
             }
             leading = {
                 name: None if term is True else term for name, term in terms.items() if term is not None
             }
+            # Settled: the same nodes lead as in the previous round, or all nodes lead.
             is_settled = leading.keys() in (self.first_leaders.keys(), self._nodes.keys())
             self.first_leaders = leading
             if (
@@ -101,20 +110,23 @@ class Monitor:
 
     def start(self) -> None:
         """Begin to poll a cluster that is ready."""
-        config, names = self._machines.plan.config, self._lasting_nodes()
-        jobs = {"samples": self._sample()}
+        config, names = self._machines.plan.config, self._unfinished_nodes()
+        jobs = {"samples": self._write_samples()}
         if config.with_log:
-            self._log = LogFollower(cast("LoggedService", self._service), names, self._get, self._now_ns)
-            jobs["log"] = self._log.follow()
+            self._log_follower = LogFollower(
+                cast("LoggedService", self._service), names, self._try_call, self._now_ns
+            )
+            jobs["log"] = self._log_follower.follow()
         if len(names) > 1 and self._service.tells_digests:
             self.replicas = ReplicaWatch(names, self._digests, self._now_ns)
             jobs["replicas"] = self.replicas.watch()
         if not self._service.has_leader:
             self.claims.is_leaderless = True
         elif not self._service.logs_events:
-            self.claims.is_leaderless = 1 < len(self.claims) >= len(names)
-            self._is_sharded = 1 < len(self.claims) < len(names)
-            self._polled = dict(self._latest[1])
+            leader_count = len(self.claims)
+            self.claims.is_leaderless = leader_count > 1 and leader_count >= len(names)
+            self._is_sharded = 1 < leader_count < len(names)
+            self._loop_statuses = dict(self._latest_statuses)
             if self._events.listeners:
                 jobs |= {f"leader {name}": self._poll_leadership(name) for name in names}
         self._tasks = {name: asyncio.create_task(job) for name, job in jobs.items()}
@@ -130,11 +142,13 @@ class Monitor:
     async def statuses(self) -> dict[str, Any]:
         """Poll all nodes."""
         answers = await asyncio.gather(*map(self._status, self._nodes))
-        self._latest = asyncio.get_running_loop().time(), dict(zip(self._nodes, answers, strict=True))
-        return self._latest[1]
+        self._latest_at_s = asyncio.get_running_loop().time()
+        self._latest_statuses = dict(zip(self._nodes, answers, strict=True))
+        return self._latest_statuses
 
     async def _status(self, name: str) -> Any:
         node = self._nodes[name]
+        # Take the current process, if there is one, before the poll: the node may be restarted meanwhile.
         incarnations = node.incarnations[-1:]
         status = None if node.is_paused or node.is_finished else await self._ask_status(name)
         for incarnation in incarnations:
@@ -144,18 +158,20 @@ class Monitor:
     async def _ask_status(self, name: str) -> Any:
         if self._service.has_leader:
             return await self._access.status(name)
+        # In a system without leaders, a node is ready if it runs and, if it serves clients, its port is open.
         if name not in self.readiness.client_nodes:
             return {"term": True} if self._nodes[name].is_up else None
-        status = await self._access.status(name)  # which also forms the cluster
+        status = await self._access.status(name)  # the adapter's poll also forms the cluster
         return status if await self.readiness.listens(name) else None
 
-    def _lasting_nodes(self) -> tuple[str, ...]:
+    def _unfinished_nodes(self) -> tuple[str, ...]:
+        """Return the nodes other than one-shot jobs that have finished."""
         return tuple(name for name, node in self._nodes.items() if not node.is_finished)
 
     async def primaries(self) -> Sequence[str]:
         """Return all nodes that claim to lead."""
-        at_s, statuses = self._latest
-        if asyncio.get_running_loop().time() - at_s >= RECENT_S:
+        statuses = self._latest_statuses
+        if asyncio.get_running_loop().time() - self._latest_at_s >= RECENT_S:
             statuses = await self.statuses()
         term_of = self._service.leader_term
         return [
@@ -169,39 +185,43 @@ class Monitor:
         interval_s = self.readiness.leader_poll_s
         while True:
             status = await self._status(name)
-            self._polled[name] = status if node.is_up else None
-            if self._polled[name] is not None:
+            self._loop_statuses[name] = status if node.is_up else None
+            if self._loop_statuses[name] is not None:
                 term = self._service.leader_term(status)
                 recorder.take(None if term is True and self.claims.is_leaderless else term)
                 self._publish_leader()
-            if recorder.is_confirmed and self._polled[name] is not None:
-                self._confirmed.add(name)
+            if recorder.is_confirmed and self._loop_statuses[name] is not None:
+                self._confirmed_leaders.add(name)
             else:
-                self._confirmed.discard(name)
+                self._confirmed_leaders.discard(name)
             # Costly polls are frequent only during an election, where a brief leadership would be missed.
-            is_stable = self._confirmed or self.claims.is_leaderless
+            is_stable = self._confirmed_leaders or self.claims.is_leaderless
             await asyncio.sleep(max(interval_s, self._machines.poll_s_min if is_stable else 0))
 
     def _publish_leader(self) -> None:
-        known = self._polled_claims.nodes()
-        leader = self._polled_claims.leader(self._polled)
-        if self._is_sharded and self._leader is not None:  # the leader of another shard has not taken over
-            leader = min(self._polled_claims.nodes() - known, default=None)
-        if leader is not None and leader != self._leader:
-            if self._leader is not None:
-                self._events.publish(self._leader, "follower", {})
+        """Tell the listeners if the latest polls show a new leader."""
+        previous_claimants = self._loop_claims.nodes()
+        leader = self._loop_claims.leader(self._loop_statuses)
+        if self._is_sharded and self._published_leader is not None:
+            # Only a new claim is a change of leader. A node that led already is the leader of another shard.
+            leader = min(self._loop_claims.nodes() - previous_claimants, default=None)
+        if leader is not None and leader != self._published_leader:
+            if self._published_leader is not None:
+                self._events.publish(self._published_leader, "follower", {})
             self._events.publish(leader, "leader", {})
-            self._leader = leader
+            self._published_leader = leader
 
-    async def _sample(self) -> None:
+    async def _write_samples(self) -> None:
         file = self._machines.directory / "nodes" / "status.jsonl"
-        # A full disk ends the samples; the history decides whether it ends the run.
+        # A full disk only stops the sampling. The run ends if its history cannot be written either.
         with contextlib.suppress(OSError), file.open("w", encoding="utf-8") as samples:
             while True:
                 at_s = round(self._now_ns() / 1e9, 3)
-                # Where polls are costly, those for the leader serve as samples too.
-                is_polled = self._machines.poll_s_min and self._polled and self._events.listeners
-                for name, status in (dict(self._polled) if is_polled else await self.statuses()).items():
+                # Where polls are costly, reuse the results of `_poll_leadership` instead of polling again.
+                reuses_polls = self._machines.poll_s_min and self._loop_statuses and self._events.listeners
+                for name, status in (
+                    dict(self._loop_statuses) if reuses_polls else await self.statuses()
+                ).items():
                     samples.write(json.dumps({"at_s": at_s, "node": name, "status": status}) + "\n")
                     if self.readiness.may_have_exited(name, status):
                         await self._supervisor.is_up(name)  # so that a crash is recorded with its time
@@ -234,12 +254,12 @@ class Monitor:
     async def _why_not_ready(self, *, elected: bool) -> str:
         if (crashed := await self.readiness.find_crashed_node()) is not None:
             return f"{crashed} is down"
-        if problems := await self.readiness.problems(self._lasting_nodes()):
+        if problems := await self.readiness.problems(self._unfinished_nodes()):
             return mask(next(iter(problems.values())))
         if not await self.readiness.find_client_nodes():
             return f"no node listened on the adapter's port {self._service.client_port}"
         statuses = await self.statuses()
-        if silent := [name for name in self._lasting_nodes() if statuses[name] is None]:
+        if silent := [name for name in self._unfinished_nodes() if statuses[name] is None]:
             return self._access.why_silent(silent)
         # A seeded bug may prevent elections.
         has_leader = not elected or self.claims.leader(statuses) or self._machines.plan.config.bug
@@ -251,9 +271,11 @@ class Monitor:
         Returns a description of each node that runs but never responded.
         """
         deadline_s = asyncio.get_running_loop().time() + self._service.ready_timeout_s
-        silent, pending = list(self._nodes), self._supervisor.restarts.due_s
+        silent, awaiting_restart = list(self._nodes), self._supervisor.restarts.due_s
         while True:
-            up = [name for name in self._nodes if await self._supervisor.is_up(name) or name in pending]
+            up = [
+                name for name in self._nodes if await self._supervisor.is_up(name) or name in awaiting_restart
+            ]
             problems = await self.readiness.problems(up)
             statuses = await self.statuses()
             silent = [name for name in silent if name in up and statuses[name] is None]
@@ -267,15 +289,16 @@ class Monitor:
 
     async def committed(self, leader: str | None) -> CommittedRequests | str:
         """Return the requests in the committed log, or why they are not known."""
-        if self._log is None:
+        if self._log_follower is None:
             return "this system does not export its log"
         await cancel(self._tasks["log"])
         status = await self._status(leader) if leader is not None else None
-        return await self._log.committed(
+        return await self._log_follower.committed(
             leader, self._service.leader_term(status) if status is not None else None
         )
 
-    async def _get(self, name: str, call: Call) -> bytes | None:
+    async def _try_call(self, name: str, call: Call) -> bytes | None:
+        """Return the body of a node's response to a request; None if it is down, paused or rejects the request."""
         with contextlib.suppress(RefusedError):
             return await self._access.call(name, call) if self._nodes[name].can_respond else None
         return None

@@ -1,4 +1,9 @@
-"""The state of one real node, and of each of its incarnations."""
+"""The state of one real node, and of each of its *incarnations*: its processes, each from a start to an exit.
+
+An incarnation is *exposed* to a fault once that fault has affected it. An exposure can excuse a later exit or panic
+(`nemesis.node_exits`). Its time is recorded as a byte offset in the node's log, so that it can be compared with the
+position of a panic message.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +17,8 @@ from splitbrain.nemesis.node_exits import Exposure
 
 TAIL_BYTES = 4096
 TAIL_LINES = 3
-EXIT_BYTES_MAX = 4 << 20  # the reason for an exit may be followed by the stacks of all threads
+#: How much of a log's end `has_logged` searches. The reason for an exit may be followed by the stacks of all threads.
+EXIT_BYTES_MAX = 4 << 20
 
 
 @dataclass(slots=True)
@@ -21,7 +27,7 @@ class Incarnation:
 
     Attributes:
         log_offset: where its output begins in the node's log.
-        faults: the faults that have reached it, each with the log offset at that time.
+        faults: the faults to which it was exposed, each with the log offset at that time.
         failing_from: the log offset when its disk was first made to fail, whether or not a call has failed since.
         was_ready: it has answered a poll.
     """
@@ -41,7 +47,7 @@ class RealNode:
         is_wiped: it has lost its files, and starts as a new member.
         is_upgraded: its next start takes the programs of `Config.upgrade_to`.
         ahead_ns: how far the monotonic clock of its machine is ahead of ours.
-        damaged_from: the offset in the log from which on it may lack synced data.
+        damaged_from: the log offset at which a fault first destroyed data that the node had synced.
         log_error: why some of its output may be missing from the log.
         is_finished: it turned out to be a one-shot job, and is never started again.
     """
@@ -84,7 +90,10 @@ class RealNode:
         self.incarnations.append(Incarnation(self.log_size()))
 
     def expose(self, fault: Exposure, since: int | None = None) -> None:
-        """Note that a fault has reached the latest incarnation, now or at an earlier offset of the log."""
+        """Record that a fault has affected the latest incarnation, now or at the earlier log offset `since`.
+
+        Damaged data outlives the process, so it is recorded for the node, and applies to later incarnations too.
+        """
         offset = self.log_size() if since is None else since
         if fault != "damaged-data":
             self.incarnations[-1].faults.setdefault(fault, offset)
@@ -92,7 +101,7 @@ class RealNode:
             self.damaged_from = offset
 
     def faults_at(self, offset: float = math.inf) -> tuple[Exposure, ...]:
-        """Return the faults that had reached the incarnation which wrote this part of the log, or its end."""
+        """Return the faults to which the node was exposed when it logged at this offset; by default, up to now."""
         begun = [incarnation for incarnation in self.incarnations if incarnation.log_offset <= offset]
         faults = dict(begun[-1].faults) if begun else {}
         if self.damaged_from is not None:

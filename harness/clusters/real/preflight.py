@@ -1,9 +1,12 @@
-"""Rejects a plan with which a system cannot be tested on real nodes.
+"""Rejects, before the run, a plan with which a system cannot be tested on real nodes.
 
 A fault that cannot affect the system would give a run that passes without testing anything, so it is rejected with a
-remedy. In particular, the `LD_PRELOAD` shims for clocks and disks miss programs that make system calls directly. Static
-binaries and Go programs are recognized if they are on this machine. They need a FUSE disk, and for clock faults the
-tracer, which runs only on x86-64.
+remedy. In particular, clock and disk faults are normally injected by `LD_PRELOAD` libraries (*shims*), which miss
+programs that make system calls without libc: static binaries and Go programs. Those are recognized if their files are
+on this machine. They need a FUSE disk for disk faults, and for clock faults our tracer, which runs only on x86-64.
+
+`ClusterKind.programs` says where the server's programs come from: installed on this "machine", "mounted" from it,
+installed on "remote" hosts, or "provided" with the nodes, as in a Compose file.
 """
 
 from __future__ import annotations
@@ -25,7 +28,8 @@ from splitbrain.nemesis.linux.shim import CAN_TRACE
 from splitbrain.nemesis.plan.faults import Custom, FaultError, Upgrade
 from splitbrain.nemesis.plan.schedule import FaultEvent, kind_of
 
-POLLED_EVENTS = ("leader", "deposed")
+#: The triggers of faults that work without parsing logs. Polls find the first two; a "site" is a call in the program.
+TRIGGERS_WITHOUT_LOGS = ("leader", "deposed", "site")
 BYPASSES = "its program makes system calls without libc, which bypasses the LD_PRELOAD shim"
 CLOCK_HELP = "its clock can be shifted only on x86-64"
 
@@ -40,7 +44,7 @@ def check(plan: Plan, system: Driver) -> None:
     """
     config, service = plan.config, _service_of(system)
     _check_workload(plan, system)
-    if (count := system.node_count) not in (0, len(plan.nodes)):
+    if (count := system.node_count) not in (0, len(plan.nodes)):  # 0 means that any number works
         raise ConfigError(
             f"nodes is {len(plan.nodes)}, but the system {system.name} runs on exactly {count}; give --nodes {count}",
             setting="nodes",
@@ -63,12 +67,12 @@ def check(plan: Plan, system: Driver) -> None:
                 f"the system {system.name} needs the program {program}, which is not an executable file; build "
                 "it, or fix `programs`"
             )
-    service.client_files()
+    service.client_files()  # called only for the error that it raises if one is missing
     _check_roles(plan, service)
-    _check_source(plan, system)
-    is_direct = _bypasses_libc(plan, system)
+    _check_binaries_directory(plan, system)
+    skips_libc = _bypasses_libc(plan, system)
     for event in plan.faults:
-        if why := _why_not(event, plan, system, is_direct=is_direct):
+        if why := _why_ineffective(event, plan, system, skips_libc=skips_libc):
             raise ConfigError(
                 f"the system {system.name} cannot be tested with the fault {kind_of(event)!r}: {why}"
             )
@@ -89,6 +93,7 @@ def _check_roles(plan: Plan, service: Service) -> None:
 
 
 def _check_workload(plan: Plan, system: Driver) -> None:
+    """Raise `ConfigError` if the system lacks an operation that the workload requires or the plan contains."""
     config = plan.config
     workload = workloads.contract_of(config.workload)
     operations = OPERATIONS.get(workload) or dict.fromkeys(op.f for op in (*plan.ops, *plan.final))
@@ -102,13 +107,13 @@ def _check_workload(plan: Plan, system: Driver) -> None:
 
 def _bypasses_libc(plan: Plan, system: Driver) -> bool:
     """Whether a program of the system makes system calls without the C library, as far as can be seen from here."""
-    service, is_here = _service_of(system), plan.config.cluster_kind.programs == "machine"
-    programs = system.installed_programs(plan.nodes) if is_here else service.programs
+    service, is_installed_here = _service_of(system), plan.config.cluster_kind.programs == "machine"
+    programs = system.installed_programs(plan.nodes) if is_installed_here else service.programs
     return service.bypasses_libc or any(map(calls_kernel_directly, programs))
 
 
-def _why_not(event: FaultEvent, plan: Plan, system: Driver, *, is_direct: bool) -> str:
-    """Return why a fault cannot affect the system, or ""; `is_direct` is the result of `_bypasses_libc`."""
+def _why_ineffective(event: FaultEvent, plan: Plan, system: Driver, *, skips_libc: bool) -> str:
+    """Return why a fault cannot affect the system, or "" if it can."""
     capabilities = needs(event.fault, plan.nodes)
     if why := system.inapplicable_faults.get(kind_of(event).partition(":")[0]):
         return why
@@ -116,14 +121,14 @@ def _why_not(event: FaultEvent, plan: Plan, system: Driver, *, is_direct: bool) 
         return why
     if (
         event.when is not None
-        and event.when.on not in (*POLLED_EVENTS, "site")
+        and event.when.on not in TRIGGERS_WITHOUT_LOGS
         and not _service_of(system).logs_events
     ):
         return "it is triggered by node events, and splitbrain cannot parse this system's logs"
-    libraries = {library_of(name) for name in capabilities}
-    if is_direct and "clock" in libraries and not CAN_TRACE:
+    shim_kinds = {library_of(name) for name in capabilities}
+    if skips_libc and "clock" in shim_kinds and not CAN_TRACE:
         return f"{BYPASSES}; {CLOCK_HELP}"
-    if is_direct and "disk" in libraries and not fuse_disks.is_used(plan):
+    if skips_libc and "disk" in shim_kinds and not fuse_disks.is_used(plan):
         return f"{BYPASSES}, so it needs a FUSE disk; but {fuse_disks.why_unused(plan)}"
     return ""
 
@@ -156,7 +161,7 @@ def _why_no_upgrade(plan: Plan, system: Driver) -> str:
     return ""
 
 
-def _check_source(plan: Plan, system: Driver) -> None:
+def _check_binaries_directory(plan: Plan, system: Driver) -> None:
     """Reject a run whose programs would silently come from another place than the user chose."""
     config = plan.config
     if config.cluster_kind.programs == "remote" or config.binaries is None:

@@ -1,4 +1,8 @@
-"""Finds the nodes that serve clients, and those that are not ready by their health checks or restarts."""
+"""Decides which nodes serve clients, and which nodes are not ready because they are unhealthy or restarting.
+
+The rules differ for two sorts of system. A *database* is a set of replicas. An *application* has nodes with different
+roles that depend on each other, such as an API server and its queue; usually only some of them serve clients.
+"""
 
 from __future__ import annotations
 
@@ -28,23 +32,30 @@ class Readiness:
         plan = machines.plan
         self._is_application = plan.is_application
         self.poll_s = max(APPLICATION_POLL_S if plan.is_application else READY_POLL_S, machines.poll_s_min)
-        is_fixed = plan.config.failover_s == 0 and not any(
+        # The leader matters little if the system has no failover and no fault waits for an event of a node.
+        has_fixed_leader = plan.config.failover_s == 0 and not any(
             event.when and not event.is_at_site for event in plan.faults
         )
         self.leader_poll_s = (
-            leaders.FIXED_LEADER_INTERVAL_S if is_fixed or plan.is_application else leaders.INTERVAL_S
+            leaders.FIXED_LEADER_INTERVAL_S if has_fixed_leader or plan.is_application else leaders.INTERVAL_S
         )
-        declared = "+".join(self._service.client_roles)
-        is_certain = plan.is_application and not self._service.may_be_database
-        # A database's replicas may have ports of their own, and its health check may pass only on its leader.
-        self._discovers = is_certain and not declared
-        self._uses_health = is_certain or not self._service.has_leader
+        declared_roles = "+".join(self._service.client_roles)
+        is_surely_application = plan.is_application and not self._service.may_be_database
+        # Open ports and health checks mislead for a database: its replicas may listen on other ports, and its health
+        # check may pass only on the leader. So they are not used for a system that might be a database.
+        self._discovers_client_nodes = is_surely_application and not declared_roles
+        self._uses_health_checks = is_surely_application or not self._service.has_leader
         self.client_nodes: tuple[str, ...] = ()
-        if not self._discovers:
-            self.client_nodes = machines.layout.select(declared) if declared else tuple(machines.nodes)
+        if not self._discovers_client_nodes:
+            self.client_nodes = (
+                machines.layout.select(declared_roles) if declared_roles else tuple(machines.nodes)
+            )
 
     def may_have_exited(self, node: str, status: object) -> bool:
-        """Return whether a node with this status may have crashed. One without a port has a status even then."""
+        """Return whether a node with this polled status may have crashed.
+
+        In an application any node may have, because one that serves no clients has a status without being asked.
+        """
         return (status is None or self._is_application) and self._machines.nodes[node].can_respond
 
     async def find_crashed_node(self) -> str | None:
@@ -65,25 +76,26 @@ class Readiness:
 
     async def find_client_nodes(self) -> bool:
         """Take the roles that listen on the client port, unless the adapter names them; return whether any does."""
-        if self._discovers:
+        if self._discovers_client_nodes:
             roles = self._machines.layout.roles
             nodes = [name for name, node in self._machines.nodes.items() if not node.is_finished]
             answers = await asyncio.gather(*map(self.listens, nodes))
-            serving = {roles[node] for node, listens in zip(nodes, answers, strict=True) if listens}
-            is_unknown = not serving and self._service.has_leader  # `connect` may use other ports
-            self.client_nodes = tuple(node for node in nodes if is_unknown or roles[node] in serving)
+            serving_roles = {roles[node] for node, listens in zip(nodes, answers, strict=True) if listens}
+            # If no node listens there, the adapter's `connect` may use other ports, so all nodes are taken.
+            takes_all = not serving_roles and self._service.has_leader
+            self.client_nodes = tuple(node for node in nodes if takes_all or roles[node] in serving_roles)
         return bool(self.client_nodes)
 
     async def problems(self, nodes: Iterable[str]) -> dict[str, str]:
         """Describe each of these nodes that is restarting or unhealthy."""
-        machines, found = self._machines, {}
+        machines, problems = self._machines, {}
         for node in nodes:
             if self._supervisor.restarts.is_unstable(node):
                 why = f"it keeps restarting, last output: {machines.nodes[node].log_tail()}"
                 if machines.specs[node].restart.condition == "never":
                     why = f"it waits for {', '.join(machines.specs[node].depends_on)}"
             else:
-                why = await machines.health_problem(node) if self._uses_health else ""
+                why = await machines.health_problem(node) if self._uses_health_checks else ""
             if why:
-                found[node] = f"{node} is not ready ({why})"
-        return found
+                problems[node] = f"{node} is not ready ({why})"
+        return problems

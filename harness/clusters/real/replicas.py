@@ -1,8 +1,9 @@
 """Polls all nodes for digests of their data, during a run and at its end, so that the replicas can be compared.
 
-All nodes are polled at once, so that they are at similar positions. The pause between rounds grows with the time that
-a round takes, so expensive digests take little from the load. At the end, the nodes are polled until all that respond
-are at the same position, for at most `SETTLE_S`.
+A digest belongs to a *position* in the system's history, such as a log index, and only digests of the same position can
+be compared. So all nodes are polled at once. The pause between rounds grows with the time that a round takes, so that
+expensive digests do not slow the workload down. At the end, the nodes are polled until all that respond are at the same
+position, for at most `SETTLE_S`.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from splitbrain.harness.record.replicas import Replicas
 from splitbrain.harness.systems.base import Digests
 
 INTERVAL_S = 2.0  # the shortest pause between rounds
-PAUSES = 50  # a pause is at least this many times as long as the round before it
+PAUSE_FACTOR = 50  # a pause is at least this many times as long as the round before it
 SETTLE_S, SETTLE_PAUSE_S = 5.0, 0.1
 
 #: Returns a node's digests, an error message of the adapter, or None without a response. It has its own timeout.
@@ -36,14 +37,17 @@ class ReplicaWatch:
         while not self.replicas.is_broken:
             began_s = asyncio.get_running_loop().time()
             await self._ask_all()
-            await asyncio.sleep(max(INTERVAL_S, PAUSES * (asyncio.get_running_loop().time() - began_s)))
+            await asyncio.sleep(max(INTERVAL_S, PAUSE_FACTOR * (asyncio.get_running_loop().time() - began_s)))
 
     async def settle(self) -> None:
         """Poll until the nodes have converged; call it after the load has ended and all faults are healed."""
         deadline_s = asyncio.get_running_loop().time() + SETTLE_S
         while asyncio.get_running_loop().time() < deadline_s and not self.replicas.is_broken:
             reported = await self._ask_all()
-            if len(reported) > 1 and len({next(iter(digests)) for digests in reported}) == 1:
+            current_positions = {
+                next(iter(digests)) for digests in reported
+            }  # a node lists its current one first
+            if len(reported) > 1 and len(current_positions) == 1:
                 return
             if not self._has_any_digest:  # these servers report no digests
                 return

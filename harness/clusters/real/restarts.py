@@ -1,4 +1,8 @@
-"""Decides when a deployment would start a node again, and whether a fault elsewhere explains the node's exit."""
+"""Applies restart policies as Docker would, and decides whether a fault elsewhere explains a node's exit.
+
+This is only the bookkeeping; `Supervisor` starts the nodes. A service with a restart policy may exit on purpose when
+something that it needs is unavailable, so such an exit is not a failure during or shortly after a fault.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,8 @@ from splitbrain.harness.clusters.deployment import ServiceSpec
 #: The delay doubles with each exit, as in Docker, until the node has run for `RESET_S`.
 DELAY_S_MIN, DELAY_S_MAX, RESET_S = 0.1, 5.0, 10.0
 STABLE_S = 3.0  # until then, a restarted node may be in a crash loop
-#: A node may notice a fault only when a timeout ends, and a dependency needs time to recover.
+#: For how long after the end of a fault, or after the deployment's start, an exit still counts as explained. A node may
+#: notice a fault only when a timeout expires, and a dependency needs time to recover.
 AFTER_FAULT_S, AFTER_START_S = 35.0, 5.0
 
 
@@ -19,7 +24,7 @@ class Restarts:
     """The pending starts of one run.
 
     Attributes:
-        due_s: when each node that waits for a start may have it.
+        due_s: for each node that is waiting to be started, the earliest time for that.
         counts: how often its policy has restarted each node.
     """
 
@@ -27,11 +32,12 @@ class Restarts:
         self.due_s: dict[str, float] = {}
         self.counts: Counter[str] = Counter()
         self._specs, self._now_s = specs, now_s
-        self._attempts: Counter[str] = Counter()  # since the nemesis last started the node
+        self._attempts: Counter[str] = Counter()  # restarts by policy since the nemesis last killed the node
         self._delays_s: dict[str, float] = {}
         self._restarted_s: dict[str, float] = {}
         self._ready_s = math.inf
-        self._fault_ends_s: dict[tuple[str, str], float] = {}  # by kind and node
+        # When each fault ended, by kind and node; infinity while it is active.
+        self._fault_ends_s: dict[tuple[str, str], float] = {}
 
     @property
     def has_seen_fault(self) -> bool:
@@ -43,7 +49,7 @@ class Restarts:
         self._ready_s = self._now_s()
 
     def note_fault(self, kind: str, node: str = "", *, is_active: bool) -> None:
-        """Record the state of a fault. The kind `down` cannot explain an exit of the same node."""
+        """Record that a fault is active or has ended. The kind "down" means that the nemesis has stopped the node."""
         if is_active:
             self._fault_ends_s[kind, node] = math.inf
         elif self._fault_ends_s.get((kind, node)) == math.inf:
@@ -55,15 +61,15 @@ class Restarts:
         return now_s < self._ready_s + AFTER_START_S or any(
             now_s < end_s + AFTER_FAULT_S
             for fault, end_s in self._fault_ends_s.items()
-            if fault != ("down", node)
+            if fault != ("down", node)  # having been killed earlier does not explain the node's own exit
         )
 
     def schedule(self, node: str, *, has_failed: bool) -> bool:
         """Apply the policy of a node that has exited; return whether it will be restarted."""
         if not self._specs[node].restart.restarts(has_failed=has_failed, attempts=self._attempts[node]):
             return False
-        is_loop = self._uptime_s(node) < RESET_S
-        self._delays_s[node] = min(2 * self._delays_s[node], DELAY_S_MAX) if is_loop else DELAY_S_MIN
+        is_crash_loop = self._uptime_s(node) < RESET_S
+        self._delays_s[node] = min(2 * self._delays_s[node], DELAY_S_MAX) if is_crash_loop else DELAY_S_MIN
         self.due_s[node] = self._now_s() + self._delays_s[node]
         self._attempts[node] += 1
         return True

@@ -1,7 +1,9 @@
 """Selects the files of a node that are kept after a run: those that match the adapter's `keep`.
 
-A failed run also keeps the other files, the smallest first, up to `DATA_BYTES_MAX` for each node: a database leaves
-hundreds of megabytes. The reference system names nothing: its directories stay as they are.
+A failed run also keeps the other files (`with_data`), the smallest first, but only up to `DATA_BYTES_MAX` for each
+node, because a database leaves hundreds of megabytes. Our own Raft store has no `keep`, and its files all stay.
+
+For a local directory, `tidy` deletes the rest. For another machine, `archive_script` packs the selection there.
 
 >>> import tempfile
 >>> directory = Path(tempfile.mkdtemp())
@@ -24,7 +26,7 @@ from typing import Any
 DATA_BYTES_MAX = 32 << 20
 
 
-def packing(directory: PurePosixPath, patterns: Sequence[str], *, with_data: bool = False) -> str:
+def archive_script(directory: PurePosixPath, patterns: Sequence[str], *, with_data: bool = False) -> str:
     """Return a shell script for the node's machine, which writes an archive of the files to keep."""
     listings = [f"ls -d {' '.join(patterns)}"] if patterns else []
     if with_data:
@@ -37,11 +39,11 @@ def packing(directory: PurePosixPath, patterns: Sequence[str], *, with_data: boo
 
 
 def unpack(archive: bytes, directory: Path) -> None:
-    """Extract the output of that script into a directory; an empty or damaged archive is ignored."""
+    """Extract the output of `archive_script` into a directory; an empty or damaged archive is ignored."""
     with contextlib.suppress(tarfile.TarError), tarfile.open(fileobj=io.BytesIO(archive)) as packed:
         # The filter is not in the first releases of Python 3.11.
-        safely: Any = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
-        packed.extractall(directory, **safely)  # noqa: S202 - an archive of our own node
+        filter_option: Any = {"filter": "data"} if hasattr(tarfile, "data_filter") else {}
+        packed.extractall(directory, **filter_option)  # noqa: S202 - an archive of our own node
 
 
 def _smallest_files(directory: Path) -> Iterator[Path]:
@@ -64,7 +66,7 @@ def tidy(directory: Path, patterns: Sequence[str], *, with_data: bool = False) -
     if with_data:
         kept.update(_smallest_files(directory))
     for path in sorted(directory.rglob("*"), reverse=True):
-        with contextlib.suppress(OSError):  # what is not empty, or not ours, stays
+        with contextlib.suppress(OSError):  # a directory that is not empty stays, as do other users' files
             if path.is_dir() and not path.is_symlink():
                 path.rmdir()
             elif path not in kept:

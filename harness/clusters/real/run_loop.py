@@ -1,6 +1,6 @@
 """The event loop and the clock of a run on real nodes.
 
-An error during the cleanup is reported with the results, so that it never costs a verdict.
+An error during the cleanup is not raised but collected in `RunLoop.problems`, so that the run still gets its verdict.
 """
 
 from __future__ import annotations
@@ -61,10 +61,11 @@ class RunLoop:
         self._closed_ns = self.monotonic_ns()
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]], close: Callable[[], Awaitable[None]]) -> T:
-        """Run `main`, and then `close` if the clock is still running.
+        """Run `main`. If it has started the run's clock but not stopped it, the cluster is still open, so run `close`.
 
         Raises:
-            CutShort: the run failed after it had begun.
+            Interrupted: `interrupt` was called.
+            CutShort: `main` failed after the clock had started.
         """
         try:
             return self._drive(main, close)
@@ -78,6 +79,7 @@ class RunLoop:
     def _drive(
         self, main: Callable[[], Coroutine[Any, Any, T]], close: Callable[[], Awaitable[None]], /
     ) -> T:
+        """Create the event loop and run on it; a cluster on virtual time overrides this."""
         with asyncio.Runner() as runner:
             return runner.run(self._guard(main, close))
 
@@ -115,13 +117,16 @@ class RunLoop:
                 self.problems.append(message)
 
     def final_step(self, step: Callable[[], object]) -> None:
-        """Call one step of the cleanup outside the loop; if it fails, the watcher process tries again."""
+        """Call one step of the cleanup outside the event loop.
+
+        If it fails, the `watcher`, a companion process, removes the leftovers after this process has exited.
+        """
         try:
             step()
         except Exception as error:  # noqa: BLE001 - it is reported with the results
-            watcher.need()
+            watcher.request_cleanup()
             self.problems.append(_message(error))
-            if not self._has_begun:  # there will be no results
+            if not self._has_begun:  # the run has no results in which to report the problem
                 sys.stderr.write(f"{_message(error)}\n")
 
 

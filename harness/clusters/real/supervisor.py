@@ -1,4 +1,11 @@
-"""Starts, kills and pauses the processes of real nodes, and notices their exits. Every method is idempotent."""
+"""Starts, kills and pauses the processes of real nodes, and notices their exits. The fault methods are idempotent.
+
+An *incarnation* is one process of a node, from its start to its exit. `RealNode.expose` records that a fault has
+affected the current incarnation, which may excuse its exit (`nemesis.node_exits`).
+
+The supervisor also plays the part of Docker Compose. A node has a *pending start* if its restart policy is about to
+restart it, or if it waits for its dependencies. `Restarts` schedules these, and `supervise` performs them.
+"""
 
 from __future__ import annotations
 
@@ -26,8 +33,8 @@ class Supervisor:
     """The processes of one run.
 
     Attributes:
-        exits: of the processes that ended although `kill` was not called.
-        problems: the restarts that could not be performed.
+        exits: a record of each process that ended although `kill` was not called.
+        problems: an error message for each restart that could not be performed.
     """
 
     def __init__(self, machines: Machines, events: EventStream, now_ns: Callable[[], int]) -> None:
@@ -40,8 +47,8 @@ class Supervisor:
         self._stopped_by_skew: set[str] = set()
         self.restarts = Restarts(machines.specs, _loop_time)
         self.problems: list[str] = []
-        self._starts: dict[str, asyncio.Task[None]] = {}  # the pending ones that have begun
-        self._frozen: set[str] = set()  # the nodes whose pending start must wait, as during a pause
+        self._start_tasks: dict[str, asyncio.Task[None]] = {}  # pending starts that are in progress
+        self._start_blocked: set[str] = set()  # paused or being killed, so a pending start must wait
 
     async def is_up(self, name: str) -> bool:
         """Return whether a node's process runs; an exit is recorded once."""
@@ -50,14 +57,17 @@ class Supervisor:
         if not node.is_up or (status := await self._machines.exit_status(name)) is None:
             return node.is_up
         await self.disks[name].note_exposure()
-        if (node.is_up, len(node.incarnations)) == (True, incarnation):  # else another task got there first
+        # During the awaits above, another task may have recorded this exit, or even restarted the node.
+        if len(node.incarnations) == incarnation and node.is_up:
             node.is_up = False
             self.disks[name].process_ended()
             self._record_exit(name, status)
         return node.is_up
 
     def _record_exit(self, name: str, status: str) -> None:
-        machines, node, has_failed = self._machines, self._nodes[name], status != describe_exit(0)
+        machines, node = self._machines, self._nodes[name]
+        has_failed = status != describe_exit(0)
+        # A Compose service that exits successfully before any fault is a one-shot job, such as a migration.
         may_be_job = (
             machines.plan.config.compose_file
             and machines.plan.is_application
@@ -66,14 +76,14 @@ class Supervisor:
         if may_be_job and not has_failed and not self.restarts.has_seen_fault:
             node.is_finished = True
             return
-        is_restarted = "shutdown" not in node.faults_at() and self.restarts.schedule(
+        will_restart = "shutdown" not in node.faults_at() and self.restarts.schedule(
             name, has_failed=has_failed
         )
-        if is_restarted and self.restarts.is_explained(name):
+        if will_restart and self.restarts.is_explained(name):
             node.expose("dependency")
         output = node.log_tail() + machines.limits.hint()
         cause: Cause = "clock-skew" if node.has_logged(machines.service.clock_exit_message) else "status"
-        is_starting = not node.incarnations[-1].was_ready and any(
+        failed_to_come_back = not node.incarnations[-1].was_ready and any(
             earlier.was_ready for earlier in node.incarnations
         )
         self.exits.append(
@@ -85,10 +95,10 @@ class Supervisor:
                 node.faults_at(),
                 self._now_ns(),
                 error=output,
-                is_failed_restart=is_starting and not is_restarted,
+                is_failed_restart=failed_to_come_back and not will_restart,
             )
         )
-        if self.exits[-1].excuse == "clock-skew" and not is_restarted:
+        if self.exits[-1].excuse == "clock-skew" and not will_restart:
             self._stopped_by_skew.add(name)
 
     async def supervise(self) -> None:
@@ -101,23 +111,27 @@ class Supervisor:
                 for name in watched:
                     await self.is_up(name)
                 for name in list(self.restarts.due_s):
-                    if await self._has_dependencies(name) and self._is_due(name):
-                        self._starts[name] = asyncio.create_task(self._start_pending(name))
+                    if await self._are_dependencies_ready(name) and self._is_due(name):
+                        self._start_tasks[name] = asyncio.create_task(self._start_pending(name))
         except (SplitbrainError, NetworkError, OSError) as error:
             self.problems.append(f"nodes could no longer be restarted: {error}")
         finally:
-            await asyncio.gather(*self._starts.values())  # a thread would start its node after the cleanup
+            # Do not cancel these: a start runs in a thread, which would go on and start its node after the cleanup.
+            await asyncio.gather(*self._start_tasks.values())
 
     def _is_due(self, name: str) -> bool:
-        is_free = name not in self._frozen and name not in self._starts
+        is_free = name not in self._start_blocked and name not in self._start_tasks
         return is_free and name in self.restarts.due_s and self.restarts.due_s[name] <= _loop_time()
 
-    async def _has_dependencies(self, name: str) -> bool:
-        """Return whether a node may start. With a restart policy it does not wait, as after a real crash."""
+    async def _are_dependencies_ready(self, name: str) -> bool:
+        """Return whether the services that a node depends on are up, and healthy if it requires that.
+
+        A node with a restart policy never waits for them, just as Docker restarts it regardless after a real crash.
+        """
         specs = self._machines.specs
-        needs = specs[name].depends_on if specs[name].restart.condition == "never" else {}
+        conditions = specs[name].depends_on if specs[name].restart.condition == "never" else {}
         for other, node in self._nodes.items():
-            if (condition := needs.get(specs[other].name)) is None or node.is_finished:
+            if (condition := conditions.get(specs[other].name)) is None or node.is_finished:
                 continue
             if not node.is_up or (
                 condition == "service_healthy" and await self._machines.health_problem(other)
@@ -133,18 +147,18 @@ class Supervisor:
             self.problems.append(f"{name} could not be restarted: {error}")
             self.restarts.cancel(name)
         finally:
-            del self._starts[name]
+            del self._start_tasks[name]
 
     async def _finish_pending_start(self, name: str) -> None:
-        if name in self._starts:
-            await asyncio.wait([self._starts[name]])
+        if name in self._start_tasks:
+            await asyncio.wait([self._start_tasks[name]])
 
     async def start(self, name: str) -> bool:
         """Start a node that is down, or let it wait for its dependencies; return whether it was started."""
         node = self._nodes[name]
         if not node.incarnations or await self.is_up(name) or node.is_finished or name in self.restarts.due_s:
             return False
-        if not await self._has_dependencies(name):
+        if not await self._are_dependencies_ready(name):
             self.restarts.due_s[name] = _loop_time()
             return False
         await self.launch(name)
@@ -154,14 +168,19 @@ class Supervisor:
         """Record a change of a node's clock. Any node may exit over it, since none can know whose clock is wrong."""
         if not self._machines.service.clock_exit_message:
             return
-        (self._skewed.add if is_skewed else self._skewed.discard)(name)
-        for node in self._nodes.values() if is_skewed else ():
-            node.expose("clock-skew")
+        if is_skewed:
+            self._skewed.add(name)
+            for node in self._nodes.values():
+                node.expose("clock-skew")
+        else:
+            self._skewed.discard(name)
         await self.restart_after_skew()
 
     async def restart_after_skew(self) -> None:
         """Start the nodes that exited over clock skew, if all clocks are right again."""
-        for name in () if self._skewed else self._nodes:
+        if self._skewed:
+            return
+        for name in self._nodes:
             if not await self.is_up(name) and name in self._stopped_by_skew:
                 await self.launch(name)
 
@@ -193,11 +212,11 @@ class Supervisor:
     async def kill(self, name: str) -> None:
         """Send SIGKILL. Unsynced writes survive in the kernel, unless a power loss is active."""
         node, disk = self._nodes[name], self.disks[name]
-        self._frozen.add(name)
+        self._start_blocked.add(name)
         await self._finish_pending_start(name)
         is_up = await self.is_up(name)
         self.restarts.cancel(name)
-        self._frozen.discard(name)
+        self._start_blocked.discard(name)
         self.restarts.note_fault("pause", name, is_active=False)
         self.restarts.note_fault("down", name, is_active=not node.is_finished)
         if is_up:
@@ -211,7 +230,11 @@ class Supervisor:
         await disk.lose_if_due()
 
     async def set_disk(self, name: str, rule: DiskRule) -> None:
-        """Change a node's disk. A node that has outlived dropped writes is killed; the heal then restarts it."""
+        """Change the behaviour of a node's disk.
+
+        When syncs stop failing, a node that can still read the writes that they dropped is killed, because only a
+        restart shows it the loss. Healing the fault then restarts the node.
+        """
         disk = self.disks[name]
         previous = disk.rule
         self.restarts.note_fault("disk", name, is_active=rule != HEALTHY_DISK)
@@ -225,7 +248,7 @@ class Supervisor:
             self._nodes[name].expose("shutdown")
             self.restarts.note_fault("down", name, is_active=True)
             await self._machines.send_signal(name, signal.SIGTERM)
-            # A signal to a process tree stops its processes first.
+            # `send_signal` stops a process tree before it signals it, so the node must be continued to handle SIGTERM.
             await self._machines.send_signal(name, signal.SIGCONT)
             deadline_s = _loop_time() + timeout_s
             while await self.is_up(name) and _loop_time() < deadline_s:  # noqa: ASYNC110 - another process
@@ -233,7 +256,7 @@ class Supervisor:
 
     async def pause(self, name: str) -> None:
         """Send SIGSTOP."""
-        self._frozen.add(name)
+        self._start_blocked.add(name)
         self.restarts.note_fault("pause", name, is_active=True)
         await self._finish_pending_start(name)
         if await self.is_up(name):
@@ -243,7 +266,7 @@ class Supervisor:
 
     async def resume(self, name: str) -> None:
         """Send SIGCONT."""
-        self._frozen.discard(name)
+        self._start_blocked.discard(name)
         self.restarts.note_fault("pause", name, is_active=False)
         self._nodes[name].is_paused = False
         if await self.is_up(name):

@@ -1,4 +1,9 @@
-"""Real nodes as a target of the nemesis. `nemesis.target` specifies each method."""
+"""Real nodes as a target of the nemesis. `nemesis.target` specifies each method.
+
+A `set_` method puts a fault into a given state, and a `probe_` method measures whether the fault has taken effect.
+*Shims* are the `LD_PRELOAD` libraries that inject clock and disk faults. `RealNode.expose` records that a fault has
+affected a node, which may excuse a later crash.
+"""
 
 from __future__ import annotations
 
@@ -55,8 +60,11 @@ class RealTarget:
         self.events = EventStream(machines.service, machines.nodes, loop)
         self.supervisor = Supervisor(machines, self.events, loop.now_ns)
         self.monitor = Monitor(machines, self.access, self.supervisor, self.events, loop.now_ns)
-        self._packets_met: Counter[Link] = Counter()  # up to the last change of the network
-        self._crash_in_change: set[str] = set()  # the nodes that die in their next membership change
+        # How many packets each link has carried while it had a fault, up to the last `set_network`.
+        self._packets_met: Counter[Link] = Counter()
+        self._crash_at_membership_change: set[str] = (
+            set()
+        )  # the nodes to kill at their next membership change
 
     @property
     def client_nodes(self) -> Sequence[str]:
@@ -75,8 +83,8 @@ class RealTarget:
                 await self._on_all_machines(functools.partial(network.apply, rules))
 
     async def _on_all_machines(self, call: Callable[[], Awaitable[T]]) -> T:
-        """Make a call, and repeat it if it failed because a machine has just died."""
-        for _ in self.nodes:
+        """Make a network call on all machines, and repeat it if it failed because a node has just exited."""
+        for _ in self.nodes:  # each retry needs another node to have exited
             up = [name for name, node in self.machines.nodes.items() if node.is_up]
             try:
                 return await call()
@@ -89,6 +97,7 @@ class RealTarget:
         return await self.machines.probe_link(src, dst, count)
 
     async def probe_met(self) -> Mapping[Link, int]:
+        """Return how many packets each link has carried while it had a fault."""
         return dict(self._packets_met)
 
     # -- processes
@@ -114,13 +123,17 @@ class RealTarget:
         await self.supervisor.slowness.set(node, factor)
 
     async def set_crash_point(self, node: str, point: CrashPoint | None) -> None:
-        (self._crash_in_change.add if point == "membership" else self._crash_in_change.discard)(node)
+        # The harness itself performs a crash at a membership change; the disk shim performs all others.
+        if point == "membership":
+            self._crash_at_membership_change.add(node)
+        else:
+            self._crash_at_membership_change.discard(node)
         if self.machines.shims is not None:
             await self.machines.shims.set_crash_point(node, None if point == "membership" else point)
 
     async def _on_membership_change(self, node: str) -> None:
-        if node in self._crash_in_change:
-            self._crash_in_change.discard(node)
+        if node in self._crash_at_membership_change:
+            self._crash_at_membership_change.discard(node)
             await self.kill(node)
             self.events.publish(node, "crashed", {"point": "membership"})
 
@@ -137,7 +150,7 @@ class RealTarget:
         await self.supervisor.note_clock(node, is_skewed=rule != RIGHT_CLOCK)
 
     async def probe_clock(self, node: str) -> float:
-        if not self.machines.service.is_bundled:
+        if not self.machines.service.is_bundled:  # our own server is known to use the shim
             await self._wait_for_clock_read(node)
         return await self.machines.wall_ahead_ms(node)
 
@@ -172,8 +185,10 @@ class RealTarget:
         self.machines.nodes[node].is_wiped = True
 
     async def probe_troubles(self, node: str) -> Mapping[str, int]:
-        held = self.supervisor.slowness.held
-        return await self.supervisor.disks[node].counts() | ({"slow": held[node]} if node in held else {})
+        """Return how often each disk fault, and the slowdown, have taken effect on a node."""
+        disk_counts = await self.supervisor.disks[node].counts()
+        stops = self.supervisor.slowness.held
+        return disk_counts | ({"slow": stops[node]} if node in stops else {})
 
     # -- upgrades and user-defined faults
 
@@ -191,7 +206,7 @@ class RealTarget:
     async def call_custom(self, name: str, step: CustomStep, node: str, arguments: Mapping[str, Any]) -> bool:
         method = self.machines.service.faults[name]
         if step == "inject" and (method.traits.stops or method.is_destructive):
-            await self.supervisor.is_up(node)  # an earlier exit is not this fault's
+            await self.supervisor.is_up(node)  # record an earlier exit now, or this fault would excuse it
             self.machines.nodes[node].expose("damaged-data" if method.is_destructive else "shutdown")
         restarts, kind = self.supervisor.restarts, f"custom {name}"
         restarts.note_fault(kind, node, is_active=True)

@@ -18,21 +18,21 @@ class Versions:
         now_ns: the time of the run.
 
     Attributes:
-        changes: `at_s`, `node` and `version` of the first report of each node, and of each that differs from its last.
+        changes: each node's first version and every change of it, as dicts with `at_s`, `node` and `version`.
     """
 
     def __init__(self, ask: Callable[[str], Awaitable[str | None]], now_ns: Callable[[], int]) -> None:
         self.changes: list[dict[str, Any]] = []
-        self._ask = ask
+        self._ask_version = ask
         self._now_ns = now_ns
-        self._reported: dict[str, str] = {}
-        self._before: dict[str, str | None] = {}
-        self._switched: set[str] = set()  # and not started since
+        self._reported: dict[str, str] = {}  # each node's latest version
+        self._before_switch: dict[str, str | None] = {}  # each node's version before its last `switch`
+        self._switched: set[str] = set()  # the nodes that were switched and have not been started since
         self._polls: dict[str, asyncio.Task[None]] = {}
 
     def switch(self, node: str) -> None:
-        """Note that the node's next start takes other programs."""
-        self._before[node] = self._reported.get(node)
+        """Note that the node will run another version from its next start on."""
+        self._before_switch[node] = self._reported.get(node)
         self._switched.add(node)
 
     def begin(self, nodes: Sequence[str]) -> None:
@@ -47,7 +47,7 @@ class Versions:
             self._switched.discard(node)
 
     async def _poll(self, node: str, at_s: float) -> None:
-        while (version := await self._ask(node)) is None:  # noqa: ASYNC110 - only the node knows
+        while (version := await self._ask_version(node)) is None:  # noqa: ASYNC110 - only the node knows
             await asyncio.sleep(POLL_S)
         if version != self._reported.get(node):
             self._reported[node] = version
@@ -60,7 +60,7 @@ class Versions:
         has_reported = (
             node not in self._switched and poll.done() and not poll.cancelled() and not poll.exception()
         )
-        return self._before.get(node), self._reported[node] if has_reported else None
+        return self._before_switch.get(node), self._reported[node] if has_reported else None
 
     async def close(self) -> None:
         """Stop asking."""

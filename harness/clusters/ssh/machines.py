@@ -22,7 +22,7 @@ from splitbrain.harness.clusters.real.faults.shims import ShimFiles
 from splitbrain.harness.clusters.real.host import balancer, scratch
 from splitbrain.harness.clusters.real.host.process import CLOCK_SCRIPT, ahead_ms, state_of
 from splitbrain.harness.clusters.real.http import Connection
-from splitbrain.harness.clusters.real.machines import ASSERTION_BYTES_MAX, Launch, Machines, beside_node
+from splitbrain.harness.clusters.real.machines import ASSERTION_BYTES_MAX, Launch, Machines, command_as_node
 from splitbrain.harness.clusters.ssh.connections import CommandError, pool_for
 from splitbrain.harness.clusters.ssh.site import Site
 from splitbrain.harness.config import Config
@@ -132,7 +132,9 @@ class SshMachines(Machines):
         keep = self.service.keep or ()
         if keep or self.fetches_data:
             with contextlib.suppress(SetupError, CommandError, OSError):  # best effort, like the log
-                script = retention.packing(self._site.directory / "data", keep, with_data=self.fetches_data)
+                script = retention.archive_script(
+                    self._site.directory / "data", keep, with_data=self.fetches_data
+                )
                 archive = await self._site.pool.call(self._site.pool.run, node, script)
                 retention.unpack(archive, self.directory / "nodes" / node)
 
@@ -182,7 +184,7 @@ class SshMachines(Machines):
             raise SetupError(f"cluster 'ssh': {node} was not started: {error}") from None
 
     async def run_command(self, node: str, command: Sequence[str], timeout_s: float) -> CommandResult:
-        argv = beside_node(self._argv("python3", node, self._data), command, timeout_s)
+        argv = command_as_node(self._argv("python3", node, self._data), command, timeout_s)
         line, pool = shlex.join(["env", f"PYTHONPATH={self._site.directory}/code", *argv]), self._site.pool
         return CommandResult.of(*await pool.call(pool.execute, node, line, timeout_s, OUTPUT_BYTES_MAX))
 

@@ -421,7 +421,7 @@ def _address(host: Host) -> str:
 @functools.cache
 def _build_bundle(python: str, machine: str, kinds: tuple[str, ...]) -> bytes:
     """Build the compressed archive of everything that a node needs, for this Python version and architecture."""
-    with scratch.passing("bundle") as name:
+    with scratch.temporary("bundle") as name:
         built = bundle.fill(Path(name), python, machine, kinds)
         if missing := [kind for kind in kinds if kind not in built]:
             raise SetupError(

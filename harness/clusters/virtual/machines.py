@@ -25,7 +25,7 @@ from splitbrain.harness.clusters.real.machines import (
     Launch,
     Machines,
     PipedProcess,
-    beside_node,
+    command_as_node,
     empty_directory,
     read_local_assertions,
 )
@@ -242,7 +242,7 @@ class VirtualMachines(Machines):
 
     def _command_beside(self, node: str, words: Sequence[str], timeout_s: float) -> Command:
         """Describe a program with the user, the directory and the variables of a node."""
-        argv = beside_node(self._argv(sys.executable, node, DATA), words, timeout_s)
+        argv = command_as_node(self._argv(sys.executable, node, DATA), words, timeout_s)
         return Command(*environment.node_launch(argv, self._file_view(node)), str(DATA))
 
     async def read_assertions(self, node: str) -> bytes:

@@ -1,4 +1,14 @@
-"""Disk faults of real nodes, by a FUSE disk, the tracer of a virtual node, or the `LD_PRELOAD` shim."""
+"""Injects the disk faults of one real node, and records which of them have affected it.
+
+There are two backends. A *FUSE disk* (`fuse_disks`) is a file system of ours under the node's data; a virtual node's
+tracer offers the same interface. Otherwise the *shim*, an `LD_PRELOAD` library, intercepts the node's calls.
+
+A power loss has two parts. First the rule `lose_unsynced` is set, and then the node's process ends. The loss is now
+*due*, and `lose_if_due` discards the writes that were not synced.
+
+An *incarnation* is one process of the node. `RealNode.expose` records that a fault has affected it, from an offset in
+its log on; that may excuse a later panic or exit.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +34,8 @@ from splitbrain.nemesis.target import (
     DiskRule,
 )
 
-# On a FUSE disk most power losses wait for a sync and block it: a node that acknowledges too early does so then.
+# On a FUSE disk, most power losses wait for the node's next sync and block it. A node that wrongly acknowledges a write
+# before its sync returns does so in that moment, and then loses the write.
 DURING_SYNC_PROBABILITY = 0.75
 
 
@@ -42,28 +53,31 @@ class Disk:
         self.rule = HEALTHY_DISK
         self._is_loss_due = False  # the process ended during a power loss
         self._losses: list[power.Loss] = []
-        self._counts: Mapping[str, int] = {}  # as last read
-        self._lying_from: int | None = None  # an offset in the log
+        self._counts: Mapping[
+            str, int
+        ] = {}  # the calls that each fault had affected at the last `note_exposure`
+        self._lying_from: int | None = None  # the log offset when syncs first began to report false success
 
     async def set_rule(self, rule: DiskRule, is_up: Callable[[str], Awaitable[bool]]) -> None:
         """Make the disk behave exactly like this."""
         if self._machines.shims is None and self._name not in self._fuse:
             return
-        was_losing, self.rule = self.rule.lose_unsynced, rule
-        if rule.before_sync and not was_losing:
-            self._fuse.missed_sync.add(self._name)  # until it is reached
+        was_power_loss, self.rule = self.rule.lose_unsynced, rule
+        if rule.before_sync and not was_power_loss:
+            self._fuse.missed_sync.add(self._name)  # `block_sync` removes it when the node reaches that sync
         self._note_rule()
         await self._machines.set_disk(self._name, rule)
-        if rule.lose_unsynced and not was_losing and not await is_up(self._name):
+        if rule.lose_unsynced and not was_power_loss and not await is_up(self._name):
             self._is_loss_due = True  # no kill will follow: another fault has stopped the node already
             await self.lose_if_due()
 
     async def needs_restart(self, previous: DiskRule) -> bool:
-        """Whether syncs have just stopped failing, and only a restart can show the node what they have dropped."""
+        """Whether syncs have just stopped failing, and the node must restart to see which writes they dropped."""
         has_healed = previous.sync_error > 0 and not self.rule.sync_error
         return has_healed and await self._fuse.has_dropped_writes(self._name)
 
     def _note_rule(self) -> None:
+        """Record the log offset at which the disk began to fail or to lie, if the present rule makes it do so."""
         incarnation = self._node.incarnations[-1]
         if (self.rule.sync_error or self.rule.write_error) and incarnation.failing_from is None:
             incarnation.failing_from = self._node.log_size()
@@ -71,17 +85,17 @@ class Disk:
             self._lying_from = self._node.log_size()
 
     async def note_exposure(self) -> None:
-        """Attribute to the latest incarnation the faults that its calls have met."""
+        """Expose the latest incarnation to each fault that has affected a system call since the last check."""
         if not self._node.incarnations:
             return
         counts = await self._machines.disk_counts(self._name)
-        met = {name for name, count in counts.items() if count > self._counts.get(name, 0)}
+        new_faults = {name for name, count in counts.items() if count > self._counts.get(name, 0)}
         self._counts = counts
-        if "crash" in met:
+        if "crash" in new_faults:
             self._node.expose("crash-point")
-        if met & {"sync_error", "write_error"}:
+        if new_faults & {"sync_error", "write_error"}:
             self._node.expose("disk-error", self._node.incarnations[-1].failing_from)
-        if "lying_sync" in met:
+        if "lying_sync" in new_faults:
             self._node.expose("damaged-data", self._lying_from)
 
     async def before_start(self) -> None:
@@ -93,7 +107,11 @@ class Disk:
         await self._fuse.starting(self._name)
 
     async def before_kill(self) -> None:
-        """On FUSE, send SIGKILL, in a power loss during a sync; then end the calls that keep the node from dying."""
+        """Kill a node if it has a FUSE disk.
+
+        In a power loss, usually wait until the node is inside a sync. After SIGKILL, fail its pending file operations,
+        because a process cannot die while it waits for a FUSE server.
+        """
         if self._name not in self._fuse:
             return
         is_during_sync = self.rule.lose_unsynced and self._draw() < DURING_SYNC_PROBABILITY
@@ -122,7 +140,7 @@ class Disk:
 
     def _record(self, cause: str, loss: power.Loss) -> None:
         """Record a loss, with its times converted to the clock of the run."""
-        if loss.discards or loss.unseen:
+        if loss.discards or loss.unseen:  # `unseen` has the calls that the shim could not follow
             now_ns = self._now_ns()
             discards = tuple(
                 replace(discard, at_ns=discard.at_ns + now_ns - loss.now_ns) for discard in loss.discards
@@ -135,7 +153,7 @@ class Disk:
         return Random(f"{self._machines.plan.seed}/{self._name}/{starts}").random()
 
     async def counts(self) -> dict[str, int]:
-        """Return how many calls each fault has met, and what the power losses have discarded."""
+        """Return how many calls each fault has affected, and what the power losses have discarded."""
         counts = dict(await self._machines.disk_counts(self._name))
         if losses := self._losses:
             counts |= {

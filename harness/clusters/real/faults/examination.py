@@ -1,4 +1,4 @@
-"""Which backends for clock and disk faults work on this machine."""
+"""Finds out which backends for clock and disk faults work on this machine: `LD_PRELOAD` shims, and FUSE disks."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from splitbrain.nemesis.linux import shim
 def unbuildable_shims() -> dict[str, str]:
     """Try to compile each `LD_PRELOAD` shim; return the error of each that fails."""
     errors: dict[str, str] = {}
-    with scratch.passing("shims") as directory:
+    with scratch.temporary("shims") as directory:
         for name in shims.KINDS:
             try:
                 shim.build(name, Path(directory))
@@ -26,7 +26,15 @@ def unbuildable_shims() -> dict[str, str]:
 def with_fuse(
     cluster: str, backends: Mapping[str, str], missing_shims: Mapping[str, str]
 ) -> tuple[Mapping[str, str], Mapping[str, str]]:
-    """Replace the shim for disks with a FUSE disk in both tables, if this kind of cluster can have one here."""
+    """Return `backends` and `missing_shims`, adjusted if this kind of cluster can have FUSE disks here.
+
+    FUSE then becomes the backend of every capability that the disk shim had, and that shim is no longer missed.
+
+    Args:
+        cluster: the kind of cluster.
+        backends: the name of the backend for each fault capability.
+        missing_shims: for each kind of shim that is unavailable, the reason.
+    """
     if fuse_disks.why_unavailable(cluster):
         return backends, missing_shims
     return (

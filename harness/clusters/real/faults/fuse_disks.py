@@ -1,6 +1,8 @@
-"""Chooses between the FUSE disk and the `LD_PRELOAD` shim, and controls the FUSE servers of a run.
+"""Chooses the backend for disk faults, and controls the FUSE servers of a run.
 
-By default, disk faults use FUSE wherever it works. `nemesis.linux.fuse` is the other side.
+A *FUSE disk* is a file system that is mounted over a node's data directory. Its server (`nemesis.linux.fuse`), one
+process for each node, journals unsynced changes, so that it can fail calls and simulate a power loss. The alternative
+is the *shim*, an `LD_PRELOAD` library, which misses programs that bypass libc. By default FUSE is used where it works.
 """
 
 from __future__ import annotations
@@ -32,9 +34,12 @@ from splitbrain.nemesis.target import DiskRule
 
 SERVER = (sys.executable, "-m", "splitbrain.nemesis.linux.fuse.server")
 ANSWER_TIMEOUT_S = 60.0
+#: How long a power loss waits for the node's next sync, and for a particular sync that the rule chooses.
 NEXT_SYNC_TIMEOUT_S, CHOSEN_SYNC_TIMEOUT_S = 0.1, 3.0
-BLOCKED_SYNC_S = 0.03  # long enough for an early acknowledgement to reach its client
-#: The abilities with these prefixes need a disk backend.
+BLOCKED_SYNC_S = (
+    0.03  # a sync stays blocked this long, so that a premature acknowledgement reaches its client
+)
+#: The fault capabilities (`nemesis.abilities`) whose names have these prefixes need a disk backend.
 PREFIXES = ("disk", "crash-")
 
 
@@ -63,7 +68,10 @@ def why_unavailable(cluster: str) -> str:
 
 
 def _is_engine_here() -> bool:
-    """Whether the Docker engine's processes are visible to us: the kernel reports any other peer as process 0."""
+    """Whether the Docker engine's processes are visible to us.
+
+    SO_PEERCRED gives the process ID of a socket's peer, or 0 if that process is outside our PID namespace.
+    """
     with contextlib.suppress(OSError, SetupError, ImportError), socket.socket(socket.AF_UNIX) as engine:
         engine.settimeout(ANSWER_TIMEOUT_S)
         engine.connect(engine_address().removeprefix("unix://"))
@@ -73,16 +81,16 @@ def _is_engine_here() -> bool:
 
 def is_used(plan: Plan) -> bool:
     """Whether the nodes of this plan get FUSE disks, or on a virtual cluster their equivalent."""
-    if plan.config.cluster_kind.is_traced:
-        return any(need.startswith("disk") for need in _needs(plan))
+    if plan.config.cluster_kind.is_traced:  # a virtual cluster
+        return any(need.startswith("disk") for need in _capabilities(plan))
     if plan.config.disk_backend != "auto":
         return plan.config.disk_backend == "fuse"
-    return any(need.startswith(PREFIXES) for need in _needs(plan)) and not why_unavailable(
+    return any(need.startswith(PREFIXES) for need in _capabilities(plan)) and not why_unavailable(
         plan.config.cluster
     )
 
 
-def _needs(plan: Plan) -> set[str]:
+def _capabilities(plan: Plan) -> set[str]:
     return {need for event in plan.faults for need in backends.needs(event.fault, plan.nodes)}
 
 
@@ -93,7 +101,7 @@ def why_unused(plan: Plan) -> str:
 
 def check(plan: Plan) -> None:
     """Raise `SetupError` if the user or a fault asks for FUSE disks, and the run cannot have them."""
-    if BEFORE_SYNC in _needs(plan) and not is_used(plan):
+    if BEFORE_SYNC in _capabilities(plan) and not is_used(plan):
         raise SetupError(f"a power loss with before_sync needs a FUSE disk, but {why_unused(plan)}")
     if plan.config.disk_backend == "fuse" and (why := why_unavailable(plan.config.cluster)):
         raise SetupError(f"the disk backend is 'fuse', but {why}")
@@ -129,7 +137,9 @@ class _Server:
         self._node = node
         self._log = log
         self._lock = asyncio.Lock()
-        self._unread = 1  # the greeting, and results of commands whose caller was cancelled
+        # The number of lines that the server still owes us: its greeting at first, and then one for each command. A
+        # cancelled caller leaves its line unread, so `ask` reads them all and returns the last.
+        self._unread_lines = 1
         self._has_failed = False
         with log.open("ab") as errors:
             self._process = subprocess.Popen(  # noqa: S603 - our own command line
@@ -143,11 +153,11 @@ class _Server:
         async with self._lock:
             try:
                 self._process.stdin.write(json.dumps(command).encode() + b"\n")
-                self._unread += 1
+                self._unread_lines += 1
                 async with asyncio.timeout(ANSWER_TIMEOUT_S):
-                    while self._unread:
+                    while self._unread_lines:
                         line = await self._read_line()
-                        self._unread -= 1
+                        self._unread_lines -= 1
                 return json.loads(line)
             except (OSError, EOFError):
                 self._has_failed = True
@@ -187,7 +197,7 @@ class FuseDisks:
 
     Attributes:
         is_used: whether the run's nodes are to have them.
-        missed_sync: the nodes that did not reach the sync before which their last power loss was due.
+        missed_sync: the nodes whose last power loss was to happen at a chosen sync, which they never reached.
     """
 
     def __init__(self, plan: Plan, logs: Path) -> None:
@@ -215,11 +225,11 @@ class FuseDisks:
         await self.starting(node)
 
     def attach(self, node: str, server: DiskServer) -> None:
-        """Use a server that needs no mount."""
+        """Use a server that needs no mount, as on a virtual cluster."""
         self._servers[node] = server
 
     def environment(self, data: Path) -> dict[str, str]:
-        """Return the variable that makes a node sync the files which it installs."""
+        """Return the variable that makes a node sync its initial files, so that a power loss does not discard them."""
         return {disk.DIRECTORY_VARIABLE: str(data)} if self.is_used else {}
 
     async def starting(self, node: str) -> None:
@@ -250,7 +260,7 @@ class FuseDisks:
         return bool(await self._ask(node, "has_dropped_writes"))
 
     async def evict(self, node: str) -> Loss:
-        """Discard those writes of a node that is down."""
+        """Discard the writes that a failed sync has dropped, as a page cache eviction would; the node must be down."""
         return msgspec.convert(await self._servers[node].ask("evict"), Loss)
 
     @contextlib.asynccontextmanager

@@ -1,7 +1,8 @@
 """Finds out whether an `LD_PRELOAD` shim takes effect in the processes of a node.
 
-A probe with the node's environment sees a shifted clock even if the node does not: the node's program may be linked
-statically, be written in Go, or have been started by a script that dropped the variable.
+The shim is the library that shifts a node's clock. Starting a test process with the node's environment proves nothing,
+because that process sees the shifted clock even if the node does not: the node's program may be linked statically, be
+written in Go, or have been started by a script that dropped `LD_PRELOAD`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,9 @@
-"""The control files through which the harness steers the `LD_PRELOAD` shims of a node's clock and disk.
+"""The control files of the *shims*: the two `LD_PRELOAD` libraries that inject clock and disk faults into a node.
 
-A shim is loaded only if the plan has a fault of its kind. A FUSE disk replaces the disk shim, and follows the same
-file. A file is changed in place: the node has it mapped, and follows it from its next call on.
+Each node has a file for its clock and one for its disk, which hold the current fault rule. The harness changes a file
+in place. The shim has it memory-mapped, and obeys the new rule from the node's next call on.
+
+A shim is loaded only if the plan has a fault of its kind. A FUSE disk replaces the disk shim, and obeys the same file.
 """
 
 from __future__ import annotations
@@ -60,7 +62,7 @@ class ShimFiles:
         for node in nodes:
             clock.write_offset(directory / file_of(node, "clock"), 0)
             disk.write_rule(directory / file_of(node, "disk"), HEALTHY_DISK)
-            # The shims write back which faults took effect, as whatever user the node runs.
+            # The shims write back which faults took effect, and the node may run as any user.
             for kind in KINDS:
                 (directory / file_of(node, kind)).chmod(0o666)
             self.synced(node).touch()
@@ -90,7 +92,7 @@ class ShimFiles:
         disk.write_crash_point(file, point)
         await self._publish_change(file)
 
-    def struck(self, node: str) -> Mapping[str, int]:
+    def disk_fault_counts(self, node: str) -> Mapping[str, int]:
         """Return how many calls each disk fault has affected, according to the local copy of the file."""
         return disk.read_struck(self.disk_rule(node))
 

@@ -4,8 +4,8 @@ It polls each node's `leader_path`, where only the leader responds with 200. Its
 operations truthful:
 
     1. It never repeats a request (`retries 0`): only the client knows what is safe to repeat.
-    2. Without a leader, it responds with 503 before it has forwarded anything. The body is the system's own refusal,
-       so clients know that the operation did not happen.
+    2. Without a leader, it responds with 503 before it has forwarded anything. The body is the one with which the
+       system itself rejects a request (`Service.refusal`), so clients know that the operation did not happen.
     3. When a leader steps down or falls silent, its connections are cut, so requests in flight become indeterminate.
 """
 

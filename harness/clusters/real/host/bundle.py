@@ -3,7 +3,7 @@
 The code is copied from this installation, so that the nodes run the code that is under test. Libraries are supplied
 from here too, since nodes often cannot reach a package index. They are copied as installed if the node has the same
 Python and architecture; otherwise wheels for the node are downloaded and unpacked, which needs no pip there. The
-`LD_PRELOAD` shims are compiled here.
+*shims*, the `LD_PRELOAD` libraries for clock and disk faults, are compiled here.
 """
 
 from __future__ import annotations
@@ -83,10 +83,10 @@ def fill(directory: Path, python: str, machine: str, kinds: Iterable[str]) -> li
         shutil.copytree(_package_directory(package), ours / package, ignore=ignored)
     add_libraries(directory, NEEDED, python, machine)
     (directory / SHIMS).mkdir()
+    if not _is_like_this_machine(machine):  # a shim that is compiled here would not run on the node
+        return []
     built = []
-    for kind in (
-        kinds if _is_like_this_machine(machine) else ()
-    ):  # a shim that is compiled here runs only on such a machine
+    for kind in kinds:
         with contextlib.suppress(shim.ShimError):  # a plan that needs it is rejected later, with the reason
             shim.build(kind, directory / SHIMS)
             built.append(kind)
@@ -99,19 +99,19 @@ def _is_like_this_machine(machine: str) -> bool:
 
 def add_libraries(directory: Path, requirements: Iterable[str], python: str, machine: str) -> None:
     """Put libraries for that Python and architecture into a directory, without their dependencies."""
-    runs_binaries = (
+    can_run_our_binaries = (
         _is_like_this_machine(machine) and python == f"{sys.version_info[0]}.{sys.version_info[1]}"
     )
     missing = [
         requirement
         for requirement in requirements
-        if not _copy_installed(directory, requirement, runs_binaries=runs_binaries)
+        if not _copy_installed(directory, requirement, can_run_our_binaries=can_run_our_binaries)
     ]
     if missing:
         _fetch(directory, missing, python, machine)
 
 
-def _copy_installed(directory: Path, requirement: str, *, runs_binaries: bool) -> bool:
+def _copy_installed(directory: Path, requirement: str, *, can_run_our_binaries: bool) -> bool:
     """Copy a library as it is installed here; return False if that would not work on the node."""
     try:
         listed = importlib.metadata.files(re.split("[>=]", requirement)[0]) or []
@@ -120,7 +120,8 @@ def _copy_installed(directory: Path, requirement: str, *, runs_binaries: bool) -
     files = [file for file in listed if file.parts[0] not in ("..", "/") and file.suffix != ".pyc"]
     files = [file for file in files if Path(file.locate()).is_file()]
     suffixes = {file.suffix for file in files}
-    if not suffixes & {".py", ".so"} or (suffixes & {".so", ".dylib"} and not runs_binaries):
+    has_code, has_native_code = suffixes & {".py", ".so"}, suffixes & {".so", ".dylib"}
+    if not has_code or (has_native_code and not can_run_our_binaries):
         return False
     for file in files:
         (directory / file).parent.mkdir(parents=True, exist_ok=True)

@@ -64,12 +64,14 @@ class Groups:
         self._paths: dict[str, list[Path]] = {}
         wanted = {"cpu": limits.cpus is not None, "memory": limits.memory_mb is not None}
         controllers = [name for name, is_wanted in wanted.items() if is_wanted]
-        self._by_systemd: Limits | None = None
+        self._systemd_limits: Limits | None = (
+            None  # the limits, if systemd applies them instead of our groups
+        )
         if not controllers:
             return
         if scopes.is_needed(ROOT):
             scopes.check(*limits)
-            self._by_systemd = limits
+            self._systemd_limits = limits
             return
         try:
             for node in nodes:
@@ -77,7 +79,7 @@ class Groups:
                     _make(tree, f"{PREFIX}{os.getpid()}-{node}") for tree in _trees(controllers)
                 ]
                 for path in self._paths[node]:
-                    _limit(path, limits)
+                    _write_limits(path, limits)
         except OSError as error:
             self.remove()
             raise SetupError(
@@ -87,8 +89,8 @@ class Groups:
 
     def command(self, node: str, argv: Sequence[str]) -> list[str]:
         """Wrap a command line, so that it runs in the group of a node."""
-        if self._by_systemd is not None:
-            return scopes.command(*self._by_systemd, argv)
+        if self._systemd_limits is not None:
+            return scopes.command(*self._systemd_limits, argv)
         if not self._paths:
             return list(argv)
         entries = "; ".join(f"echo $$ >{path}/cgroup.procs" for path in self._paths[node])
@@ -119,7 +121,7 @@ def _make(tree: Path, name: str) -> Path:
     return path
 
 
-def _limit(path: Path, limits: Limits) -> None:
+def _write_limits(path: Path, limits: Limits) -> None:
     """Write the limits to those files that the group has; their names depend on the version."""
     values: dict[str, str] = {}
     if limits.cpus is not None:

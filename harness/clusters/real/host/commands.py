@@ -24,7 +24,7 @@ async def run_process(argv: Sequence[str]) -> CommandResult:
     async def read(stream: asyncio.StreamReader | None) -> bytes:
         assert stream is not None, "a pipe was requested"
         data = await read_output(stream)
-        while await stream.read(OUTPUT_BYTES_MAX):
+        while await stream.read(OUTPUT_BYTES_MAX):  # anything further is over the limit; discard it
             kill()
         return data
 
@@ -37,7 +37,7 @@ async def run_process(argv: Sequence[str]) -> CommandResult:
 
 
 async def read_output(stream: asyncio.StreamReader) -> bytes:
-    """Read to the end, or one byte more than `OUTPUT_BYTES_MAX`."""
+    """Read to the end, but at most `OUTPUT_BYTES_MAX` + 1 bytes; the extra byte shows that the limit was exceeded."""
     try:
         return await stream.readexactly(OUTPUT_BYTES_MAX + 1)
     except asyncio.IncompleteReadError as end:

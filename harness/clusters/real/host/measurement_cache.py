@@ -29,21 +29,20 @@ AGE_S_MAX = 86_400.0
 FILES_MAX = 50  # the oldest files beyond this number are removed
 
 
-def recall(what: str, attempt: Callable[[], T], kind: type[T]) -> T:
-    """Return the cached result for the key `what`; or call `attempt`, and cache its result of type `kind`."""
-    file = cache_directory() / f"abilities-{_digest(what)}.json"
+def get_or_measure(key: str, measure: Callable[[], T], result_type: type[T]) -> T:
+    """Return the cached result for this key; or call `measure`, and cache its result."""
+    file = cache_directory() / f"abilities-{_digest(key)}.json"
     with contextlib.suppress(OSError, msgspec.DecodeError):
         if time.time() - file.stat().st_mtime < AGE_S_MAX:
-            return msgspec.json.decode(file.read_bytes(), type=kind)
-    result = attempt()
+            return msgspec.json.decode(file.read_bytes(), type=result_type)
+    result = measure()
     with contextlib.suppress(OSError):  # without a writable cache, it is measured again next time
         file.parent.mkdir(parents=True, exist_ok=True)
         temporary = file.with_suffix(f".{os.getpid()}")
         temporary.write_bytes(msgspec.json.encode(result))
         temporary.replace(file)
-        for old in sorted(file.parent.glob("abilities-*"), key=lambda path: path.stat().st_mtime)[
-            :-FILES_MAX
-        ]:
+        oldest_first = sorted(file.parent.glob("abilities-*"), key=lambda path: path.stat().st_mtime)
+        for old in oldest_first[:-FILES_MAX]:
             old.unlink()
     return result
 

@@ -6,8 +6,8 @@ import signal
 
 from splitbrain.nemesis.target import ProcessState
 
-# Prints the wall clock twice: with the node's shim, and without it. Each time it subtracts the monotonic clock, which
-# no fault shifts, so that the time between the two readings cancels out.
+# Prints the wall clock twice: with the `LD_PRELOAD` library that shifts the node's clock, and without it. Each time it
+# subtracts the monotonic clock, which no fault shifts, so that the time between the two readings cancels out.
 CLOCK_SCRIPT = """
 script='import time; print(time.time() - time.monotonic())'
 python3 -Sc "$script"; env -u LD_PRELOAD python3 -Sc "$script"
@@ -30,6 +30,7 @@ def state_of(stat: str) -> ProcessState:
     >>> state_of("7 (python3) T 1 7 7 0"), state_of("")
     ('paused', 'down')
     """
+    # The state follows the program's name in parentheses: Z is a zombie, X is dead, T and t are stopped.
     letter = (stat.rpartition(")")[2].split() or ["X"])[0]
     return "down" if letter in "ZX" else "paused" if letter in "Tt" else "running"
 

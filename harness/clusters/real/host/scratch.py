@@ -40,17 +40,20 @@ def _make_writable(directory: Path) -> None:
                     path.chmod(0o700)
 
 
-def passing(kind: str) -> tempfile.TemporaryDirectory[str]:
+def temporary(kind: str) -> tempfile.TemporaryDirectory[str]:
     """Return a private temporary directory for a `with` statement."""
     return tempfile.TemporaryDirectory(prefix=_prefix(kind))
 
 
 def _prefix(kind: str) -> str:
-    """Include the PID namespace: containers may share the temporary directory, and have the same process IDs."""
+    """Return the start of a directory's name: our process ID, the kind, and the ID of our PID namespace.
+
+    The namespace is needed because containers may share the temporary directory and have the same process IDs.
+    """
     return f"{PREFIX}{os.getpid()}-{kind}.{owners.space()}-"
 
 
-def left() -> list[Path]:
+def abandoned() -> list[Path]:
     """Return the directories whose owning process is gone."""
     directories = sorted(Path(tempfile.gettempdir()).glob(f"{PREFIX}[0-9]*-*"))
     pids = {directory: directory.name.removeprefix(PREFIX).partition("-")[0] for directory in directories}
@@ -68,8 +71,8 @@ def _is_in_our_namespace(directory: Path) -> bool:
 
 def sweep() -> list[str]:
     """Remove the directories whose owning process is gone; return a message for each, and for each failure."""
-    lines = []
-    for directory in left():
+    messages = []
+    for directory in abandoned():
         _make_writable(directory)
-        lines += netns.remove_directory(directory)
-    return lines
+        messages += netns.remove_directory(directory)
+    return messages

@@ -39,15 +39,16 @@ def start() -> None:
             stderr=subprocess.DEVNULL,
             start_new_session=True,
         )
-    util.Finalize(None, _dismiss, exitpriority=0)  # a worker process runs nothing of `atexit`
+    util.Finalize(None, _dismiss, exitpriority=0)  # `multiprocessing` workers do not run `atexit` handlers
 
 
-def need() -> None:
+def request_cleanup() -> None:
     """Make the watcher clean up after this process exits, because something could not be removed."""
     _Watcher.is_needed = True
 
 
 def _dismiss() -> None:
+    """Tell the watcher to exit without cleaning up, unless a cleanup was requested."""
     process, _Watcher.process = _Watcher.process, None
     if process is None or _Watcher.is_needed:
         return

@@ -98,7 +98,7 @@ def from_engine(name: str) -> Image:
             f"the image {name} must come from a Docker engine, or from an archive that --image FILE.tar names; {error}"
         ) from None
     with contextlib.closing(client), _reading(f"image {name}"):
-        image = images.pulled(client, name, _log)
+        image = images.get_or_pull(client, name, _log)
         with _cache() as cache:
             known = (
                 entry

@@ -34,7 +34,7 @@ from splitbrain.nemesis.linux.backend import PROBES, Abilities
 
 @pytest.fixture(autouse=True)
 def _nothing_remembered(monkeypatch):
-    monkeypatch.setattr(measurement_cache, "recall", lambda _, attempt, _kind: attempt())
+    monkeypatch.setattr(measurement_cache, "get_or_measure", lambda _, attempt, _kind: attempt())
 
 
 def planned(*faults, **options):
@@ -76,7 +76,7 @@ def test_a_container_that_is_tried_is_removed_after_the_engine_has_made_it(monke
 
     monkeypatch.setattr(docker, "RunContainers", Slow)
     monkeypatch.setattr(docker, "connect_engine", io.BytesIO)
-    monkeypatch.setattr(docker.images, "problem", lambda _client: None)
+    monkeypatch.setattr(docker.images, "why_unusable", lambda _client: None)
     monkeypatch.setattr(docker.images, "node_image", lambda: "splitbrain-node")
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     docker.probe.cache_clear()
@@ -106,7 +106,7 @@ def test_without_an_engine_the_reason_is_told(monkeypatch, tmp_path):
 def test_the_image_of_a_node_is_named_by_its_code():
     assert re.fullmatch("splitbrain-node:[0-9a-f]{12}", images.node_image())
     assert bundle.digest() == bundle.digest()
-    assert images.problem(with_image({})) is None
+    assert images.why_unusable(with_image({})) is None
 
 
 def test_a_node_starts_from_what_is_put_together_for_it(monkeypatch, tmp_path):
@@ -139,7 +139,7 @@ def able(monkeypatch):
     monkeypatch.setattr(docker, "probe", lambda: Abilities(dict.fromkeys(PROBES)))
     monkeypatch.setattr(docker, "libraries", lambda: ("clock",))
     built = []
-    monkeypatch.setattr(images, "problem", lambda _, image=None: "no image")
+    monkeypatch.setattr(images, "why_unusable", lambda _, image=None: "no image")
     monkeypatch.setattr(images, "find_base", lambda *_: "base")
     monkeypatch.setattr(images, "build", lambda _, image, base: built.append((image, base)))
     return built
@@ -194,7 +194,7 @@ def test_the_base_is_the_one_asked_for_or_there_or_made(monkeypatch):
 
 def test_the_balancer_of_the_compose_file_is_the_one_of_a_run():
     names = {f"n{number}": f"n{number}" for number in range(1, 6)}
-    made = (images.recipes() / "haproxy.cfg").read_text()
+    made = (images.dockerfiles() / "haproxy.cfg").read_text()
     assert made.partition("\n")[2] == balancer.config(RaftService(), names, by_name=True)
 
 
@@ -208,11 +208,11 @@ def test_the_recipes_of_images_are_beside_the_packages_or_among_them(monkeypatch
     """Among them where pip installed a wheel."""
     monkeypatch.setattr(images.splitbrain, "__file__", str(tmp_path / "splitbrain/__init__.py"))
     with pytest.raises(SetupError, match="Dockerfile not found; install splitbrain again"):
-        images.recipes()
+        images.dockerfiles()
     for place in (tmp_path / "splitbrain/docker", tmp_path / "docker"):
         place.mkdir(parents=True)
         (place / "Dockerfile").touch()
-        assert images.recipes() == place
+        assert images.dockerfiles() == place
 
 
 FEIGNED_ENGINE = """
@@ -282,7 +282,7 @@ def test_addresses_are_dialled_only_where_the_network_of_the_run_is_seen(monkeyp
     asked = planned("kill")
     monkeypatch.setattr(docker, "probe", lambda: Abilities(dict.fromkeys(PROBES)))
     monkeypatch.setattr(docker, "connect_engine", lambda: types.SimpleNamespace(close=lambda: None))
-    monkeypatch.setattr(addresses, "here", lambda: "")
+    monkeypatch.setattr(addresses, "read_routing_table", lambda: "")
     monkeypatch.setattr("splitbrain.harness.clusters.docker.machines.connect_engine", docker.connect_engine)
     cluster = docker.create(asked, RaftDriver(), tmp_path)
     with socket.create_server(("127.0.0.1", 0)) as others_node:
@@ -297,13 +297,13 @@ def test_a_subnet_that_somebody_took_at_the_same_moment_is_refused(monkeypatch):
     box = RunContainers(None)
     box.bridge, box._subnet = "lo", "10.92.0"
     route = "\npodman1 00005C0A 00000000 0001 0 0 0 00FFFFFF 0 0 0"
-    monkeypatch.setattr(addresses, "here", lambda: route.replace("podman1", "lo"))
-    assert box.is_near()
-    monkeypatch.setattr(addresses, "here", lambda: route)
+    monkeypatch.setattr(addresses, "read_routing_table", lambda: route.replace("podman1", "lo"))
+    assert box.are_addresses_local()
+    monkeypatch.setattr(addresses, "read_routing_table", lambda: route)
     with pytest.raises(
         SetupError, match=r"subnet 10\.92\.0\.0/24 was taken by podman1 .*start the run again"
     ):
-        box.is_near()
+        box.are_addresses_local()
 
 
 @pytest.mark.parametrize(

@@ -11,11 +11,11 @@ from splitbrain.harness.clusters.docker import node
 
 def test_a_kill_that_came_before_the_process_is_repeated(monkeypatch):
     class Box:
-        is_here = True
+        has_direct_access = True
 
     sent = []
     monkeypatch.setattr(node, "send", lambda *_: sent.append(1))
-    monkeypatch.setattr(node, "ended", lambda *_: "signal SIGKILL" if len(sent) > 2 else None)
+    monkeypatch.setattr(node, "exit_status", lambda *_: "signal SIGKILL" if len(sent) > 2 else None)
     node.kill(Box(), "n1")
     assert len(sent) == 3
 
@@ -23,7 +23,7 @@ def test_a_kill_that_came_before_the_process_is_repeated(monkeypatch):
 @pytest.mark.system  # needs pkill
 def test_a_kill_that_is_repeated_does_not_keep_the_keeper_from_telling_the_end(tmp_path):
     """It once killed the `mv` by which the keeper told it, again and again."""
-    script = node.keeper(["sleep", "60"])
+    script = node.keeper_command(["sleep", "60"])
     script[2] = script[2].replace(str(node.CONTROL), str(tmp_path))
     slow_mv = tmp_path / "bin" / "mv"
     slow_mv.parent.mkdir()

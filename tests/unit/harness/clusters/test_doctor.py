@@ -116,7 +116,7 @@ def test_heal_tells_what_it_removed(cli, monkeypatch, tmp_path, found):
     abandoned = tmp_path / f"{scratch.PREFIX}{2**22 + 1}-abc"
     abandoned.mkdir()
     monkeypatch.setattr(scratch.tempfile, "tempdir", str(tmp_path))
-    with scratch.passing("shims") as passing:
+    with scratch.temporary("shims") as passing:
         assert Path(passing).name.startswith(f"{scratch.PREFIX}{os.getpid()}-"), "its maker may be killed too"
     assert json.loads(cli("doctor", "--heal", "--json").stdout)["healed"] == [*found, f"removed {abandoned}"]
     assert not abandoned.exists()

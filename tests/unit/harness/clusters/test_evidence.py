@@ -43,7 +43,7 @@ def test_the_smallest_files_are_kept_up_to_the_limit(tmp_path, monkeypatch, is_r
         (tmp_path / name).write_bytes(bytes(size))
     folder = tmp_path / "copy" if is_remote else tmp_path
     if is_remote:
-        script = retention.packing(tmp_path, ["*.log"], with_data=with_data)
+        script = retention.archive_script(tmp_path, ["*.log"], with_data=with_data)
         retention.unpack(subprocess.check_output(["sh", "-c", script]), folder)
     else:
         retention.tidy(folder, ["*.log"], with_data=with_data)

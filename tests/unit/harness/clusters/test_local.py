@@ -21,7 +21,7 @@ from splitbrain.nemesis.linux.network import NetworkError
 
 @pytest.fixture(autouse=True)
 def _nothing_remembered(monkeypatch):
-    monkeypatch.setattr(measurement_cache, "recall", lambda _, attempt, _kind: attempt())
+    monkeypatch.setattr(measurement_cache, "get_or_measure", lambda _, attempt, _kind: attempt())
 
 
 def planned(*faults):
@@ -159,14 +159,16 @@ def test_what_the_machine_can_is_tried_again_only_where_something_changed(monkey
         return abilities(netem="unknown qdisc")
 
     for _ in range(2):
-        assert measurement_cache.recall("local", attempt, Abilities) == abilities(netem="unknown qdisc")
+        assert measurement_cache.get_or_measure("local", attempt, Abilities) == abilities(
+            netem="unknown qdisc"
+        )
     assert len(tried) == 1
-    measurement_cache.recall("docker another-image", attempt, Abilities)
+    measurement_cache.get_or_measure("docker another-image", attempt, Abilities)
     monkeypatch.setenv("PATH", "/nowhere")
     monkeypatch.setattr(measurement_cache, "TOOLS", ("another",))
-    measurement_cache.recall("local", attempt, Abilities)
+    measurement_cache.get_or_measure("local", attempt, Abilities)
     assert len(tried) == 3
     (tmp_path / "splitbrain").rename(tmp_path / "old")
     (tmp_path / "splitbrain").write_text("no directory")
-    measurement_cache.recall("local", attempt, Abilities)
+    measurement_cache.get_or_measure("local", attempt, Abilities)
     assert len(tried) == 4

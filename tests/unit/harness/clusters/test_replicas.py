@@ -133,7 +133,7 @@ def test_nodes_that_never_meet_do_not_hold_up_the_run(monkeypatch):
 
 def test_a_difference_ends_the_questions(monkeypatch):
     monkeypatch.setattr(module, "INTERVAL_S", 0)
-    monkeypatch.setattr(module, "PAUSES", 0)
+    monkeypatch.setattr(module, "PAUSE_FACTOR", 0)
     nodes = Nodes(n1=[{"9": "a"}], n2=[{"8": "a"}, {"9": "b"}])
     watch = ReplicaWatch(("n1", "n2"), nodes.ask, lambda: 0)
     asyncio.run(asyncio.wait_for(watch.watch(), 10))
