@@ -45,7 +45,6 @@ nav:
       - coming-from.md
   - Reference:
       - glossary.md
-      - commands.md
       - settings.md
       - python.md
       - adapters.md

@@ -252,9 +252,11 @@ def test_the_reference_page_is_the_table(golden):
     shared = ", ".join(
         f"`{name}`" for name, row in SETTINGS.items() if row.scope == "both" and name != "scenario"
     )
+    marker = "<!-- The rest is generated from harness/config/table.py; see CONTRIBUTING.md. -->\n"
+    page = (Path(__file__).parents[2] / "docs/settings.md").read_text(encoding="utf-8")
     lines = [
-        "# Settings\n\n<!-- Generated from harness/config/table.py; see CONTRIBUTING.md. -->\n",
-        "`splitbrain.Config` uses the names, [commands](commands.md#settings) use the flags, and files take either.",
+        page.partition(marker)[0] + marker,
+        "`splitbrain.Config` uses the names, commands use the flags, and files take either.",
         f"A [scenario](simulator.md) takes only the last group and {shared}.",
         "For a run on a cluster, `--fault-plan` exists only as a flag.",
     ]
