@@ -1,4 +1,7 @@
-"""Assertions for programs: what must always hold, what a test should reach, and rare paths to take in the simulator.
+"""Assertions for programs under test, in the style of Antithesis and FoundationDB.
+
+`always` states what must hold every time, `sometimes` states a situation that a test should reach, and `buggify` makes
+a program take a rare path in the simulator. In each assertion, `holds` is the condition and `what` is its name.
 
 In production these functions do nothing, and `buggify` is False. In a simulated run (docs/simulator.md) a broken
 `always` makes the run invalid, and a `sometimes` that never held in any seed fails the test.
@@ -49,7 +52,7 @@ class Outcomes:
         return what not in self.broken and len(self.broken) < BROKEN_MAX
 
     def add_failure(self, host: str, what: str, values: str) -> str:
-        """Record the first failure of an `always`, and return its message."""
+        """Return the message for a failed `always`, and record its first failure; `values` are its details."""
         message = f'"{what}" does not hold{f": {values}" if values else ""}'
         if self.is_new_failure(what):
             self.broken[what] = f"{host}: {message}"

@@ -1,9 +1,14 @@
 """The disk of a simulated host: a page cache over storage that crashes, tears writes, lies, rots and fills up.
 
 Theory of operation
-    The disk keeps two copies of its files. The view is what a process reads, and shows every write at once. The durable
-    state is what survives a crash. Each operation enters a journal with the time at which it completes. A completed
-    write is pending until its file is synced; a creation, rename or removal is pending until its directory is synced.
+    The disk keeps two copies of its files. The view (the page cache) is what a process reads, and shows every write at
+    once. The durable state is what survives a crash. A change reaches the durable state in three stages:
+
+        1. It is in the journal, a queue in memory, until the disk has finished all earlier work.
+        2. Then it is complete, but pending.
+        3. A sync makes it durable: for a write, a sync of its file; for a creation, rename or removal, a sync of its
+           directory.
+
     At a crash:
 
         - an operation that has not completed never happened;
@@ -30,11 +35,13 @@ Theory of operation
     the damage only after a restart.
 
     A call returns at once although a sync takes virtual time. The disk works in order, and is idle again at `end_us`.
-    A caller in an executor gets its result then; any other caller is blocked until then (`blocks`).
+    The caller must appear to have waited until then. So a function that runs inline in an executor gets its result
+    delivered at `end_us`, and for any other caller the disk calls `block_caller`, which suspends its thread or host.
 """
 
 from __future__ import annotations
 
+import errno
 import itertools
 from collections import Counter, deque
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
@@ -71,15 +78,15 @@ class _FailedSync(NamedTuple):
     inode: int
 
 
-class _Name(NamedTuple):
+class _NameChange(NamedTuple):
     """The binding of a name to an inode, or its removal."""
 
     name: str
     inode: int | None
-    instead_of: str | None = None  # for a rename, the old name
+    old_name: str | None = None  # for a rename, the old name
 
 
-class _Moved(NamedTuple):
+class _DirectoryMove(NamedTuple):
     """The atomic rename of a directory: all names with the prefix `old` get the prefix `new`."""
 
     old: str
@@ -93,7 +100,7 @@ class _SyncNames(NamedTuple):
 
 
 #: An operation in the journal.
-_Step = Write | Truncate | _Sync | _FailedSync | _Name | _Moved | _SyncNames
+_Operation = Write | Truncate | _Sync | _FailedSync | _NameChange | _DirectoryMove | _SyncNames
 
 
 class SimFiles:
@@ -102,10 +109,11 @@ class SimFiles:
     Names are flat. `harness.sim.fs.tree` builds directories on them, as names that end with a slash.
 
     Attributes:
-        blocks: the host's callback that blocks the caller until `end_us`; not called while `in_call` is set.
-        in_call: whether the caller is an executor, which does its own waiting.
-        took_time: whether any call has taken time since this was last cleared.
-        reached: the host's callback for each crash point, which may kill the process.
+        block_caller: the host's callback that blocks the caller until `end_us`.
+        in_executor: whether the caller runs inline in an executor, which waits instead of `block_caller`.
+        took_time: whether any call has taken time since the executor last cleared this flag.
+        on_crash_point: the host's callback at each point where the nemesis can make the process crash. It is given the
+            name of the point, and raises `Crashed` if a crash is armed there.
         troubles: how often each fault took effect, by the name of its field in `DiskRule`.
         failed_syncs: by inode, how often a failed sync has dropped its pending writes.
     """
@@ -114,16 +122,19 @@ class SimFiles:
         self._is_strict = is_strict  # the crash model: strict, or else ordered; see `nemesis.crash_model`
         self._clock = clock
         self._rng = rng
-        self.blocks: Callable[[], None] = lambda: None
-        self.reached: Callable[[CrashPoint], None] = lambda _point: None
-        self.in_call = False
+        self.block_caller: Callable[[], None] = lambda: None
+        self.on_crash_point: Callable[[CrashPoint], None] = lambda _point: None
+        self.in_executor = False
         self.took_time = False
         self.bytes_written = 0
         self.syncs = 0
         self.troubles = Counter[str]()
         self.failed_syncs = Counter[int]()
-        self._end_us = self._last_change_ns = 0
-        self._stalled_us: int | None = None  # the duration of the work that waits for a stall to end
+        self._end_us = 0  # when the disk finishes the work that it has accepted
+        self._last_change_ns = 0
+        self._stalled_work_us: int | None = (
+            None  # the duration of the work that waits for a stall to end; else None
+        )
         self._waiters: list[Callable[[], None]] = []
         self._rule = HEALTHY_DISK
         self._inodes = itertools.count(1)
@@ -131,13 +142,12 @@ class SimFiles:
         self._view: dict[int, bytearray] = {}  # the view: the contents of each inode
         self._durable_names: dict[str, int] = {}
         self._durable: dict[int, bytearray] = {}
-        self._journal: deque[tuple[int, _Step]] = deque()  # with completion times
-        self._stalled: list[
-            tuple[int, _Step]
-        ] = []  # with completion times, counted from the end of the stall
+        self._journal: deque[tuple[int, _Operation]] = deque()  # with completion times
+        # The journal's entries during a stall, with completion times counted from the end of the stall.
+        self._stalled_journal: list[tuple[int, _Operation]] = []
         self._pending: dict[int, list[Write | Truncate]] = {}  # by inode: completed, but not synced
         self._dropped: dict[int, DroppedWrites[None]] = {}  # by inode: dropped by a failed sync
-        self._pending_names: list[_Name | _Moved] = []
+        self._pending_names: list[_NameChange | _DirectoryMove] = []
         self._open_counts: dict[int, int] = {}  # how often each file is open
 
     # -- time -------------------------------------------------------------------------------------------------
@@ -145,7 +155,7 @@ class SimFiles:
     @property
     def end_us(self) -> int | None:
         """The time at which the disk completes all requests, or None while it is stalled."""
-        return None if self._stalled_us is not None else max(self._end_us, self._clock.now_us)
+        return None if self._stalled_work_us is not None else max(self._end_us, self._clock.now_us)
 
     def when_unstalled(self, callback: Callable[[], None]) -> None:
         """Call back when `end_us` is known again, unless the process dies first."""
@@ -155,30 +165,30 @@ class SimFiles:
         """Keep the disk busy for another `us` microseconds."""
         if self._rule.stalled:
             self.troubles["stalled"] += 1
-        if self._stalled_us is not None:
-            self._stalled_us += us
+        if self._stalled_work_us is not None:
+            self._stalled_work_us += us
         elif self._rule.stalled:
-            self._stalled_us = us
+            self._stalled_work_us = us
         else:
             self._end_us = max(self._end_us, self._clock.now_us) + us
         self.took_time = True
 
     def _block_caller(self) -> None:
-        """Block the caller until the disk is done, unless it does its own waiting."""
-        if not self.in_call:
-            self.blocks()
+        """Block the caller until the disk is done, unless its executor does the waiting."""
+        if not self.in_executor:
+            self.block_caller()
 
     def _change_ns(self) -> int:
         """Return the time for a new change, which is later than that of any other."""
         self._last_change_ns = max(self._last_change_ns + 1, self._clock.now_us * 1000)
         return self._last_change_ns
 
-    def _record(self, step: _Step) -> None:
+    def _record(self, operation: _Operation) -> None:
         """Add an operation to the journal. It completes when the disk has finished all earlier work."""
-        if self._stalled_us is not None:
-            self._stalled.append((self._stalled_us, step))
+        if self._stalled_work_us is not None:
+            self._stalled_journal.append((self._stalled_work_us, operation))
         else:
-            self._journal.append((max(self._end_us, self._clock.now_us), step))
+            self._journal.append((max(self._end_us, self._clock.now_us), operation))
 
     # -- what a process calls ---------------------------------------------------------------------------------
 
@@ -197,26 +207,26 @@ class SimFiles:
     def write(self, name: str, at: int, data: bytes) -> None:
         """Write at an offset, creating the file if necessary; a full disk may take a part before it raises."""
         self._complete_due()
-        room = self._writable_bytes(len(data))
+        writable_bytes = self._writable_bytes(len(data))
         inode = self._names.get(name)
-        self._put(self.create(name) if inode is None else inode, at, data, room)
+        self._write_prefix(self.create(name) if inode is None else inode, at, data, writable_bytes)
 
     def write_inode(self, inode: int, at: int, data: bytes) -> None:
         """Like `write`, for an open file, which may have been renamed or removed."""
         self._complete_due()
-        self._put(inode, at, data, self._writable_bytes(len(data)))
+        self._write_prefix(inode, at, data, self._writable_bytes(len(data)))
 
-    def _put(self, inode: int, at: int, data: bytes, room: int) -> None:
-        """Write the first `room` bytes of the data, and raise ENOSPC if that is not all of it."""
-        stored = bytes(data[:room])
+    def _write_prefix(self, inode: int, at: int, data: bytes, writable_bytes: int) -> None:
+        """Write the first `writable_bytes` bytes of the data, and raise ENOSPC if that is not all of it."""
+        stored = bytes(data[:writable_bytes])
         view = self._view[inode]
-        _put(view, at, stored)
+        _write_at(view, at, stored)
         if stored:
             self._record(self._maybe_misdirect(Write(inode, at, stored, self._change_ns())))
             self.bytes_written += len(stored)
-        if room < len(data):
+        if writable_bytes < len(data):
             raise enospc()
-        self.reached("before-sync")
+        self.on_crash_point("before-sync")
 
     def reserve(self, name: str, size: int) -> bool:
         """Return False: preallocation would not make a simulated sync faster."""
@@ -230,17 +240,17 @@ class SimFiles:
     def sync_inode(self, inode: int) -> None:
         """Like `sync`, for an open file."""
         try:
-            self._flush(inode)
+            self._attempt_sync(inode)
             if not self._sync_lies():
                 self._record(_Sync(inode))
         finally:
             self._block_caller()
-        self.reached("after-sync")
+        self.on_crash_point("after-sync")
 
     def sync_names(self, directory: str | None = None) -> None:
         """Make the creations, renames and removals in a directory durable; by default, in all."""
         try:
-            self._flush()
+            self._attempt_sync()
             if not self._sync_lies():
                 self._record(_SyncNames(directory if self._is_strict else None))
         finally:
@@ -249,18 +259,18 @@ class SimFiles:
     def rename(self, old: str, new: str) -> None:
         """Rename a file, replacing any file that has the new name."""
         inode = self._inode(old)
-        self.reached("snapshot")
+        self.on_crash_point("snapshot")  # a rename is how a program installs a snapshot
         if old != new:
             del self._names[old]
             self._free_if_unused(self._names.get(new))
             self._names[new] = inode
-            self._record(_Name(new, inode, instead_of=old))
+            self._record(_NameChange(new, inode, old_name=old))
 
     def truncate(self, name: str, size: int) -> None:
         """Shorten a file."""
-        self.cut_inode(self._inode(name), size)
+        self.truncate_inode(self._inode(name), size)
 
-    def cut_inode(self, inode: int, size: int) -> None:
+    def truncate_inode(self, inode: int, size: int) -> None:
         """Like `truncate`, for an open file."""
         del self._view[inode][size:]
         self._record(Truncate(inode, size, self._change_ns()))
@@ -270,7 +280,7 @@ class SimFiles:
         inode = self._inode(name)
         del self._names[name]
         self._free_if_unused(inode)
-        self._record(_Name(name, None))
+        self._record(_NameChange(name, None))
 
     def close(self) -> None:
         """Do nothing: no real resource is held."""
@@ -281,7 +291,7 @@ class SimFiles:
         """Return the inode of a name, if it exists."""
         return self._names.get(name)
 
-    def below(self, prefix: str) -> list[str]:
+    def names_with_prefix(self, prefix: str) -> list[str]:
         """Return all names with this prefix, directories included."""
         return sorted(name for name in self._names if name.startswith(prefix))
 
@@ -293,10 +303,10 @@ class SimFiles:
         """Create an empty file with an unused name, and return its inode."""
         inode = self._names[name] = next(self._inodes)
         self._view[inode] = bytearray()
-        self._record(_Name(name, inode))
+        self._record(_NameChange(name, inode))
         return inode
 
-    def provide(self, name: str, data: bytes) -> None:
+    def add_durable_file(self, name: str, data: bytes) -> None:
         """Add a file that is already durable."""
         inode = self._names[name] = self._durable_names[name] = next(self._inodes)
         self._view[inode], self._durable[inode] = bytearray(data), bytearray(data)
@@ -304,7 +314,7 @@ class SimFiles:
     def link(self, name: str, new: str) -> None:
         """Give a file a second name."""
         inode = self._names[new] = self._inode(name)
-        self._record(_Name(new, inode))
+        self._record(_NameChange(new, inode))
 
     def links(self, inode: int) -> int:
         """Count the names of an inode."""
@@ -312,8 +322,8 @@ class SimFiles:
 
     def move(self, old: str, new: str) -> None:
         """Replace the prefix `old` of all names by `new`, atomically."""
-        self._names = _moved(self._names, old, new)
-        self._record(_Moved(old, new))
+        self._names = _replace_prefix(self._names, old, new)
+        self._record(_DirectoryMove(old, new))
 
     def acquire(self, inode: int) -> None:
         """Note that a process has opened the inode, which keeps it readable after its last name is removed."""
@@ -321,9 +331,9 @@ class SimFiles:
 
     def release(self, inode: int) -> None:
         """Note that a process has closed the inode."""
-        left = self._open_counts.pop(inode, 1) - 1
-        if left:
-            self._open_counts[inode] = left
+        open_count = self._open_counts.pop(inode, 1) - 1
+        if open_count:
+            self._open_counts[inode] = open_count
         else:
             self._free_if_unused(inode)
 
@@ -335,7 +345,7 @@ class SimFiles:
     def _inode(self, name: str) -> int:
         inode = self._names.get(name)
         if inode is None:
-            raise FileNotFoundError(2, "No such file or directory", name)
+            raise FileNotFoundError(errno.ENOENT, "No such file or directory", name)
         return inode
 
     # -- faults -----------------------------------------------------------------------------------------------
@@ -343,11 +353,13 @@ class SimFiles:
     def set_rule(self, rule: DiskRule) -> None:
         """Replace the disk fault; stalled requests continue when the stall ends."""
         self._rule = rule
-        if not rule.stalled and self._stalled_us is not None:
+        if not rule.stalled and self._stalled_work_us is not None:
             now_us = self._clock.now_us
-            self._journal.extend((now_us + later_us, step) for later_us, step in self._stalled)
-            self._stalled.clear()
-            self._end_us, self._stalled_us = now_us + self._stalled_us, None
+            self._journal.extend(
+                (now_us + later_us, operation) for later_us, operation in self._stalled_journal
+            )
+            self._stalled_journal.clear()
+            self._end_us, self._stalled_work_us = now_us + self._stalled_work_us, None
             waiters, self._waiters = self._waiters, []
             for callback in waiters:
                 callback()
@@ -357,7 +369,7 @@ class SimFiles:
         self.crash()
         self._names, self._view, self._durable_names, self._durable = {}, {}, {}, {}
 
-    def _flush(self, inode: int | None = None) -> None:
+    def _attempt_sync(self, inode: int | None = None) -> None:
         """Charge the time of a sync, and raise EIO if a fault makes it fail."""
         self._complete_due()
         rule = self._rule
@@ -408,13 +420,16 @@ class SimFiles:
                 f"no file {damage.path!r} with anything in it" if damage.path else "the disk is empty"
             )
         if damage.kind == "truncate":
-            name, data = max(files.items(), key=lambda item: item[0])
+            name, data = max(
+                files.items(), key=lambda item: item[0]
+            )  # the last by name: a log's newest segment
             cut = min(damage.amount, len(data))
             del data[len(data) - cut :]
             description = f"{cut} bytes cut from the end of {name}"
         else:
+            # Each of `damage.places` is a fraction between 0 and 1, which chooses one bit.
             description = ", ".join(
-                self._flip(files, fraction) for fraction in damage.places[: damage.amount]
+                self._flip_bit(files, fraction) for fraction in damage.places[: damage.amount]
             )
         # No file is open, so the next read comes from the disk.
         self._view |= {
@@ -423,7 +438,7 @@ class SimFiles:
         return description
 
     @staticmethod
-    def _flip(files: Mapping[str, bytearray], fraction: float) -> str:
+    def _flip_bit(files: Mapping[str, bytearray], fraction: float) -> str:
         """Flip the bit that lies at this fraction of all the files' bits, and describe it."""
         bit = int(fraction * 8 * sum(map(len, files.values())))
         for name, data in files.items():
@@ -441,89 +456,94 @@ class SimFiles:
         while journal and journal[0][0] <= now_us:
             self._complete(journal.popleft()[1])
 
-    def _complete(self, step: _Step) -> None:
+    def _complete(self, operation: _Operation) -> None:
         """Apply a completed operation to the pending changes or to the durable state."""
-        match step:
+        match operation:
             case Write() | Truncate():
-                pending = self._pending.setdefault(step.inode, [])
-                if step.inode in self._dropped:
-                    pending += (part for part, _ in self._dropped[step.inode].revive(step))
-                pending.append(step)
+                pending = self._pending.setdefault(operation.inode, [])
+                if operation.inode in self._dropped:  # writing to a page again also rewrites its dropped data
+                    pending += (part for part, _ in self._dropped[operation.inode].revive(operation))
+                pending.append(operation)
             case _FailedSync():
-                self._drop_pending(step.inode)
+                self._drop_pending(operation.inode)
             case _Sync():
-                for change in self._pending.pop(step.inode, ()):
-                    self._store(change)
-            case _Name() | _Moved():
-                self._pending_names.append(step)
+                for change in self._pending.pop(operation.inode, ()):
+                    self._make_durable(change)
+            case _NameChange() | _DirectoryMove():
+                self._pending_names.append(operation)
             case _SyncNames(directory=str(directory)):
-                self._store_names(crash_names.synced_with(directory, self._pending_paths()))
+                self._make_names_durable(crash_names.synced_with(directory, self._pending_paths()))
             case _SyncNames():
-                self._store_names(range(len(self._pending_names)))
+                self._make_names_durable(range(len(self._pending_names)))
 
     def _drop_pending(self, inode: int) -> None:
+        """Drop a file's pending writes after a failed sync, as Linux does. A truncation still becomes durable."""
         for change in self._pending.pop(inode, ()):
             self._dropped.setdefault(inode, DroppedWrites()).add(change, None)
             if isinstance(change, Truncate):
-                self._store(change)
+                self._make_durable(change)
 
     def _pending_paths(self) -> list[crash_names.Paths]:
+        """Return the paths that each pending name change affects, in the form that `nemesis.crash_names` takes."""
         pairs = (
-            (step.new, step.old) if isinstance(step, _Moved) else (step.name, step.instead_of)
-            for step in self._pending_names
+            (operation.new, operation.old)
+            if isinstance(operation, _DirectoryMove)
+            else (operation.name, operation.old_name)
+            for operation in self._pending_names
         )
         return [tuple(name.removesuffix("/") for name in pair if name is not None) for pair in pairs]
 
-    def _store(self, change: Write | Truncate) -> None:
+    def _make_durable(self, change: Write | Truncate) -> None:
         """Make a change durable."""
         data = self._durable.setdefault(change.inode, bytearray())
         if isinstance(change, Truncate):
             del data[change.size :]
         else:
-            _put(data, change.at, change.data)
+            _write_at(data, change.at, change.data)
 
-    def _store_names(self, positions: Container[int]) -> None:
+    def _make_names_durable(self, positions: Container[int]) -> None:
         """Make the pending name changes at these indexes durable, then free the inodes that have no name left."""
-        steps, self._pending_names = self._pending_names, []
-        for position, step in enumerate(steps):
+        operations, self._pending_names = self._pending_names, []
+        for position, operation in enumerate(operations):
             if position not in positions:
-                self._pending_names.append(step)
+                self._pending_names.append(operation)
                 continue
-            if isinstance(step, _Moved):
-                self._durable_names = _moved(self._durable_names, step.old, step.new)
+            if isinstance(operation, _DirectoryMove):
+                self._durable_names = _replace_prefix(self._durable_names, operation.old, operation.new)
                 continue
-            if step.instead_of is not None:
-                self._durable_names.pop(step.instead_of, None)
-            if step.inode is None:
-                self._durable_names.pop(step.name, None)
+            if operation.old_name is not None:
+                self._durable_names.pop(operation.old_name, None)
+            if operation.inode is None:
+                self._durable_names.pop(operation.name, None)
             else:
-                self._durable_names[step.name] = step.inode
-        pending = (step.inode for step in self._pending_names if isinstance(step, _Name))
+                self._durable_names[operation.name] = operation.inode
+        pending = (operation.inode for operation in self._pending_names if isinstance(operation, _NameChange))
         named = {*pending, *self._durable_names.values(), *self._names.values()}
         for inode in [inode for inode in self._durable if inode not in named]:
             del self._durable[inode]
 
     def crash(self, at_us: int | None = None) -> list[str]:
         """Cut the power, now or at `at_us`; describe each file that differs from what programs have seen."""
-        names, view = self._names, self._view
+        old_names, old_view = self._names, self._view
         self._complete_due(at_us)
         self._journal.clear()
-        self._stalled.clear()
+        self._stalled_journal.clear()
         discards = self._crash_contents()
+        # The strict model may keep name changes out of order; the ordered model keeps a prefix of them.
         if self._is_strict and self._pending_names:
-            self._store_names(crash_names.survivors(self._pending_paths(), self._rng))
+            self._make_names_durable(crash_names.survivors(self._pending_paths(), self._rng))
         else:
-            self._store_names(range(surviving_names(len(self._pending_names), self._rng)))
+            self._make_names_durable(range(surviving_names(len(self._pending_names), self._rng)))
         self._pending_names.clear()
         self._names = dict(self._durable_names)
         self._view = {
             inode: bytearray(self._durable.setdefault(inode, bytearray())) for inode in self._names.values()
         }
         self._durable = {inode: self._durable[inode] for inode in self._view}
-        self._end_us, self._stalled_us = 0, None
+        self._end_us, self._stalled_work_us = 0, None
         self._waiters.clear()
         self._open_counts.clear()
-        return list(self._describe_losses(names, view, discards))
+        return list(self._describe_losses(old_names, old_view, discards))
 
     def _crash_contents(self) -> dict[int, list[Discard]]:
         """Store the pending changes that survive, and return the others by inode."""
@@ -541,7 +561,7 @@ class SimFiles:
         }
         for (inode, changes), kept in zip(self._pending.items(), survivors, strict=True):
             for change in kept:
-                self._store(change)
+                self._make_durable(change)
             discards.setdefault(inode, []).extend(crash_model.discarded(names.get(inode, ""), changes, kept))
         self._pending.clear()
         self._dropped.clear()
@@ -550,30 +570,30 @@ class SimFiles:
 
     def _describe_losses(
         self,
-        names: Mapping[str, int],
-        view: Mapping[int, bytearray],
+        old_names: Mapping[str, int],
+        old_view: Mapping[int, bytearray],
         discards: Mapping[int, Sequence[Discard]],
     ) -> Iterator[str]:
         """Describe how the files differ from an earlier view."""
-        for name in sorted({*names, *self._names}):
-            before, after = names.get(name), self._names.get(name)
+        for name in sorted({*old_names, *self._names}):
+            before, after = old_names.get(name), self._names.get(name)
             if after is None:
                 yield f"{name} is gone"
             elif before is None:
                 yield f"{name} is there again"
             elif before != after:
                 yield f"{name} is the older file"
-            elif view.get(before) != self._view[after]:
+            elif old_view.get(before) != self._view[after]:
                 shown = "; ".join(map(str, summarize(discards.get(after, ()))[:DISCARDS_SHOWN]))
                 yield f"{name} lacks writes ({shown})" if shown else f"{name} lacks writes"
 
 
-def _moved(names: Mapping[str, int], old: str, new: str) -> dict[str, int]:
+def _replace_prefix(names: Mapping[str, int], old: str, new: str) -> dict[str, int]:
     """Return the names with the prefix `old` replaced by `new`."""
     return {new + name[len(old) :] if name.startswith(old) else name: inode for name, inode in names.items()}
 
 
-def _put(data: bytearray, at: int, piece: bytes) -> None:
+def _write_at(data: bytearray, at: int, piece: bytes) -> None:
     """Write `piece` at an offset, filling any gap with zeros."""
     if at > len(data):
         data.extend(bytes(at - len(data)))

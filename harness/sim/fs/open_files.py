@@ -1,8 +1,12 @@
 """The open files of a simulated process, and the file functions of `os` that act on them.
 
-`harness.sim.patches.files` directs a node's calls here. An open file has a descriptor that no real file has. `open`
-wraps it in Python's own buffers, so a kill loses their contents, as in reality. Writes of a dead process, made when
-Python frees its files, are discarded.
+`harness.sim.patches.files` directs a node's calls here. There are three layers, as in a real process: `Files` is the
+table of descriptors, an `OpenFile` is what a descriptor refers to, and a `RawFile` is the Python object around a
+descriptor. Paths are resolved by the host's `Tree`, an overlay of the simulated disk on the real one. In this module a
+`name` is a path in the form that the tree uses, and "real" means on the machine that runs the simulator.
+
+Simulated descriptors have numbers that no real file has. `open` uses Python's own buffers, so a kill loses their
+contents, as in reality. Writes of a dead process, made when Python frees its files, are discarded.
 """
 
 from __future__ import annotations
@@ -17,7 +21,7 @@ import weakref
 from collections.abc import Callable, Iterator
 from typing import Any, NoReturn, Self
 
-from splitbrain.harness.sim.fs.tree import NAME_BYTES_MAX, REAL, Tree
+from splitbrain.harness.sim.fs.tree import ALWAYS_REAL, NAME_BYTES_MAX, Tree
 from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.failures import Crashed, eio, os_error
 from splitbrain.harness.sim.kernel.protocols import BaseProcess
@@ -25,11 +29,11 @@ from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 
 FILES_MAX = 10_000  # open at once in one process
 # Flags of `os.open` and `os.pwritev`; some builds of Python lack the names.
-DIRECTORY = getattr(os, "O_DIRECTORY", 0)
-UNNAMED = getattr(os, "O_TMPFILE", 0) & ~DIRECTORY
-SYNCED = getattr(os, "O_SYNC", 0) | getattr(os, "O_DSYNC", 0)
-SYNCED_WRITE = getattr(os, "RWF_SYNC", 4) | getattr(os, "RWF_DSYNC", 2)
-APPENDED_WRITE = getattr(os, "RWF_APPEND", 16)
+DIRECTORY_FLAG = getattr(os, "O_DIRECTORY", 0)
+O_TMPFILE_BIT = getattr(os, "O_TMPFILE", 0) & ~DIRECTORY_FLAG
+SYNC_OPEN_FLAGS = getattr(os, "O_SYNC", 0) | getattr(os, "O_DSYNC", 0)
+SYNC_WRITE_FLAGS = getattr(os, "RWF_SYNC", 4) | getattr(os, "RWF_DSYNC", 2)
+APPEND_WRITE_FLAG = getattr(os, "RWF_APPEND", 16)
 _open_real, _open_fd, _readlink = open, os.open, os.readlink  # the originals, which are patched during a run
 # Every disk reports 256 GiB, half of it free.
 DISK_USAGE = os.statvfs_result(
@@ -41,33 +45,36 @@ class OpenFile:
     """An open file description, to which several descriptors may refer.
 
     The simulated disk overlays the real one (`harness.sim.fs.tree`). A real file that is only read is not copied to it:
-    its bytes are passed as `given`, and used until a process writes to the file.
+    its bytes are passed as `real_contents`, and used until a process writes to the file.
     """
 
     def __init__(
-        self, files: Files, inode: int | None, path: str, flags: int, *, is_directory: bool = False, given: bytes = b""
+        self, files: Files, inode: int | None, path: str, flags: int, *, is_directory: bool = False,
+        real_contents: bytes = b"",
     ) -> None:  # fmt: skip
         self.files = files
         self.path = path
         self.flags = flags
         self.is_directory = is_directory
         self.position = 0
-        self.descriptors = 1
+        self.descriptors = 1  # how many refer to it
         self.inode: int | None = None  # None while the real file is read
-        self._real_contents = given
+        self._real_contents = real_contents
         self._disk = files.tree.files
-        self._directory = files.tree.find(path) if is_directory else None
-        self._failures_seen = 0  # the inode's failed syncs that this file need not report again
+        self._directory_inode = files.tree.find(path) if is_directory else None
+        self._known_sync_failures = (
+            0  # how many failed syncs of the inode this file has reported, or were before it
+        )
         if inode is not None:
-            self.copied(inode)
+            self.switch_to_copy(inode)
         elif not is_directory:
             files.tree.add_reader(path, self)
 
-    def copied(self, inode: int) -> None:
-        """Switch to the copy on the simulated disk, whatever the file's name means later."""
+    def switch_to_copy(self, inode: int) -> None:
+        """Use this inode of the simulated disk from now on, even if the file is later renamed or removed."""
         if self.files.process.alive:
             self.inode = inode
-            self._failures_seen = self._disk.failed_syncs[inode]
+            self._known_sync_failures = self._disk.failed_syncs[inode]
             self._disk.acquire(inode)
 
     def copy_up(self) -> int:
@@ -120,11 +127,11 @@ class OpenFile:
         self.files.tree.touch(self.copy_up())
         if at is None:
             self.position = begin + written
-        if self.flags & SYNCED:
+        if self.flags & SYNC_OPEN_FLAGS:
             self.sync()
         return written
 
-    def cut(self, size: int) -> None:
+    def resize(self, size: int) -> None:
         """Truncate or extend the file."""
         if not self.writes:
             raise os_error(errno.EINVAL)
@@ -133,7 +140,7 @@ class OpenFile:
         if size > self.size:
             self._disk.write_inode(self.copy_up(), self.size, bytes(size - self.size))
         else:
-            self._disk.cut_inode(self.copy_up(), size)
+            self._disk.truncate_inode(self.copy_up(), size)
         self.files.tree.touch(self.copy_up())
 
     def sync(self) -> None:
@@ -142,15 +149,16 @@ class OpenFile:
             return
         if self.is_directory:
             tree = self.files.tree
-            has_moved = tree.find(self.path) != self._directory or not tree.is_directory(self.path)
+            has_moved = tree.find(self.path) != self._directory_inode or not tree.is_directory(self.path)
+            # If the directory has been renamed or removed, its current name is unknown, so sync all directories.
             self._disk.sync_names(None if has_moved else self.path)
         elif self.inode is not None:
             try:
                 self._disk.sync_inode(self.inode)
-                if self._failures_seen < self._disk.failed_syncs[self.inode]:
+                if self._known_sync_failures < self._disk.failed_syncs[self.inode]:
                     raise eio("sync")  # Linux reports a failure once to each file that was open
             finally:
-                self._failures_seen = self._disk.failed_syncs[self.inode]
+                self._known_sync_failures = self._disk.failed_syncs[self.inode]
 
     def seek(self, offset: int, whence: int) -> int:
         at = offset + {os.SEEK_SET: 0, os.SEEK_CUR: self.position, os.SEEK_END: self.size}[whence]
@@ -163,7 +171,7 @@ class OpenFile:
         """Drop one descriptor."""
         self.descriptors -= 1
         if self.inode is not None:
-            self.files.tree.locks.closed(self.inode, self.files.process, None if self.descriptors else self)
+            self.files.tree.locks.on_close(self.inode, self.files.process, None if self.descriptors else self)
         if not self.descriptors and self.files.process.alive and self.inode is not None:
             self._disk.release(self.inode)
 
@@ -177,14 +185,14 @@ class RawFile(io.RawIOBase):
         self.mode = mode
         self._files = files
         self._fd = fd
-        self._closes = closes
-        files.at(fd)
+        self._closes = closes  # `closefd` of `open`
+        files.lookup(fd)  # raises if the descriptor is not open
 
     @property
     def _opened(self) -> OpenFile:
         if self.closed:
             raise ValueError("I/O operation on closed file.")
-        return self._files.at(self._fd)  # looked up each time, since `os.dup2` may replace it
+        return self._files.lookup(self._fd)  # looked up each time, since `os.dup2` may replace it
 
     def readable(self) -> bool:
         return self._opened.reads
@@ -198,12 +206,14 @@ class RawFile(io.RawIOBase):
     def fileno(self) -> int:
         if self.closed:
             raise ValueError("I/O operation on closed file")
-        if cpython.is_numpy_probe():
+        if (
+            cpython.is_numpy_probe()
+        ):  # make NumPy read through Python: its C code cannot use a simulated descriptor
             raise io.UnsupportedOperation("fileno")
         return self._fd
 
     def readinto(self, buffer: Any) -> int:
-        return _fill([buffer], self._opened.read)
+        return _read_into_buffers([buffer], self._opened.read)
 
     def write(self, data: Any) -> int:
         return self._opened.write(memoryview(data).cast("B"))
@@ -213,21 +223,25 @@ class RawFile(io.RawIOBase):
 
     def truncate(self, size: int | None = None) -> int:
         size = self._opened.position if size is None else size
-        self._opened.cut(size)
+        self._opened.resize(size)
         return size
 
     def close(self) -> None:
         if not self.closed:
             super().close()
             if self._closes:
-                self._files.forget(self._fd)
+                self._files.close_if_open(self._fd)
 
     def __repr__(self) -> str:
         return f"<file name={self.name!r} mode={self.mode!r}>"
 
 
 class Files:
-    """The descriptor table of one process, with methods named after the functions of `os`."""
+    """The descriptor table of one process.
+
+    A method that has the name of a function of `os` simulates that function. Those with nothing to simulate, such as
+    `fchown`, only call `lookup`, which raises EBADF if the descriptor is not open.
+    """
 
     def __init__(self, process: BaseProcess, tree: Tree, next_fd: Callable[[], int]) -> None:
         self._next_fd = next_fd
@@ -241,8 +255,8 @@ class Files:
 
     # -- descriptors ------------------------------------------------------------------------------------------
 
-    def at(self, fd: int) -> OpenFile:
-        """Return the open file of a descriptor."""
+    def lookup(self, fd: int) -> OpenFile:
+        """Return the open file of a descriptor, or raise EBADF."""
         opened = self._opened.get(fd)
         if opened is None:
             raise os_error(errno.EBADF)
@@ -252,7 +266,7 @@ class Files:
         """Whether the descriptor is in this table."""
         return fd in self._opened
 
-    def forget(self, fd: int) -> None:
+    def close_if_open(self, fd: int) -> None:
         """Close the descriptor, if it is open."""
         opened = self._opened.pop(fd, None)
         self._buffers.pop(fd, None)
@@ -272,7 +286,7 @@ class Files:
                 with contextlib.suppress(OSError, ValueError):
                     file.flush()
 
-    def take(self, fd: int) -> OpenFile:
+    def detach(self, fd: int) -> OpenFile:
         """Remove a descriptor from the table, and return its file, which stays open."""
         return self._opened.pop(fd)
 
@@ -290,7 +304,7 @@ class Files:
         text = os.fsdecode(path)
         if not text:
             raise os_error(errno.ENOENT, text)
-        base = self.cwd if dir_fd is None else self.tree.real(self.at(dir_fd).path)
+        base = self.cwd if dir_fd is None else self.tree.absolute_path(self.lookup(dir_fd).path)
         name = self.tree.name(text, base, follows=follows)
         if text.endswith("/") and self.tree.exists(name) and not self.tree.is_directory(name):
             raise os_error(errno.ENOTDIR, text)
@@ -302,8 +316,8 @@ class Files:
         name = self._name(path, dir_fd)
         if dir_fd is None and self.is_real(path):
             return _open_fd(path, self._check_read_only(name, flags), mode)
-        if flags & UNNAMED:  # `tempfile` then falls back to a named file
-            raise os_error(errno.EOPNOTSUPP, self.tree.real(name))
+        if flags & O_TMPFILE_BIT:  # `tempfile` then falls back to a named file
+            raise os_error(errno.EOPNOTSUPP, self.tree.absolute_path(name))
         writes = flags & (os.O_WRONLY | os.O_RDWR | os.O_TRUNC)
         if self.tree.is_directory(name):
             if writes or flags & os.O_CREAT:
@@ -311,81 +325,82 @@ class Files:
             return self._add(OpenFile(self, None, name, flags, is_directory=True))
         if not self.tree.exists(name):
             if not flags & os.O_CREAT:
-                raise self.tree.absent(name)
+                raise self.tree.not_found_error(name)
             return self._add(OpenFile(self, self.tree.create(name, mode & ~self._umask), name, flags))
-        if flags & DIRECTORY or (flags & os.O_EXCL and flags & os.O_CREAT):
-            error = errno.ENOTDIR if flags & DIRECTORY else errno.EEXIST
+        if flags & DIRECTORY_FLAG or (flags & os.O_EXCL and flags & os.O_CREAT):
+            error = errno.ENOTDIR if flags & DIRECTORY_FLAG else errno.EEXIST
             raise os_error(error, os.fspath(path))
         if not writes and self.tree.find(name) is None:
-            return self._add(OpenFile(self, None, name, flags, given=self.tree.read_real(name)))
+            return self._add(OpenFile(self, None, name, flags, real_contents=self.tree.read_real(name)))
         inode = self.tree.copy_up(name)
         if flags & os.O_TRUNC:
-            self.tree.files.cut_inode(inode, 0)
+            self.tree.files.truncate_inode(inode, 0)
             self.tree.touch(inode)
         return self._add(OpenFile(self, inode, name, flags))
 
     def is_real(self, path: Any) -> bool:
         """Whether the path is a device or an installed file, which the real `os.open` opens."""
         name = self._name(path)
-        return self.tree.is_real(name) and self.tree.find(name) is None
+        return self.tree.is_always_real(name) and self.tree.find(name) is None
 
     def _check_read_only(self, name: str, flags: int) -> int:
         """Return the flags for opening a real file, or raise `PermissionError` for a write to an installed one."""
-        path = self.tree.real(name)
-        if flags & (os.O_WRONLY | os.O_RDWR) and not path.startswith(REAL):
+        path = self.tree.absolute_path(name)
+        if flags & (os.O_WRONLY | os.O_RDWR) and not path.startswith(ALWAYS_REAL):
             raise PermissionError(errno.EACCES, "Sources and installed packages are read-only", path)
         return flags
 
     def close(self, fd: int) -> None:
-        self.at(fd)
-        self.forget(fd)
+        self.lookup(fd)
+        self.close_if_open(fd)
 
     def dup(self, fd: int) -> int:
-        opened = self.at(fd)
+        opened = self.lookup(fd)
         opened.descriptors += 1
         return self._add(opened)
 
     # -- by descriptor ----------------------------------------------------------------------------------------
 
     def read(self, fd: int, length: int) -> bytes:
-        return self.at(fd).read(length)
+        return self.lookup(fd).read(length)
 
     def pread(self, fd: int, length: int, offset: int) -> bytes:
-        return self.at(fd).read(length, offset)
+        return self.lookup(fd).read(length, offset)
 
     def write(self, fd: int, data: Any) -> int:
-        return self.at(fd).write(data)
+        return self.lookup(fd).write(data)
 
     def pwrite(self, fd: int, data: Any, offset: int) -> int:
-        return self.at(fd).write(data, offset)
+        return self.lookup(fd).write(data, offset)
 
     def writev(self, fd: int, buffers: Any) -> int:
-        return self.at(fd).write(b"".join(buffers))
+        return self.lookup(fd).write(b"".join(buffers))
 
     def pwritev(self, fd: int, buffers: Any, offset: int, flags: int = 0) -> int:
-        opened = self.at(fd)
-        at = opened.size if flags & APPENDED_WRITE else None if offset == -1 else offset
+        opened = self.lookup(fd)
+        position = None if offset == -1 else offset  # -1 means the file position
+        at = opened.size if flags & APPEND_WRITE_FLAG else position
         written = opened.write(b"".join(buffers), at)
-        if flags & SYNCED_WRITE:
+        if flags & SYNC_WRITE_FLAGS:
             opened.sync()
         return written
 
     def readv(self, fd: int, buffers: Any) -> int:
-        return _fill(buffers, self.at(fd).read)
+        return _read_into_buffers(buffers, self.lookup(fd).read)
 
     def readinto(self, fd: int, buffer: Any) -> int:
         return self.readv(fd, [buffer])
 
     def preadv(self, fd: int, buffers: Any, offset: int, _flags: int = 0) -> int:
-        return _fill(buffers, lambda size: self.at(fd).read(size, offset))
+        return _read_into_buffers(buffers, lambda size: self.lookup(fd).read(size, offset))
 
     def sendfile(self, out_fd: int, in_fd: int, offset: int | None, count: int) -> int:
-        return self.at(out_fd).write(self.at(in_fd).read(count, offset))
+        return self.lookup(out_fd).write(self.lookup(in_fd).read(count, offset))
 
     def copy_file_range(
         self, src: int, dst: int, count: int, offset_src: int | None = None, offset_dst: int | None = None
     ) -> int:
-        return self.at(dst).write(self.at(src).read(count, offset_src), offset_dst)
+        return self.lookup(dst).write(self.lookup(src).read(count, offset_src), offset_dst)
 
     def dup2(self, fd: int, fd2: int, inheritable: bool = True) -> int:  # noqa: FBT001, FBT002 - as in `os`
         del inheritable
@@ -395,53 +410,53 @@ class Files:
                 "file, set sys.stdout, or give the file to subprocess"
             )
         if fd != fd2:
-            opened = self.at(fd)
+            opened = self.lookup(fd)
             opened.descriptors += 1
             self._opened[fd2].close()
             self._opened[fd2] = opened
         return fd2
 
     def get_inheritable(self, fd: int) -> bool:
-        self.at(fd)
+        self.lookup(fd)
         return False
 
     isatty = get_inheritable
 
     def fchown(self, fd: int, *_ignored: int) -> None:
-        self.at(fd)
+        self.lookup(fd)
 
     posix_fadvise = set_blocking = set_inheritable = fchown
 
     def fstatvfs(self, fd: int) -> os.statvfs_result:
-        self.at(fd)
+        self.lookup(fd)
         return DISK_USAGE
 
     def lseek(self, fd: int, position: int, whence: int) -> int:
-        return self.at(fd).seek(position, whence)
+        return self.lookup(fd).seek(position, whence)
 
     def ftruncate(self, fd: int, length: int) -> None:
-        self.at(fd).cut(length)
+        self.lookup(fd).resize(length)
 
     def fsync(self, fd: int) -> None:
-        self.at(fd).sync()
+        self.lookup(fd).sync()
 
     fdatasync = fsync
 
     def fstat(self, fd: int) -> os.stat_result:
-        opened = self.at(fd)
+        opened = self.lookup(fd)
         inode = opened.inode
         return self.tree.stat(opened.path) if inode is None else self.tree.stat_inode(inode)
 
     def fchmod(self, fd: int, mode: int) -> None:
-        self.tree.set_mode(self.at(fd).copy_up(), mode)
+        self.tree.set_mode(self.lookup(fd).copy_up(), mode)
 
     def posix_fallocate(self, fd: int, offset: int, length: int) -> None:
-        opened = self.at(fd)
+        opened = self.lookup(fd)
         if offset + length > opened.size:
-            opened.cut(offset + length)
+            opened.resize(offset + length)
 
     def get_blocking(self, fd: int) -> bool:
-        self.at(fd)
+        self.lookup(fd)
         return True
 
     # -- by path ----------------------------------------------------------------------------------------------
@@ -453,7 +468,7 @@ class Files:
         try:
             return self.tree.stat(name) if follow_symlinks else self.tree.link_stat(name)
         except FileNotFoundError:
-            raise self.tree.absent(name) from None
+            raise self.tree.not_found_error(name) from None
 
     def lstat(self, path: Any, *, dir_fd: int | None = None) -> os.stat_result:
         return self.stat(path, dir_fd=dir_fd, follow_symlinks=False)
@@ -463,18 +478,18 @@ class Files:
             name = self._name(path, dir_fd)
         except OSError:
             return False
-        if not self.tree.exists(name) or (mode & os.W_OK and self.tree.is_real(name)):
+        if not self.tree.exists(name) or (mode & os.W_OK and self.tree.is_always_real(name)):
             return False
         return not mode & os.X_OK or bool(self.tree.stat(name).st_mode & 0o111)
 
     def listdir(self, path: Any = ".") -> list[Any]:
-        name = self.at(path).path if isinstance(path, int) else self._name(path)
+        name = self.lookup(path).path if isinstance(path, int) else self._name(path)
         children = self.tree.children(name)
         return [os.fsencode(child) for child in children] if isinstance(path, bytes) else children
 
     def scandir(self, path: Any = ".") -> ScandirIterator:
         if isinstance(path, int):
-            return ScandirIterator(self, "", self.at(path).path, self.listdir(path))
+            return ScandirIterator(self, "", self.lookup(path).path, self.listdir(path))
         return ScandirIterator(self, os.fspath(path), self._name(path), self.listdir(path))
 
     def mkdir(self, path: Any, mode: int = 0o777, *, dir_fd: int | None = None) -> None:
@@ -490,7 +505,7 @@ class Files:
     def unlink(self, path: Any, *, dir_fd: int | None = None) -> None:
         name = self._name(path, dir_fd, follows=False)
         if not self.tree.exists(name):
-            raise self.tree.absent(name)
+            raise self.tree.not_found_error(name)
         self.tree.remove(name)
 
     remove = unlink
@@ -530,8 +545,11 @@ class Files:
         self, path: Any, times: Any = None, *, ns: Any = None, dir_fd: int | None = None, **_options: Any
     ) -> None:
         inode = (
-            self.at(path).copy_up() if isinstance(path, int) else self.tree.copy_up(self._name(path, dir_fd))
+            self.lookup(path).copy_up()
+            if isinstance(path, int)
+            else self.tree.copy_up(self._name(path, dir_fd))
         )
+        # Both `ns` and `times` are (access time, modification time); only the latter is stored.
         at_ns = ns[1] if ns is not None else (round(times[1] * 1e9) if times is not None else None)
         self.tree.touch(inode, at_ns)
 
@@ -546,7 +564,7 @@ class Files:
         name = self._name(path, dir_fd, follows=False)
         if not stat.S_ISLNK(self.tree.link_stat(name).st_mode):
             raise os_error(errno.EINVAL, path)
-        target = self.tree.target(name) or _readlink(self.tree.real(name))
+        target = self.tree.target(name) or _readlink(self.tree.absolute_path(name))
         return os.fsencode(target) if isinstance(path, bytes) else target
 
     def listxattr(self, _path: Any = None, **_options: Any) -> list[str]:
@@ -570,10 +588,10 @@ class Files:
         return os.fsencode(self.cwd)
 
     def chdir(self, path: Any) -> None:
-        name = self.at(path).path if isinstance(path, int) else self._name(path)
+        name = self.lookup(path).path if isinstance(path, int) else self._name(path)
         if not self.tree.is_directory(name):
             raise os_error(errno.ENOENT, os.fspath(path))
-        self.cwd = self.tree.real(name) if name else self.tree.home
+        self.cwd = self.tree.absolute_path(name) if name else self.tree.home
 
     fchdir = chdir
 
@@ -632,11 +650,11 @@ class DirEntry:
     def stat(self, *, follow_symlinks: bool = True) -> os.stat_result:
         if not follow_symlinks:
             return self._tree.link_stat(self._name)
-        return self._tree.stat(self._tree.name(self._tree.real(self._name), "/"))
+        return self._tree.stat(self._tree.name(self._tree.absolute_path(self._name), "/"))
 
-    def _is(self, kind: Callable[[int], bool], *, follow_symlinks: bool) -> bool:
+    def _is(self, has_type: Callable[[int], bool], *, follow_symlinks: bool) -> bool:
         try:
-            return kind(self.stat(follow_symlinks=follow_symlinks).st_mode)
+            return has_type(self.stat(follow_symlinks=follow_symlinks).st_mode)
         except FileNotFoundError:
             return False
 
@@ -653,7 +671,7 @@ class DirEntry:
         return False
 
 
-def _fill(buffers: Any, read: Callable[[int], bytes]) -> int:
+def _read_into_buffers(buffers: Any, read: Callable[[int], bytes]) -> int:
     """Read as many bytes as the buffers hold, and scatter them."""
     views = [memoryview(buffer).cast("B") for buffer in buffers]
     return sum(map(io.BytesIO(read(sum(map(len, views)))).readinto, views))
@@ -661,8 +679,12 @@ def _fill(buffers: Any, read: Callable[[int], bytes]) -> int:
 
 # -- `open` ----------------------------------------------------------------------------------------------------------
 
-FLAGS = {"r": os.O_RDONLY, "w": os.O_WRONLY | os.O_CREAT | os.O_TRUNC, "a": os.O_WRONLY | os.O_CREAT | os.O_APPEND,
-         "x": os.O_WRONLY | os.O_CREAT | os.O_EXCL}  # fmt: skip
+FLAGS_BY_MODE = {
+    "r": os.O_RDONLY,
+    "w": os.O_WRONLY | os.O_CREAT | os.O_TRUNC,
+    "a": os.O_WRONLY | os.O_CREAT | os.O_APPEND,
+    "x": os.O_WRONLY | os.O_CREAT | os.O_EXCL,
+}
 
 
 def open_file(  # noqa: PLR0913, PLR0917 - as the built-in function
@@ -671,8 +693,8 @@ def open_file(  # noqa: PLR0913, PLR0917 - as the built-in function
 ) -> Any:  # fmt: skip
     """Simulate the built-in `open`."""
     text_options = (encoding, errors, newline)
-    kind, flags = _parse_mode(mode, text_options)
-    if not kind or not (closefd or isinstance(file, int)):
+    letter, flags = _parse_mode(mode, text_options)
+    if not letter or not (closefd or isinstance(file, int)):
         return _open_real(os.devnull, mode, buffering, *text_options, closefd)  # raises the proper error
     if isinstance(file, int):
         fd = file
@@ -682,39 +704,39 @@ def open_file(  # noqa: PLR0913, PLR0917 - as the built-in function
         fd = files.open(file, flags, 0o666)
     if not files.knows(fd):
         return _open_real(fd, mode, buffering, *text_options, closefd)
-    if opener is None and not isinstance(file, int) and files.at(fd).is_directory:
+    if opener is None and not isinstance(file, int) and files.lookup(fd).is_directory:
         files.close(fd)
         raise os_error(errno.EISDIR, os.fspath(file))
     raw = RawFile(files, fd, file, mode, closes=closefd)
-    if kind == "a":
+    if letter == "a":
         raw.seek(0, os.SEEK_END)
-    return files.buffered(fd, _buffered(raw, mode, buffering, *text_options))
+    return files.buffered(fd, _wrap_in_buffers(raw, mode, buffering, *text_options))
 
 
 def _parse_mode(mode: str, text_options: tuple[Any, ...]) -> tuple[str, int]:
-    """Return the letter and the flags of a mode; the letter is empty if the mode is invalid."""
-    kinds = [letter for letter in mode if letter in FLAGS]
+    """Return a mode's main letter (r, w, a or x) and its flags for `os.open`, or ("", 0) if the mode is invalid."""
+    letters = [letter for letter in mode if letter in FLAGS_BY_MODE]
     if (
-        len(kinds) != 1
+        len(letters) != 1
         or set(mode) - {*"rwaxbt+"}
         or ("b" in mode and ("t" in mode or text_options != (None,) * 3))
     ):
         return "", 0
-    flags = FLAGS[kinds[0]]
-    return kinds[0], flags & ~os.O_WRONLY | os.O_RDWR if "+" in mode else flags
+    flags = FLAGS_BY_MODE[letters[0]]
+    return letters[0], flags & ~os.O_WRONLY | os.O_RDWR if "+" in mode else flags
 
 
-def _buffered(raw: Any, mode: str, buffering: int, encoding: Any, errors: Any, newline: Any) -> Any:
+def _wrap_in_buffers(raw: Any, mode: str, buffering: int, encoding: Any, errors: Any, newline: Any) -> Any:
     """Wrap a raw file in the buffering and text layers that `open` would use."""
     if buffering == 0:
         if "b" not in mode:
             raise ValueError("can't have unbuffered text I/O")
         return raw
     size = buffering if buffering > 1 else io.DEFAULT_BUFFER_SIZE
-    kind: Any = (
+    buffer_class: Any = (
         io.BufferedRandom if "+" in mode else (io.BufferedReader if "r" in mode else io.BufferedWriter)
     )
-    buffered = kind(raw, size)
+    buffered = buffer_class(raw, size)
     if "b" in mode:
         return buffered
     wrapped = io.TextIOWrapper(buffered, encoding, errors, newline, line_buffering=buffering == 1)

@@ -1,8 +1,9 @@
 """The wall clock and the monotonic clock of a simulated machine.
 
-Both are functions of true time and of a `nemesis.target.ClockRule`, so a clock needs no task. The monotonic clock runs
-at `rate` times true time and never jumps. The wall clock is true time plus the rule's offset, drift or strobe, plus
-`skew_us`; it is correct again when the rule is removed.
+"True time" is the simulation's virtual time. Both clocks are computed from it and from the current clock fault, a
+`nemesis.target.ClockRule`, so no task has to advance them. The monotonic clock runs at `rate` times true time and never
+jumps. The wall clock is true time plus `skew_us` plus the rule's offset, which may be constant, drift, or flip back and
+forth (a strobe). That offset disappears when the rule is removed.
 
 >>> class TrueTime:
 ...     now_us = 0
@@ -31,29 +32,40 @@ RATE_MIN, RATE_MAX = 0.01, 100.0  # the speed of a monotonic clock relative to t
 class SimClock:
     """The clocks of one machine, in microseconds; `skew_us` is an offset of the wall clock that a test may set."""
 
-    __slots__ = ("_base_mono_us", "_base_true_us", "_epoch_s", "_rule", "_set_us", "_true", "rate", "skew_us")
+    __slots__ = (
+        "_base_mono_us",
+        "_base_true_us",
+        "_epoch_s",
+        "_rule",
+        "_rule_set_us",
+        "_true_time",
+        "rate",
+        "skew_us",
+    )
 
     def __init__(self, true: HasTime, epoch_s: int = EPOCH_S) -> None:
         self._epoch_s = epoch_s
-        self._true = true
+        self._true_time = true
         self.rate = 1.0
         self.skew_us = 0
         self._base_true_us = 0  # true time and the monotonic clock when the rate last changed
         self._base_mono_us = 0
         self._rule = RIGHT_CLOCK
-        self._set_us = 0  # the true time at which the rule was set
+        self._rule_set_us = 0  # the true time at which the rule was set
 
     def mono_us(self) -> int:
         """Read the monotonic clock."""
-        passed_us = self._true.now_us - self._base_true_us
+        passed_us = self._true_time.now_us - self._base_true_us
         return self._base_mono_us + (passed_us if self.rate == 1.0 else int(passed_us * self.rate))
 
     def wall_us(self) -> int:
         """Read the wall clock, counted from the start of the simulation."""
         ahead_us = self.skew_us
         if self._rule != RIGHT_CLOCK:
-            ahead_us += round(1000 * self._rule.offset_at_ms((self._true.now_us - self._set_us) / 1000))
-        return self._true.now_us + ahead_us
+            ahead_us += round(
+                1000 * self._rule.offset_at_ms((self._true_time.now_us - self._rule_set_us) / 1000)
+            )
+        return self._true_time.now_us + ahead_us
 
     def unix_ns(self) -> int:
         """Return the wall clock in nanoseconds since 1970."""
@@ -77,6 +89,6 @@ class SimClock:
                 f"choose a number that keeps it between {RATE_MIN:g} and {RATE_MAX:g}"
             )
         self._base_mono_us = self.mono_us()
-        self._base_true_us = self._set_us = self._true.now_us
+        self._base_true_us = self._rule_set_us = self._true_time.now_us
         self.rate = rate
         self._rule = rule

@@ -1,8 +1,11 @@
 """Every use of CPython's internals by the simulator, and a self-test of the assumptions behind them.
 
 A private name or an object layout can change with any Python. If the simulator did not notice, hosts could share state
-or see the real clock, and a run would prove nothing. So a `World` calls `check_interpreter` first, which tries each
-function of this module on a small example. Importing this module works on any interpreter.
+or see the real clock, and a run would prove nothing. So each simulation (`World`) first calls `check_interpreter`,
+which tries each function of this module on a small example. Importing this module works on any interpreter.
+
+Several functions read the hidden state of C objects through `gc.get_referents`, which lists the objects that another
+one refers to. "The collector sees" an object if it is in that list.
 """
 
 # ruff: noqa: SLF001
@@ -201,7 +204,7 @@ def reference_count(table: Mapping[int, Any], key: int) -> int:
 
 def is_heap_type(cls: type) -> bool:
     """Whether a class was created at run time, as all classes written in Python are."""
-    return bool(cls.__flags__ & 1 << 9)
+    return bool(cls.__flags__ & 1 << 9)  # Py_TPFLAGS_HEAPTYPE
 
 
 def class_dict(cls: type) -> dict[str, Any]:
@@ -225,8 +228,8 @@ def unbounded_cache_dict(cache: Any) -> dict[Any, Any]:
 
 def bounded_cache_results(cache: Any) -> Iterator[Any]:
     """Yield the results that a `functools.lru_cache` with a `maxsize` holds."""
-    # For each entry the collector sees the key, the result, and the class of the list node; a marker object precedes
-    # that class once more.
+    # The referents include, for each entry, its key, its result, and the class `_lru_list_elem`, in this order. So a
+    # result is whatever precedes that class. The class occurs once more, after a marker that is a bare `object`.
     for result, following in itertools.pairwise(gc.get_referents(cache)):
         if getattr(following, "__name__", "") == "_lru_list_elem" and type(result) is not object:
             yield result
@@ -246,8 +249,9 @@ def cycle_state(cycle: itertools.cycle[Any]) -> tuple[Any, list[Any]]:
 
 # -- functions that cannot be replaced by name -----------------------------------------------------------------
 
-_WORD = ctypes.sizeof(ctypes.c_void_p)
-_METH_VARARGS_KEYWORDS, _METH_NOARGS, _METH_CLASS = 0x3, 0x4, 0x10
+_POINTER_BYTES = ctypes.sizeof(ctypes.c_void_p)
+# Calling conventions in `PyMethodDef.flags`.
+_METH_VARARGS_KEYWORDS, _METH_NOARGS, _METH_CLASS, _METH_FASTCALL_KEYWORDS = 0x3, 0x4, 0x10, 0x82
 
 
 class _MethodDef(ctypes.Structure):
@@ -258,8 +262,8 @@ class _MethodDef(ctypes.Structure):
     )  # fmt: skip
 
 
-def _words(obj: object, count: int) -> Any:
-    """Return the first fields of an object, after its header, as a writable array."""
+def _c_fields(obj: object, count: int) -> Any:
+    """Return the first `count` pointer-sized C fields of an object, after its header, as a writable array."""
     return (ctypes.c_void_p * count).from_address(id(obj) + object.__basicsize__)
 
 
@@ -274,9 +278,11 @@ def _new_builtin(definition: int, owner: object, module: object) -> Any:
 def builtin_like(original: Any, target: Callable[..., Any]) -> Any:
     """Return a built-in function with the name and signature of `original` that calls `target`. It is never freed.
 
-    Its C function is `PyObject_Call`, which takes the same arguments as a method and so calls the method's `self`.
+    The trick: CPython calls a built-in's C function as ``f(self, args, kwargs)``, which is also the signature of
+    `PyObject_Call`. With that as its C function, the built-in calls its own `self`. That `self` is a module, as for
+    any built-in function, but of a class whose `__call__` is `target`.
     """
-    old = _MethodDef.from_address(_words(original, 1)[0])
+    old = _MethodDef.from_address(_c_fields(original, 1)[0])
     call = ctypes.cast(ctypes.pythonapi.PyObject_Call, ctypes.c_void_p)
     definition = _MethodDef(old.name, call, _METH_VARARGS_KEYWORDS, old.doc)
     leak(definition)
@@ -296,27 +302,32 @@ class Redirection:
     def __init__(self, function: Any, target: Callable[..., Any]) -> None:
         if isinstance(function, types.MethodType):  # its fields: function, self
             self.real: Any = types.MethodType(function.__func__, function.__self__)
-            donor, self._size = types.MethodType(operator.call, target), 2
+            donor, self._field_count = types.MethodType(operator.call, target), 2
         else:  # its fields: definition, self, module, weak references, vectorcall
-            self.real = _new_builtin(_words(function, 1)[0], function.__self__, function.__module__)
-            donor, self._size = builtin_like(function, target), 5
+            self.real = _new_builtin(_c_fields(function, 1)[0], function.__self__, function.__module__)
+            donor, self._field_count = builtin_like(function, target), 5
         leak((function, donor))  # each borrows references of the other
-        self._fields = _words(function, self._size)
-        self._original, self._redirected = self._fields[:], _words(donor, self._size)[:]
+        self._fields = _c_fields(function, self._field_count)
+        self._original, self._redirected = self._fields[:], _c_fields(donor, self._field_count)[:]
 
     def switch(self, *, is_on: bool) -> None:
         """Redirect the function, or restore it, in one step for other threads."""
         fields = self._redirected if is_on else self._original
-        self._fields[:] = fields if self._size == 2 else [*fields[:2], *self._fields[2:4], fields[4]]
+        # Of a built-in's five fields, the third and fourth (its module and its weak references) are left as they are.
+        self._fields[:] = fields if self._field_count == 2 else [*fields[:2], *self._fields[2:4], fields[4]]
 
 
 class ClassMethodRedirection:
-    """Like `Redirection`, for all bound copies of a class method written in C; each access to it makes a new one.
+    """Like `Redirection`, for a class method written in C, such as `datetime.now`.
 
-    An exception cannot pass through the callback, so the caller gets a `SystemError` in its place.
+    Each access to such a method creates a new bound object, so this replaces the C function in the `PyMethodDef` that
+    they all share, by a `ctypes` callback. An exception cannot pass through that callback, so the caller gets a
+    `SystemError` in its place.
     """
 
     def __init__(self, method: Any, target: Callable[..., Any]) -> None:
+        # C's vectorcall convention: `values` holds `count` positional arguments and then the keyword arguments, and
+        # `names_at` is the address of a tuple of the keywords. The result is the address of a new reference.
         def call(cls: type, values: Any = None, count: int = 0, names_at: int | None = None) -> int | None:
             try:
                 names = ctypes.cast(names_at, ctypes.py_object).value if names_at else ()
@@ -327,7 +338,7 @@ class ClassMethodRedirection:
             leak(result)  # the caller's reference
             return id(result)
 
-        self._definition = _MethodDef.from_address(_words(method, 1)[0])
+        self._definition = _MethodDef.from_address(_c_fields(method, 1)[0])
         arguments: list[Any] = [ctypes.py_object, ctypes.POINTER(ctypes.py_object)]
         if self._definition.flags != _METH_NOARGS | _METH_CLASS:  # the fast calling convention, with keywords
             arguments += [ctypes.c_ssize_t, ctypes.c_void_p]
@@ -415,10 +426,10 @@ def _check_redirections() -> bool:
     builtin: Any = [0].count
     method, now = threading.Event().is_set, dt.datetime.now
     has_layout = (
-        type(builtin).__basicsize__ == object.__basicsize__ + 5 * _WORD
-        and _words(builtin, 2)[1] == id(builtin.__self__)
-        and _words(method, 2)[:] == [id(method.__func__), id(method.__self__)]  # type: ignore[attr-defined]
-        and _MethodDef.from_address(_words(now, 1)[0]).flags == 0x82 | _METH_CLASS
+        type(builtin).__basicsize__ == object.__basicsize__ + 5 * _POINTER_BYTES
+        and _c_fields(builtin, 2)[1] == id(builtin.__self__)
+        and _c_fields(method, 2)[:] == [id(method.__func__), id(method.__self__)]  # type: ignore[attr-defined]
+        and _MethodDef.from_address(_c_fields(now, 1)[0]).flags == _METH_FASTCALL_KEYWORDS | _METH_CLASS
     )
     if not has_layout:
         return False

@@ -1,8 +1,9 @@
 """Delay-bounded schedule exploration: run a test with a few chosen events delayed.
 
 On a real machine a timer or a packet may be late, so that a later event overtakes it. The events of a run are numbered
-as they become due, and the chosen numbers are delayed by `LATE_US`. The same numbers give the same run. Callbacks that
-are ready at one instant keep their order, as in asyncio.
+in the order in which they become due. A schedule is a set of such numbers, and those events are delayed by `LATE_US`.
+The same schedule always gives the same run. After a run, `choices` suggests which event to add to the schedule next.
+Callbacks that are ready at one instant keep their order, as in asyncio.
 """
 
 from __future__ import annotations
@@ -25,9 +26,10 @@ class DelaySchedule:
     """
 
     def __init__(self, late: Collection[int] = ()) -> None:
-        self._late = frozenset(late)
-        self._last = max(late, default=-1)
-        self._times = array("q")  # by event number: its due time, and in `_hosts` its host
+        self._delayed_numbers = frozenset(late)
+        self._last_delayed = max(late, default=-1)
+        # The due time and the host of each event so far, indexed by its number.
+        self._times = array("q")
         self._hosts: list[str | None] = []
         self.host_of: Callable[[Event], str | None] = lambda _: None
         self.on_delay: Callable[[int, str | None], None] = lambda _when_us, _host: None
@@ -41,23 +43,24 @@ class DelaySchedule:
         while True:
             event = heappop(heap)
             host = self.host_of(event)
-            if host == "":
+            if host == "":  # it must not be delayed, and gets no number
                 return event
-            number = len(self._times)
-            self._times.append(event[0])
+            number, due_us = len(self._times), event[0]
+            self._times.append(due_us)
             self._hosts.append(host)
-            if number not in self._late:
+            if number not in self._delayed_numbers:
                 return event
-            self.on_delay(event[0], host)
-            heappush(heap, (event[0] + LATE_US, *event[1:]))
+            self.on_delay(due_us, host)
+            heappush(heap, (due_us + LATE_US, *event[1:]))
 
     def choices(self) -> Sequence[int]:
         """Return the numbers of the events that are worth delaying next.
 
-        These follow the last delayed event, and another event of the same host is due soon enough to overtake them.
+        An event qualifies if it comes after the last delayed one, and if delaying it changes the order: another event
+        of the same host is due within `LATE_US`. An event of an unknown host may belong to any host.
         """
         candidates = array("q")
-        for number in range(self._last + 1, len(self._times)):
+        for number in range(self._last_delayed + 1, len(self._times)):
             host, until_us = self._hosts[number], self._times[number] + LATE_US
             for other in range(number + 1, len(self._times)):
                 if self._times[other] > until_us:

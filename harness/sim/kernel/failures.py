@@ -19,7 +19,7 @@ def os_error(code: int, *filenames: object) -> OSError:
 
 
 def eio(what: str) -> DiskError:
-    """Return the error of a failed device."""
+    """Return the error of a failed device; `what` is the operation, such as "sync"."""
     return DiskError(errno.EIO, f"the simulated disk failed to {what}")
 
 
@@ -29,7 +29,10 @@ def enospc() -> DiskError:
 
 
 class Crashed(BaseException):
-    """Raised in a process at its crash point. It is not an `Exception`, so that programs do not catch it."""
+    """Raised in a process that is killed while it runs, as at a crash point that the nemesis has armed.
+
+    It is not an `Exception`, so that programs do not catch it.
+    """
 
 
 class NothingToDamage(Exception):

@@ -1,9 +1,11 @@
 """Control of Python's garbage collector during simulated runs.
 
-A run creates millions of objects, and reference counting frees nearly all of them. So the collector is off during a
-run, and older objects are frozen. Each run leaves some reference cycles. Young ones are collected before
-the next run, which is cheap. The collector would hardly ever visit the old ones, and a sweep would run out of memory.
-They are collected here once there are enough to be worth a visit to every object of the process.
+A run creates millions of objects, and reference counting frees nearly all of them. So the cycle collector is off during
+a run, and the objects from before the run are frozen (`gc.freeze`), which makes collections skip them.
+
+Each run still leaves some reference cycles. Those in the young generations are collected before the next run, which is
+cheap. Python would hardly ever collect those in the oldest generation, and a long series of runs would exhaust the
+memory. So this module starts a full collection whenever the number of objects has grown enough to be worth its cost.
 """
 
 from __future__ import annotations
@@ -14,9 +16,10 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-#: A collection is due when the number of objects has grown by this factor, and by this many more.
+#: A full collection is due when there are more than `GROWTH` times as many objects as after the last one, plus
+#: `GROWTH_MIN`.
 GROWTH, GROWTH_MIN = 1.25, 10_000
-RUNS_BETWEEN_COUNTS = 16
+RUNS_BETWEEN_COUNTS = 16  # the objects are counted only once in this many runs
 
 
 class _Stats:
@@ -30,7 +33,8 @@ class _Stats:
         cls.objects = cls.runs = 0
 
 
-# A worker that collected its parent's garbage would copy all the memory that they share.
+# A forked worker starts counting afresh. If it collected its parent's garbage, it would write to, and so copy, all the
+# memory that the two share.
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_Stats.reset)
 
@@ -71,5 +75,6 @@ def _object_count() -> int:
 
 def collect_young() -> None:
     """Collect only the objects that were created since `collector_paused` was entered."""
-    # A collection of the oldest generation would make Python think that few objects live long, and scan all soon.
+    # Frozen objects are in no generation, so generation 2 holds only objects of this run. Skip it if it is empty:
+    # collecting it would make Python conclude that few objects live long, and start full collections too soon.
     gc.collect(2 if gc.get_objects(generation=2) else 1)

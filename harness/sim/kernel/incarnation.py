@@ -1,6 +1,7 @@
 """The record of one incarnation of a simulated program: one process, from its start to its exit.
 
-`nemesis.node_exits` uses it as evidence of whether a fault excuses a crash.
+When the program crashes, this record is the evidence for deciding whether an injected fault explains the crash, or
+whether the crash is a bug (see `nemesis.node_exits`).
 """
 
 from __future__ import annotations
@@ -14,10 +15,10 @@ class Incarnation:
 
     Attributes:
         number: 1 for the first start of the host's program.
-        disk_errors_before: how many calls its disk had failed when it started.
-        hung_up_us: when a peer last ended one of its connections in an orderly way.
-        broken_us: when one of its connections was last reset, or an attempt to connect failed or stalled.
-        killed_us: when it was killed.
+        disk_errors_before: how many calls to the host's disk had failed before this process started.
+        hung_up_us: when a peer last closed one of the process's connections in an orderly way.
+        broken_us: when one of the process's connections was last reset, or an attempt to connect failed or stalled.
+        killed_us: when the process was killed.
     """
 
     number: int = 0

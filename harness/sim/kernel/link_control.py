@@ -12,7 +12,8 @@ class LinkControl:
 
     Attributes:
         cut: links that deliver nothing.
-        held: links whose deliveries wait for `release`; a connection never times out because of it.
+        held: links whose deliveries wait for `release`, each with the callbacks that make those deliveries. Holding a
+            link never makes a connection time out.
     """
 
     def __init__(self) -> None:
@@ -24,8 +25,8 @@ class LinkControl:
         for ends in links:
             self.held.setdefault(ends, [])
 
-    def waits(self, src: str, dst: str, arrive: Callable[[], object]) -> bool:
-        """Whether the link is held; if so, `arrive` is called when it is released."""
+    def defer_if_held(self, src: str, dst: str, arrive: Callable[[], object]) -> bool:
+        """If the link is held, queue the delivery `arrive` until the link is released. Return whether it was queued."""
         waiting = self.held.get((src, dst))
         if waiting is None:
             return False

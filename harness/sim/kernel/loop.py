@@ -3,8 +3,9 @@
 Theory of operation
     Time is an integer number of microseconds. The loop runs every ready callback, then jumps to the next timer.
     Ready callbacks run in the order in which they were scheduled, as asyncio guarantees. Timers that are due at the
-    same time run in the order in which they were set; asyncio guarantees none, so a `World` draws it from its seed.
-    A program whose only inputs are seeded streams is therefore deterministic.
+    same time run in the order in which they were set. (asyncio guarantees no order for those, so the subclass in
+    `harness.sim.world.loop` draws one from the seed.) A program whose only inputs are seeded random number generators
+    is therefore deterministic.
 
     Here the hour takes one step, `b` precedes `c` because it was set first, and `call_soon` precedes both:
 
@@ -47,10 +48,10 @@ T = TypeVar("T")
 US_PER_S = 1_000_000
 CLOSES_MAX = 20  # attempts to close the coroutines of an unfinished task
 WAITING_SHOWN = 12  # tasks that the report of a deadlock names
-EVENTS_PER_CHECKPOINT = 1 << 18
+EVENTS_PER_CHECKPOINT = 1 << 18  # callbacks between two calls of `SimLoop._checkpoint`
 NEVER_US = 1 << 62  # a timer at or after this time is never scheduled
-SPINS_MAX = 2_000_000  # this many callbacks in one instant are a livelock
-ASYNCIO = asyncio.__file__.rsplit("/", 1)[0]  # its directory
+SPINS_MAX = 2_000_000  # this many callbacks without any time passing are a livelock
+ASYNCIO_DIRECTORY = asyncio.__file__.rsplit("/", 1)[0]
 MAX_EVENTS_DEFAULT = 2_000_000_000
 
 #: Due time, tie-breaker, callback and arguments. A plain tuple, because a run creates millions.
@@ -82,7 +83,7 @@ class SimDeadlock(InternalError):
 
 
 class SimLoop(asyncio.AbstractEventLoop):
-    """The event loop. Simulated parts use `post`, which is faster than asyncio's interface."""
+    """The event loop. The simulator's own code schedules with `post`, which is faster than asyncio's interface."""
 
     patience_s = 5.0  # the CPU time that one callback may take, see `watchdog`
 
@@ -90,12 +91,14 @@ class SimLoop(asyncio.AbstractEventLoop):
         self.now_us = 0
         self.events_run = 0
         self._max_events = max_events
-        self._too_many: SplitbrainError = InternalError(
+        self._too_many_events_error: SplitbrainError = InternalError(
             f"the simulation ran {max_events} callbacks without ending; raise max_events"
         )
-        self._seq = 0
-        self._heap: list[Event] = []
-        self._ready: deque[tuple[Callable[..., Any], tuple[Any, ...]]] = deque()
+        self._seq = 0  # counts timers; it breaks ties between those that are due at the same time
+        self._heap: list[Event] = []  # the timers
+        self._ready: deque[tuple[Callable[..., Any], tuple[Any, ...]]] = (
+            deque()
+        )  # callbacks to run in this instant
         self._running = False
         self._closed = False
         self._halted = False  # by `stop`, `interrupt` or `fail`
@@ -129,17 +132,17 @@ class SimLoop(asyncio.AbstractEventLoop):
 
     def bound(self, max_events: int, error: SplitbrainError) -> None:
         """End the run with this error after `max_events` callbacks; call it before the run."""
-        self._max_events, self._too_many = max_events, error
+        self._max_events, self._too_many_events_error = max_events, error
 
     def fail(self, error: BaseException) -> None:
-        """End the run with this error before the next callback; the first one counts."""
+        """End the run with this error before the next callback. Only the first error is kept."""
         if self._failure is None:
             self._failure = error
             self._halted = True
 
     @property
     def trace_sha256(self) -> str:
-        """A digest of all timers that fired and of the number of callbacks; runs that diverge differ in it."""
+        """A digest of all timers that fired and of the number of callbacks; it differs between runs that diverge."""
         trace = self._trace.copy()
         trace.update(array("Q", [*self._traced, self.events_run]).tobytes())
         return trace.hexdigest()
@@ -170,22 +173,23 @@ class SimLoop(asyncio.AbstractEventLoop):
                 cpython.set_running_loop(None)
 
     def _run_callbacks(self, main: asyncio.Future[Any] | None) -> None:
+        """Run callbacks until `main` is done, the loop is halted, or nothing is scheduled."""
         heap, ready, pop = self._heap, self._ready, self.pop
-        take, traced = ready.popleft, self._traced
+        pop_ready, traced = ready.popleft, self._traced
         main_is_done = main.done if main is not None else _never
         is_task = isinstance(main, asyncio.Task)  # a task ends only in a ready callback, never in a timer
         count = self.events_run  # the watchdog reads this local by name
         checkpoint_at = min(count + EVENTS_PER_CHECKPOINT, self._max_events)
-        spins_at = count + SPINS_MAX
+        livelock_at = count + SPINS_MAX
         try:
             while True:
                 while ready:
-                    callback, args = take()
+                    callback, args = pop_ready()
                     callback(*args)
                     count += 1
                     if main_is_done():
                         return
-                    if count > spins_at:
+                    if count > livelock_at:
                         self._raise_livelock()
                 if self._halted:
                     self.raise_if_halted()
@@ -196,7 +200,7 @@ class SimLoop(asyncio.AbstractEventLoop):
                     raise SimDeadlock(self._deadlock_report())
                 when_us, seq, callback, args = pop(heap)
                 self.now_us = when_us
-                spins_at = count + SPINS_MAX
+                livelock_at = count + SPINS_MAX
                 traced.append(when_us)
                 traced.append(seq)
                 callback(*args)
@@ -219,7 +223,7 @@ class SimLoop(asyncio.AbstractEventLoop):
     def _checkpoint(self, count: int) -> None:
         """Check the bound on callbacks, collect garbage and update the digest."""
         if count > self._max_events:
-            raise self._too_many
+            raise self._too_many_events_error
         if not gc.isenabled():
             gc.collect()
         self._trace.update(array("Q", self._traced).tobytes())
@@ -279,8 +283,8 @@ class SimLoop(asyncio.AbstractEventLoop):
                     coro.close()
                 if not _is_closed(coro):
                     break  # it awaits something new; closing its callers would leave it open
-        # The coroutine swallows `GeneratorExit`, as a bare `except:` in a loop does. Python would close it again when
-        # freeing it, and without a running loop it would spin forever. So it is never freed.
+        # The coroutine swallows `GeneratorExit`, as a bare `except:` in a `while` loop does. Python would close it
+        # again when freeing it, and without a running event loop it would spin forever. So keep it from being freed.
         cpython.leak(task.get_coro())
 
     def is_running(self) -> bool:
@@ -303,8 +307,9 @@ class SimLoop(asyncio.AbstractEventLoop):
     def call_soon(self, callback: Callable[..., Any], *args: Any, context: Context | None = None) -> Any:
         """Run the callback in this instant, after those that are already ready.
 
-        Only asyncio itself passes a context, and it never uses the handle, so none is created. The context is ignored:
-        the message-level simulator has no context variables, and a switch costs as much as a callback.
+        Only asyncio's own tasks and futures pass a context, and they never use the returned handle, so none is created
+        for them. The context is ignored: the message-level simulator uses no context variables, and entering a context
+        would cost as much as a callback.
         """
         if context is not None:
             self._ready.append((callback, args))
@@ -383,7 +388,7 @@ def describe_task(task: asyncio.Task[Any]) -> str:
     location = "its start"
     for frame in filter(None, (coro.cr_frame for coro in _await_chain(coro))):
         code = frame.f_code
-        if not code.co_filename.startswith(ASYNCIO):
+        if not code.co_filename.startswith(ASYNCIO_DIRECTORY):
             location = f"{code.co_filename.rsplit('/', 1)[-1]}:{frame.f_lineno} in {code.co_name}"
     return f"{name} at {location}"
 

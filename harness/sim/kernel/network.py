@@ -1,9 +1,12 @@
-"""Simulated links between hosts, which carry messages as values.
+"""Simulated links between hosts, with delay, loss, duplication and the faults of the nemesis.
+
+The links carry two kinds of traffic. A message is a Python value, which `send` delivers once, twice or never. A segment
+is a piece of a TCP stream: this module only draws its delay and its loss, and `harness.sim.net.pipe` delivers it.
 
 Theory of operation
-    Each direction of each link has its own random number generator, keyed by the time of sending. So traffic on one
-    link never changes another, and one message more or less does not change those sent at other times. A message
-    draws its delay when it is sent, so a later one may overtake it.
+    Each direction of each link has its own random number generator, whose values depend on the time of sending. So
+    traffic on one link never changes the random choices of another, and one message more or less does not change those
+    for messages sent at other times. A message draws its delay when it is sent, so a later one may overtake it.
 
     `set_rules` replaces all faults at once (`nemesis.target.Ruleset`). A message is lost if its link is blocked when it
     is sent or when it would arrive. A reset loses everything in flight between two hosts, in both directions. A link
@@ -44,9 +47,10 @@ class LinkParams(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown
 
 
 class NetworkParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """A healthy network: the delay of a link is `delay_min_us` plus a skewed delay of mean `delay_mean_us`.
+    """A healthy network. A link's delay is `delay_min_us` plus a long-tailed random delay of mean `delay_mean_us`.
 
     Attributes:
+        loss, duplicate: the probabilities that a message is lost, and that it arrives twice.
         slow_start_ms: the time that a link needs to regain its speed after it was blocked.
         links: overrides, by names such as ``n1->n2``.
     """
@@ -66,7 +70,8 @@ class _Link:
         rule: its current fault, if any.
         own_loss, own_duplicate, own_rate_kbit: its properties without a fault.
         loss, duplicate, rate_kbit: its properties with the current fault; a rate of 0 is unlimited.
-        is_plain: whether it qualifies for the fast paths: no fault, no rate limit, and some duplication.
+        has_fast_path: whether `send` and `launch` may draw all their random numbers in one call. That needs no fault,
+            no rate limit, and a chance of duplication, since `send`'s slow path draws one number less without it.
         busy_until_us: when a rate-limited link has sent all that is queued.
         healed_us: when it was unblocked, while its slow start lasts.
         last_jitter, was_lost: the previous message's jitter and loss, for correlated faults.
@@ -74,8 +79,9 @@ class _Link:
     """
 
     __slots__ = (
-        "busy_until_us", "delay_mean_us", "delay_min_us", "dst", "duplicate", "healed_us", "is_plain", "last_jitter",
-        "loss", "own_duplicate", "own_loss", "own_rate_kbit", "rate_kbit", "resets", "rng", "rule", "src", "was_lost",
+        "busy_until_us", "delay_mean_us", "delay_min_us", "dst", "duplicate", "has_fast_path", "healed_us",
+        "last_jitter", "loss", "own_duplicate", "own_loss", "own_rate_kbit", "rate_kbit", "resets", "rng", "rule",
+        "src", "was_lost",
     )  # fmt: skip
 
     def __init__(self, src: str, dst: str, rng: TimedRandom, params: NetworkParams) -> None:
@@ -98,7 +104,7 @@ class _Link:
     def set_rule(self, rule: LinkRule | None) -> None:
         """Set the link's fault, and derive the effective loss, duplication and rate."""
         self.rule = rule
-        self.is_plain = rule is None and not self.own_rate_kbit and self.own_duplicate > 0
+        self.has_fast_path = rule is None and not self.own_rate_kbit and self.own_duplicate > 0
         self.loss, self.duplicate, self.rate_kbit = self.own_loss, self.own_duplicate, self.own_rate_kbit
         if rule is not None:
             # A corrupted message fails its checksum: for the receiver it is a lost one.
@@ -136,11 +142,14 @@ class SimNetwork:
         self._rules = HEALTHY
         self._blocked: set[tuple[str, str]] = set()
         self.may_reset = False
-        self._adds_delays = type(self)._delay_us is not SimNetwork._delay_us  # noqa: SLF001 - of a subclass
+        # Whether a subclass overrides `_delay_us`, which the fast path of `send` would bypass.
+        self._adds_delays = type(self)._delay_us is not SimNetwork._delay_us  # noqa: SLF001
         self._receivers: dict[str, Callable[[str, Any], None]] = {}
         self._links: dict[tuple[str, str], _Link] = {}
-        self._probes: dict[str, _Link] = {}
-        self._faulty_sends: dict[tuple[str, str], int] = {}
+        self._probes: dict[
+            str, _Link
+        ] = {}  # copies of links for probes, which must not disturb the real traffic
+        self._faulty_sends: dict[tuple[str, str], int] = {}  # see `met`
         self.observer: Callable[[str, str, Any], None] | None = None
         self.wire: Wire | None = None
         self.control = LinkControl()
@@ -202,7 +211,7 @@ class SimNetwork:
     def launch(self, src: str, dst: str, size_bytes: int = 0) -> tuple[int, bool]:
         """Draw the delay of a segment and whether it is lost."""
         link = self._links.get((src, dst))
-        if link is None or not link.is_plain or link.healed_us is not None:
+        if link is None or not link.has_fast_path or link.healed_us is not None:
             return self.flight_us(src, dst, size_bytes), self.loses(src, dst)
         delay_us, is_lost = link.rng.flight(link.delay_mean_us, link.loss)
         self.sent += 1
@@ -230,7 +239,8 @@ class SimNetwork:
         if self.wire is not None:
             self.wire.sent(src, dst, message)
         link = self._links.get((src, dst)) or self._link(src, dst)
-        if link.is_plain and link.healed_us is None and not (self.control.cut or self._adds_delays):
+        if link.has_fast_path and link.healed_us is None and not (self.control.cut or self._adds_delays):
+            # None means that the message is lost or duplicated, which the slow path handles.
             delay_us = link.rng.passage(link.loss, link.delay_mean_us, link.duplicate)
             if delay_us is not None:
                 self._loop.post(int(link.delay_min_us + delay_us), self._arrive, link, message, link.resets)
@@ -279,7 +289,9 @@ class SimNetwork:
             return int(delay_us)
         if rule is not None and (rule.delay_ms or rule.jitter_ms):
             extra_us = 1000.0 * (rule.delay_ms + _jitter_ms(link, rule, rng))
-            if not (rule.reorder and rng.random() < rule.reorder):
+            if not (
+                rule.reorder and rng.random() < rule.reorder
+            ):  # as in netem, a reordered message skips the delay
                 delay_us += extra_us
         if link.healed_us is not None:
             delay_us += self._slow_start_us(link, link.healed_us)
@@ -301,18 +313,18 @@ class SimNetwork:
             link.busy_until_us = done_us
         return done_us - now_us
 
-    def _arrive(self, link: _Link, message: Any, resets: int) -> None:
+    def _arrive(self, link: _Link, message: Any, resets_when_sent: int) -> None:
         """Deliver a message, unless its link is blocked or held, or has been reset since the message was sent."""
         rule = link.rule
         if (
             (rule is not None and rule.blocked)
-            or resets != link.resets
+            or resets_when_sent != link.resets
             or (self.control.cut and (link.src, link.dst) in self.control.cut)
         ):
             self._lose(link, message)
             return
-        if self.control.held and self.control.waits(
-            link.src, link.dst, partial(self._arrive, link, message, resets)
+        if self.control.held and self.control.defer_if_held(
+            link.src, link.dst, partial(self._arrive, link, message, resets_when_sent)
         ):
             return
         if self.wire is not None:
@@ -320,7 +332,7 @@ class SimNetwork:
         self._receivers[link.dst](link.src, message)
 
     def probe(self, src: str, dst: str, count: int) -> LinkProbe:
-        """Send probes over a link and back, all at this moment."""
+        """Measure a link with `count` round trips, like ping. All are drawn now, and no virtual time passes."""
         rtts_us = [self.probe_us(src, dst) for _ in range(count)]
         answered = tuple(rtt_us / 1000 for rtt_us in rtts_us if rtt_us is not None)
         return LinkProbe(count, len(answered), answered)
@@ -336,15 +348,15 @@ class SimNetwork:
                 link = self._probes[name] = _Link(*ends, rng, self._params)
             link.set_rule(self._rules.links.get(ends))
             rule = link.rule
-            breaks = rule is not None and rule.reset > 0 and link.rng.random() < rule.reset
-            if breaks or link.rng.random() < link.loss:
+            is_reset = rule is not None and rule.reset > 0 and link.rng.random() < rule.reset
+            if is_reset or link.rng.random() < link.loss:
                 return None
             total_us += self._delay_us(link)
         return total_us
 
     @property
     def met(self) -> Mapping[tuple[str, str], int]:
-        """The number of messages that each link was given while it had a fault."""
+        """For each link, the number of messages and segments that were sent while it had a fault."""
         return dict(self._faulty_sends)
 
     def _lose(self, link: _Link, message: Any) -> None:
@@ -374,5 +386,6 @@ def _standardized(distribution: str, rng: HasRandom) -> float:
     if distribution == "normal":
         return normal
     u = 1.0 - rng.random()
+    # Subtract the distribution's mean, 4/3, and divide by its standard deviation, sqrt(2)/3.
     pareto = (1.0 / math.sqrt(math.sqrt(u)) - 4.0 / 3.0) / 0.4714045207910317
     return pareto if distribution == "pareto" else 0.75 * pareto + 0.25 * normal

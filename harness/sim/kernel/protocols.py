@@ -30,7 +30,7 @@ class BaseHost(Protocol):
 
 
 class BaseProcess(Protocol):
-    """One incarnation of a program on a host."""
+    """A simulated process: one run of a program on a host, from its start to its exit."""
 
     host: BaseHost
     pid: int
@@ -48,8 +48,8 @@ class BaseWorld(Protocol):
 
     loop: SimLoop
     network: SimNetwork
-    streams: Streams
-    next_fd: Callable[[], int]
+    streams: Streams  # named random number generators, all derived from the seed
+    next_fd: Callable[[], int]  # returns an unused file descriptor
 
     def current(self) -> BaseProcess:
         """Return the running process."""
@@ -57,7 +57,7 @@ class BaseWorld(Protocol):
     def call_for(
         self, process: BaseProcess, delay_us: int, callback: Callable[[], object]
     ) -> asyncio.TimerHandle:
-        """Schedule a callback of that process: it waits while the process is paused, and dies with it."""
+        """Schedule a callback of that process. It waits while the process is paused, and is dropped if that dies."""
 
     def emit(self, source: str, message: str) -> None:
-        """Report an event to the observer, if there is one."""
+        """Report an event for the run's timeline; `source` is the name of a host, or "network"."""

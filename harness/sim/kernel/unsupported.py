@@ -15,8 +15,8 @@ OWN_PACKAGE = "splitbrain"
 class NotSimulated(ConfigError):
     """A simulated program tried something that would act on the real machine, or block the simulator.
 
-    The message names the program's line. The world records the error when it is created: a program that catches it
-    behaves differently from a real one, so the verdict of that run is unknown.
+    The message names the program's line. The running simulation records the error as soon as it is created, even if
+    the program catches it: such a program behaves differently from a real one, so the verdict of that run is unknown.
     """
 
     listener: Callable[[NotSimulated], None] | None = None  # set by the running world
@@ -30,7 +30,7 @@ class NotSimulated(ConfigError):
 
 def _user_location() -> str | None:
     """Return the innermost source location outside this package and the standard library."""
-    frame: FrameType | None = cpython.get_frame(2)
+    frame: FrameType | None = cpython.get_frame(2)  # skip this function and `NotSimulated.__init__`
     while frame is not None:
         package = str(frame.f_globals.get("__name__", "")).partition(".")[0]
         if package != OWN_PACKAGE and (package == "__main__" or package not in sys.stdlib_module_names):

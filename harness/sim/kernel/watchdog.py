@@ -21,23 +21,25 @@ def watchdog(loop_code: CodeType, counter: str, patience_s: float) -> AbstractCo
     """Raise `Stuck` in a callback that has used between one and two times `patience_s` of CPU time.
 
     Args:
-        loop_code: the function that runs all callbacks.
-        counter: the name of its local variable that counts them.
+        loop_code: the code of the event loop's function that runs all callbacks.
+        counter: the name of that function's local variable that counts the callbacks.
         patience_s: the CPU time between two ticks.
     """
-    last: int | None = None
+    last_count: int | None = None
 
     def tick(frame: FrameType | None) -> None:
-        nonlocal last
-        inner, outer = frame, frame
-        while outer is not None and outer.f_code is not loop_code:
-            outer = outer.f_back
-        if inner is None or outer is None or inner is outer or _waits_for_thread(inner):
-            return
-        before, last = last, outer.f_locals[counter]
-        if before == last:
-            last = None
-            location = f"{inner.f_code.co_name}, line {inner.f_lineno} of {inner.f_code.co_filename.rpartition('/')[2]}"
+        nonlocal last_count
+        top, loop_frame = frame, frame
+        while loop_frame is not None and loop_frame.f_code is not loop_code:
+            loop_frame = loop_frame.f_back
+        if top is None or loop_frame is None or top is loop_frame or _waits_for_thread(top):
+            return  # no callback is computing
+        previous_count, last_count = last_count, loop_frame.f_locals[counter]
+        if previous_count == last_count:
+            last_count = None
+            location = (
+                f"{top.f_code.co_name}, line {top.f_lineno} of {top.f_code.co_filename.rpartition('/')[2]}"
+            )
             raise Stuck(
                 f"an infinite loop: {patience_s:g} s of CPU time without an `await` or a return, in {location}"
             )

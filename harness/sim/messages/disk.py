@@ -1,5 +1,7 @@
 """The disk of the message-level simulator: one append-only log of opaque records.
 
+The message-level simulator runs nodes that exchange and store Python values, not bytes.
+
 `write` appends to the page cache. `sync` makes all earlier writes durable after a delay; syncs finish in order. A crash
 keeps a random prefix of the unsynced records, because a kernel may write pages back on its own:
 
@@ -31,7 +33,7 @@ BYTES_PER_RECORD = 64  # converts the bytes of a `truncate` to records
 
 
 class DiskParams(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The speed of a disk: a sync takes `sync_min_us` plus a skewed delay of mean `sync_mean_us`."""
+    """The speed of a disk: a sync takes `sync_min_us` plus a long-tailed random delay of mean `sync_mean_us`."""
 
     sync_min_us: int = 100
     sync_mean_us: int = 400
@@ -47,9 +49,10 @@ class SimDisk:
     """The log of one node, which survives its processes.
 
     Attributes:
-        troubles: how often each fault took effect, by the name of its field in `DiskRule`.
+        troubles: a counter of how often each fault took effect, by the name of its field in `DiskRule`.
         is_damaged: whether there may be damaged records.
-        folded: the reader's cache: a record count, and the state after replaying those records. Cleared if one changes.
+        folded: a cache that the node may fill to restart faster: a number of records, and its state after replaying
+            that many. The disk resets it to None whenever existing records are changed or removed.
     """
 
     def __init__(self, loop: SimLoop, rng: TimedRandom, params: DiskParams) -> None:
@@ -63,6 +66,7 @@ class SimDisk:
         self._epoch = 0  # incremented by a crash, so that a sync of a dead process never calls back
         self._last_sync_us = 0
         self._rule = HEALTHY_DISK
+        # The syncs that wait for a stall to end, each as (duration, callback, arguments).
         self._stalled: list[tuple[int, Callable[..., None], tuple[Any, ...]]] = []
         self.troubles = Counter[str]()
 
@@ -97,8 +101,8 @@ class SimDisk:
         self.is_damaged = True
         self.folded = None
         if self._records:
-            at = below(self._rng, len(self._records))
-            self._records[at] = _damaged(self._records[at])
+            index = below(self._rng, len(self._records))
+            self._records[index] = _damaged(self._records[index])
         self._records.extend(map(_damaged, records))
 
     def sync(self, done: Callable[[], None], failed: Callable[[], None]) -> None:
@@ -113,18 +117,18 @@ class SimDisk:
                 self.troubles["sync_error"] += 1
                 self._loop.post(delay_us, failed)
                 return
-        count = len(self._records)
+        synced_count = len(self._records)
         if rule.lying_sync and self._rng.random() < rule.lying_sync:
             self.troubles["lying_sync"] += 1
-            count = 0
+            synced_count = 0  # it reports success, but makes nothing durable
         if rule.stalled:
             self.troubles["stalled"] += 1
-            self._stalled.append((delay_us, self._synced, (self._epoch, count, done)))
+            self._stalled.append((delay_us, self._synced, (self._epoch, synced_count, done)))
             return
         # A disk finishes its flushes in order.
         at_us = max(self._loop.now_us + delay_us, self._last_sync_us)
         self._last_sync_us = at_us
-        self._loop.post(at_us - self._loop.now_us, self._synced, self._epoch, count, done)
+        self._loop.post(at_us - self._loop.now_us, self._synced, self._epoch, synced_count, done)
 
     def _synced(self, epoch: int, count: int, done: Callable[[], None]) -> None:
         if epoch == self._epoch:
@@ -137,10 +141,10 @@ class SimDisk:
         self._last_sync_us = 0
         unsynced = len(self._records) - self._durable_count
         if unsynced > 0:
-            kept = 0
+            surviving_count = 0
             if not self._rule.lose_unsynced and self._rng.random() < 0.5:
-                kept = int(self._rng.random() * (unsynced + 1))
-            self.cut(self._durable_count + kept)
+                surviving_count = int(self._rng.random() * (unsynced + 1))
+            self.cut(self._durable_count + surviving_count)
         self._durable_count = len(self._records)
 
     def damage(self, damage: Damage) -> str:
@@ -154,11 +158,12 @@ class SimDisk:
             del records[len(records) - count :]
             self._durable_count = len(records)
             return f"the last {count} records cut off"
-        hit = sorted({int(place * len(records)) for place in damage.places[: damage.amount]})
+        # Each of `damage.places` is a fraction between 0 and 1, which chooses one record.
+        indexes = sorted({int(place * len(records)) for place in damage.places[: damage.amount]})
         self.is_damaged = True
-        for at in hit:
-            records[at] = _damaged(records[at])
-        return f"records {', '.join(map(str, hit))} of {len(records)} damaged"
+        for index in indexes:
+            records[index] = _damaged(records[index])
+        return f"records {', '.join(map(str, indexes))} of {len(records)} damaged"
 
     def cut(self, count: int) -> None:
         """Keep only the first `count` records, as a system does to repair a torn tail."""

@@ -1,11 +1,14 @@
 """A machine of the message-level simulator: one process at a time, on a disk that outlives it.
 
-Each event for the process (a message, a request, a timer, a finished sync) takes one of four paths:
+In this simulator a node is an object (`Process`) whose methods are called with messages as Python values. What happens
+to an event for it (a message, a request, a timer, a finished sync) depends on the state of the process:
 
     killed    It is dropped. A timer carries the incarnation number of its process, so a restart does not revive it.
     paused    It is queued, as a kernel queues bytes for a stopped process, and runs at `resume`.
     slow      It keeps the process busy for a while, and later events are queued.
-    running   It runs at once. An uncaught exception kills the process, and is recorded as a panic.
+    running   It runs at once. An uncaught exception kills the process, and is recorded in `SimHost.exits`.
+
+A crash point is a named moment, such as "before-sync", at which the nemesis can arrange for the process to die.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ from splitbrain.nemesis.node_exits import Cause, Exposure, NodeExit, unexcused
 from splitbrain.nemesis.target import ClockRule, CrashPoint
 
 INBOX_MAX = 100_000  # queued events of a paused host; more are dropped, as by a full kernel buffer
-FATAL = (Exception, Crashed)  # the exceptions that kill a process
+FATAL_ERRORS = (Exception, Crashed)  # the exceptions that kill a process
 EVENT_US = 100  # the cost of one event at normal speed; charged only on a slow host
 
 Observer = Callable[..., None]  # (event, **fields)
@@ -85,11 +88,11 @@ class HostTimer:
             return
         try:
             callback(*self.args)
-        except FATAL as error:
-            host.died_of(error)
+        except FATAL_ERRORS as error:
+            host.on_uncaught_exception(error)
 
     def fail(self) -> None:
-        """Raise EIO in the process in place of the call."""
+        """Fire, but raise EIO in the process instead of making the call; for the timer of a failed sync."""
         self.callback = _raise_eio
         self.fire()
 
@@ -104,13 +107,17 @@ def _raise_eio() -> None:
 
 
 class SimHost:
-    """A machine; it satisfies the `Host` protocol of nodes once their system has set `storage`.
+    """A simulated machine, which gives its node clocks, timers, a network and a disk.
 
     Attributes:
+        incarnation: a number that changes at each start and each kill, so that stale timers can be recognized.
+        crash_point: the point at which the process will crash, once; None if no crash is armed.
+        exits: a record of each time that the process died of an exception.
         held: whether events are queued, because the process is paused or slow.
         waited: how often an event waited for a slow process.
-        exchanges: the requests that the process has not answered.
-        joins: whether its processes start as new members, without a configuration.
+        exchanges: the requests that the process has not answered, as an ordered set.
+        storage: the node's interface to `disk`; the adapter of the system under test sets it.
+        joins: whether its processes start as new members of the cluster, without knowing the membership.
         observer, request_observer: passive listeners for the node's events, and for its requests and replies.
     """
 
@@ -135,7 +142,9 @@ class SimHost:
         self.exits: list[NodeExit] = []
         self.clock = SimClock(loop)
         self.crash_point: CrashPoint | None = None
-        self._true_time = True  # a fast path: its monotonic clock has never drifted
+        self._clock_is_exact = (
+            True  # while its monotonic clock has never drifted, it is the loop's time: a fast path
+        )
         self._event_us = 0  # the extra time per event of a slow process
         self.waited = 0
         self._busy_until_us = 0
@@ -144,7 +153,7 @@ class SimHost:
         self.exchanges: dict[Exchange, None] = {}
         self.random = rng.random
         self.send = functools.partial(network.send, name)  # a message to another node
-        self.storage: Any = None  # set by the system
+        self.storage: Any = None
         self.joins = False
         self.observer: Observer | None = None
         self.request_observer: Observer | None = None
@@ -154,7 +163,7 @@ class SimHost:
 
     def now_us(self) -> int:
         """Read the monotonic clock."""
-        return self.loop.now_us if self._true_time else self.clock.mono_us()
+        return self.loop.now_us if self._clock_is_exact else self.clock.mono_us()
 
     def wall_us(self) -> int:
         """Read the wall clock."""
@@ -163,7 +172,7 @@ class SimHost:
     def call_later(self, delay_us: int, callback: Callable[..., None], *args: Any) -> HostTimer:
         """Call back once, unless the process dies first."""
         timer = HostTimer(self, self.incarnation, callback, args)
-        if not self._true_time:
+        if not self._clock_is_exact:
             delay_us = self.clock.true_delay_us(delay_us)
         self.loop.post(delay_us, timer.fire)
         return timer
@@ -181,7 +190,7 @@ class SimHost:
         done()
 
     def reached(self, point: CrashPoint) -> None:
-        """Raise `Crashed` if this is the armed crash point."""
+        """Report that the process is at a crash point; raise `Crashed` if that one is armed."""
         if self.crash_point == point:
             self.crash_point = None
             raise Crashed(point)
@@ -209,10 +218,10 @@ class SimHost:
         self.held = self._event_us > 0
         self.incarnation += 1
         self._inbox.clear()
-        records = len(self.disk.read())
+        record_count = len(self.disk.read())
         self.disk.crash()
         if self.observer is not None:
-            self.observer("killed", unsynced_lost=records - len(self.disk.read()))
+            self.observer("killed", unsynced_lost=record_count - len(self.disk.read()))
         exchanges, self.exchanges = self.exchanges, {}
         for exchange in exchanges:
             exchange.lost()
@@ -244,7 +253,7 @@ class SimHost:
     def set_clock(self, rule: ClockRule) -> None:
         """Replace the clock fault."""
         self.clock.set_rule(rule)
-        self._true_time = self._true_time and self.clock.rate == 1.0
+        self._clock_is_exact = self._clock_is_exact and self.clock.rate == 1.0
 
     def hold(self, event: Callable[[], None]) -> None:
         """Queue an event for a process that is paused or slow."""
@@ -272,10 +281,10 @@ class SimHost:
         """Run code of the process; an exception kills the process."""
         try:
             call(*args)
-        except FATAL as error:
-            self.died_of(error)
+        except FATAL_ERRORS as error:
+            self.on_uncaught_exception(error)
 
-    def died_of(self, error: BaseException) -> None:
+    def on_uncaught_exception(self, error: BaseException) -> None:
         """Kill the process because of an uncaught exception."""
         if isinstance(error, Crashed):
             self._record_exit("crash-point", f"{self.name} reached its crash point", "crash-point")
@@ -297,11 +306,12 @@ class SimHost:
     def _record_exit(
         self, cause: Cause, message: str, *faults: Exposure, error: str = "", function: str = ""
     ) -> None:
-        number = (self.incarnation + 1) // 2  # `incarnation` counts both starts and kills
+        """Append to `exits`. `faults` are the injected faults that excuse this exit."""
+        start_count = (self.incarnation + 1) // 2  # `incarnation` counts both starts and kills
         self.exits.append(
             NodeExit(
                 self.name,
-                number,
+                start_count,
                 cause,
                 message,
                 faults,
@@ -325,8 +335,8 @@ class SimHost:
             return
         try:
             process.on_message(src, message)
-        except FATAL as error:
-            self.died_of(error)
+        except FATAL_ERRORS as error:
+            self.on_uncaught_exception(error)
 
     def deliver_request(self, request: Any, reply: Callable[[Any], None]) -> None:
         """Hand a client's request to the process, if one runs."""
@@ -341,8 +351,8 @@ class SimHost:
             return
         try:
             process.on_request(request, reply)
-        except FATAL as error:
-            self.died_of(error)
+        except FATAL_ERRORS as error:
+            self.on_uncaught_exception(error)
 
 
 def _observed(observer: Observer, reply: Callable[[Any], None]) -> Callable[[Any], None]:

@@ -1,7 +1,9 @@
-"""The network methods of a world's event loop: servers, connections and datagrams.
+"""The network methods of asyncio's event loop, for a world (one simulated run): servers, connections and datagrams.
 
 A connection is opened by a handshake of one packet in each direction, each with the link's delay and loss. The listener
-is looked up when the first packet arrives.
+is looked up when the first packet arrives. The result is two `Endpoint` objects, which are asyncio transports.
+
+Unix sockets use the same code: their "port" is the path, a string, and their address is empty.
 """
 
 from __future__ import annotations
@@ -20,10 +22,18 @@ from splitbrain.harness.sim.kernel.network import RETRANSMIT_US
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net import resolver
 from splitbrain.harness.sim.net.pipe import LOCAL_US, RETRY_US_MIN, blocked
-from splitbrain.harness.sim.net.ports import ANY, ANY6, family_of, is_address, plain, seen, source_address
+from splitbrain.harness.sim.net.ports import (
+    ANY,
+    ANY6,
+    family_of,
+    is_address,
+    normalize_address,
+    source_address,
+    to_sockaddr,
+)
 from splitbrain.harness.sim.net.protocols import NetHost, NetProcess, NetWorld
-from splitbrain.harness.sim.net.sockets import SimSocket, file_part, grouped_errors
-from splitbrain.harness.sim.net.transports import DatagramEndpoint, Endpoint, Server, connected
+from splitbrain.harness.sim.net.sockets import SimSocket, grouped_errors, read_file_part
+from splitbrain.harness.sim.net.transports import DatagramEndpoint, Endpoint, Server, connected_endpoints
 
 CONNECT_TIMEOUT_US = 20_000_000
 _RealSocket = socket.socket
@@ -35,17 +45,16 @@ class NetLoop(SimLoop):
     def __init__(self, world: NetWorld) -> None:
         super().__init__()
         self._world = world
-        self._unreachable: set[tuple[str, str, Any]] = (
-            set()
-        )  # (client, server, port) that `_why_refused` reported
-        self._debugged: set[NetProcess] = set()  # the processes in asyncio's debug mode
+        # Each (client, server, port) for which `_why_refused` has already reported a wrong bind address.
+        self._reported_unreachable: set[tuple[str, str, Any]] = set()
+        self._debug_processes: set[NetProcess] = set()  # the processes in asyncio's debug mode
 
     def get_debug(self) -> bool:
-        return self._world.current() in self._debugged if self._debugged else False
+        return self._world.current() in self._debug_processes if self._debug_processes else False
 
     def set_debug(self, enabled: bool) -> None:  # noqa: FBT001 - asyncio's signature
         """Set asyncio's debug mode for the running process."""
-        (self._debugged.add if enabled else self._debugged.discard)(self._world.current())
+        (self._debug_processes.add if enabled else self._debug_processes.discard)(self._world.current())
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
         return resolver.getaddrinfo(self._world, host, port, **options)
@@ -59,21 +68,22 @@ class NetLoop(SimLoop):
         self, protocol_factory: Any, host: Any = None, port: int | None = None, *, ssl: Any = None,
         sock: Any = None, start_serving: bool = True, reuse_port: bool | None = None, **_options: Any,
     ) -> Server:  # fmt: skip
-        here = self._world.current().host
+        local_host = self._world.current().host
         _check_socket(sock, "host/port", has_address=host is not None or port is not None)
         if sock is not None:
             sock.unlisten()
-            address, number = sock.address()
+            address, port_number = sock.address()
             is_shared, only_ipv6 = sock.is_shared, sock.only_ipv6
-            addresses = [(address, number or here.free_port())]
+            addresses = [(address, port_number or local_host.free_port())]
         else:
             names: list[Any] = [host] if host is None or isinstance(host, str | bytes) else list(host)
             names = [ANY, ANY6] if names in ([None], [""]) else names
-            number = port or here.free_port()
+            port_number = port or local_host.free_port()
             addresses = [
-                (resolver.bind_address(self._world, name, number), number) for name in dict.fromkeys(names)
+                (resolver.bind_address(self._world, name, port_number), port_number)
+                for name in dict.fromkeys(names)
             ]
-            is_shared, only_ipv6 = bool(reuse_port), (ANY, number) in addresses
+            is_shared, only_ipv6 = bool(reuse_port), (ANY, port_number) in addresses
         return await self._serve(
             protocol_factory, addresses, ssl, start_serving=start_serving, is_shared=is_shared, only_ipv6=only_ipv6
         )  # fmt: skip
@@ -87,7 +97,7 @@ class NetLoop(SimLoop):
             factory = functools.partial(self._tls_server, protocol_factory, ssl)
         server = Server(self._world, addresses, factory, is_shared=is_shared, only_ipv6=only_ipv6)
         server._ssl_context = ssl  # noqa: SLF001 - as asyncio
-        server.check()
+        server.check_addresses_free()
         if start_serving:
             await server.start_serving()
         return server
@@ -182,8 +192,10 @@ class NetLoop(SimLoop):
     def socketpair(self) -> tuple[SimSocket, SimSocket]:
         """Simulate `socket.socketpair`."""
         name = self._world.current().host.name
-        left, right = connected(self._world, (name, "", ""), (name, "", ""))
-        left.out.is_immediate = right.out.is_immediate = True
+        left, right = connected_endpoints(self._world, (name, "", ""), (name, "", ""))
+        left.out.is_immediate = right.out.is_immediate = (
+            True  # data passes in both directions without a delay
+        )
         return SimSocket(socket.AF_UNIX, endpoint=left), SimSocket(socket.AF_UNIX, endpoint=right)
 
     async def sock_connect(self, sock: Any, address: Any) -> None:
@@ -215,7 +227,7 @@ class NetLoop(SimLoop):
         self, sock: Any, file: Any, offset: int = 0, count: int | None = None, *, fallback: bool | None = True
     ) -> int:
         del fallback
-        data = file_part(file, offset, count)
+        data = read_file_part(file, offset, count)
         await self.sock_sendall(sock, data)
         return len(data)
 
@@ -231,7 +243,7 @@ class NetLoop(SimLoop):
         self, transport: Any, file: Any, offset: int = 0, count: int | None = None, *, fallback: bool = True
     ) -> int:
         del fallback
-        data = file_part(file, offset, count)
+        data = read_file_part(file, offset, count)
         transport.write(data)
         return len(data)
 
@@ -239,47 +251,50 @@ class NetLoop(SimLoop):
         self, target: NetHost, port: Any, addresses: list[str], local_addr: Any, family: int = 0
     ) -> Endpoint:
         """Connect to the listener on the first of these addresses that has one, and return the client's endpoint."""
-        world, here = self._world, self._world.current().host
-        await self._send_handshake(here, target)
+        world, local_host = self._world, self._world.current().host
+        await self._send_handshake(local_host, target)
         # The kernel of a paused host would accept, and the program would see the connection after the pause.
         while target.paused and port in target.ports:  # noqa: ASYNC110 - a pause has no event
             await sleep(RETRY_US_MIN / US_PER_S)
-        source_port = (local_addr[1] if local_addr else 0) or here.free_port()
+        source_port = (local_addr[1] if local_addr else 0) or local_host.free_port()
         for requested in addresses:
-            address = plain(requested)
-            source_ip = source_address(here.address, address)
-            bound = target.ports.find(port, address, (source_ip, source_port))
-            if bound is not None:
+            address = normalize_address(requested)
+            source_ip = source_address(local_host.address, address)
+            binding = target.ports.find(port, address, (source_ip, source_port))
+            if binding is not None:
                 break
         else:
-            await self._send_handshake(target, here)
-            here.incarnation.broken_us = self.now_us
-            raise ConnectionRefusedError(errno.ECONNREFUSED, self._why_refused(here, target, port))
-        local, remote, server_local, server_remote = "", port, port, ""
+            await self._send_handshake(target, local_host)
+            local_host.incarnation.broken_us = self.now_us
+            raise ConnectionRefusedError(errno.ECONNREFUSED, self._why_refused(local_host, target, port))
+        # The addresses that each end reports as its own and as its peer's. Those of a Unix socket are the default.
+        client_local, client_remote, server_local, server_remote = "", port, port, ""
         if not isinstance(port, str):
-            client_family, server_family = family or family_of(requested), family_of(bound.address)
-            local, remote = seen(source_ip, source_port, client_family), seen(address, port, client_family)
-            server_local, server_remote = (
-                seen(address, port, server_family),
-                seen(source_ip, source_port, server_family),
-            )
-        client_end, server_end = connected(
-            world, (here.name, local, remote), (target.name, server_local, server_remote)
+            client_family, server_family = family or family_of(requested), family_of(binding.address)
+            client_local = to_sockaddr(source_ip, source_port, client_family)
+            client_remote = to_sockaddr(address, port, client_family)
+            server_local = to_sockaddr(address, port, server_family)
+            server_remote = to_sockaddr(source_ip, source_port, server_family)
+        client_end, server_end = connected_endpoints(
+            world, (local_host.name, client_local, client_remote), (target.name, server_local, server_remote)
         )
-        server_end.belongs_to(bound.owner.process)
-        self.call_soon(bound.owner.take, server_end, context=bound.owner.context.copy())
-        await self._send_handshake(target, here)
+        server_end.assign_to(binding.owner.process)
+        self.call_soon(binding.owner.on_connection, server_end, context=binding.owner.context.copy())
+        await self._send_handshake(target, local_host)
         return client_end
 
-    def _why_refused(self, here: NetHost, target: NetHost, port: Any) -> str:
-        """Explain a refused connection, and report a wrong bind address to the observer once."""
+    def _why_refused(self, local_host: NetHost, target: NetHost, port: Any) -> str:
+        """Return why a connection is refused. If the server is bound to the wrong address, report that once."""
         reason = f"nothing listens on port {port} of {target.name}"
         if port in target.ports:
-            where = target.ports.where(port)
-            reason = f"{target.name} listens on {where} only, which this connection does not reach; listen on 0.0.0.0"
-            if (here.name, target.name, port) not in self._unreachable:
-                self._unreachable.add((here.name, target.name, port))
-                self._world.emit(here.name, f"cannot connect: {reason}")
+            bound_addresses = target.ports.describe_bindings(port)
+            reason = (
+                f"{target.name} listens on {bound_addresses} only, which this connection does not reach; "
+                "listen on 0.0.0.0"
+            )
+            if (local_host.name, target.name, port) not in self._reported_unreachable:
+                self._reported_unreachable.add((local_host.name, target.name, port))
+                self._world.emit(local_host.name, f"cannot connect: {reason}")
         return reason
 
     async def _send_handshake(self, src: NetHost, dst: NetHost) -> None:
@@ -293,9 +308,9 @@ class NetLoop(SimLoop):
             await self._back_off(src, dst, started_us, timeout_us)
             is_lost = network.loses(src.name, dst.name)
             timeout_us *= 2
-        if network.control.held:
+        if network.control.held:  # the test is holding back the traffic of some links
             released = asyncio.Event()
-            if network.control.waits(src.name, dst.name, released.set):
+            if network.control.defer_if_held(src.name, dst.name, released.set):
                 await released.wait()
         if blocked(self._world, src.name, dst.name):
             self._world.emit("network", f"delays a new connection between {src.name} and {dst.name}")
@@ -325,14 +340,16 @@ class NetLoop(SimLoop):
 
     def open_datagrams(self, protocol: Any, sock: SimSocket, remote_addr: Any) -> DatagramEndpoint:
         """Create the transport of a datagram socket, and bind the socket if necessary."""
-        here = self._world.current().host
+        local_host = self._world.current().host
         remote = None
         if remote_addr:
             address = resolver.address_of(self._world, remote_addr[0], sock.family, socket.AI_V4MAPPED)
-            remote = plain(address), remote_addr[1]
+            remote = normalize_address(address), remote_addr[1]
         if sock.bound is None:
             any_address = ANY6 if sock.family == socket.AF_INET6 else ANY
-            sock.bind((source_address(here.address, remote[0]) if remote is not None else any_address, 0))
+            sock.bind(
+                (source_address(local_host.address, remote[0]) if remote is not None else any_address, 0)
+            )
         endpoint = DatagramEndpoint(self._world, sock, remote, protocol)
         protocol.connection_made(endpoint)
         return endpoint

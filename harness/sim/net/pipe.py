@@ -1,8 +1,8 @@
-"""One direction of a simulated TCP connection.
+"""One direction of a simulated TCP connection, called a pipe.
 
-A segment arrives after the link's delay, and never before its predecessor. A lost segment is retransmitted. While the
-link is blocked, the first segment is retransmitted with backoff until it passes or the sender times out. So bytes
-arrive whole and in order, or the connection is reset.
+Each write is one segment. A segment arrives after the link's delay, and never before its predecessor. A lost segment is
+retransmitted. While the link is blocked by a partition, the oldest segment is retransmitted with backoff until it
+passes or the sender times out. So bytes arrive whole and in order, or the connection is reset.
 """
 
 from __future__ import annotations
@@ -21,15 +21,16 @@ RETRY_US_MIN, RETRY_US_MAX = 200_000, 3_000_000  # the backoff on a blocked link
 RETRANSMIT_US_MAX = 120_000_000  # Linux's longest retransmission timeout
 CHUNK_BYTES = 256 * 1024  # the most that asyncio reads at once
 LOCAL_US = 20  # the delay within one host
-IMMEDIATE_MAX = 100  # how many segments a socket pair delivers in one instant
+IMMEDIATE_MAX = 100  # how many segments a socket pair delivers before virtual time must pass
 SHOWN_BYTES = 60  # how much of a stalled segment the timeline shows
 
-EOF = None  # a pipe carries bytes, `EOF`, or `_RESET`
+# A segment carries bytes or one of these two markers: the end of the stream (FIN), or a reset (RST).
+EOF = None
 _RESET = b""
 
 
 class Links(Protocol):
-    """The clock and the network of a pipe."""
+    """The part of a simulated world that a pipe uses: its event loop, its network and its timeline."""
 
     @property
     def loop(self) -> SimLoop:
@@ -50,24 +51,31 @@ class PipeEnd(Protocol):
 
     @property
     def timeout_us(self) -> int:
-        """The time that it waits for an acknowledgement."""
+        """The time that this end, as a sender, waits for an acknowledgement."""
 
     @property
     def readable(self) -> bool:
-        """Whether it takes data now; if not, it calls `Pipe.resume` later."""
+        """Whether this end accepts data now. If not, it calls `Pipe.resume` when it does again."""
 
     def receive(self, item: bytes | None) -> None:
         """Handle bytes, or the end of the stream."""
 
     def delivered(self, count: int) -> None:
-        """Note that its next segment, of this size, has arrived."""
+        """Tell the sender that its oldest segment, of `count` bytes, has arrived."""
 
     def reset(self, error: OSError) -> None:
         """Break the connection at this end."""
 
 
 class _Segment(msgspec.Struct, gc=False):
-    """Bytes in flight; `retry_us` is the next retransmission timeout of a lost segment, and otherwise 0."""
+    """A segment in flight.
+
+    Attributes:
+        at_us: when it is due at the receiver.
+        item: its bytes, `EOF` or `_RESET`.
+        sent_us: when it was first sent.
+        retry_us: the next retransmission timeout if the segment was lost, and otherwise 0.
+    """
 
     at_us: int
     item: bytes | None
@@ -76,7 +84,11 @@ class _Segment(msgspec.Struct, gc=False):
 
 
 class Pipe:
-    """One direction of a connection. `dst` overrides the destination host, if the receiver is only a stand-in."""
+    """One direction of a connection.
+
+    `dst` is the name of the destination host. It defaults to the receiver's host; pass it if the receiver is only a
+    stand-in for an end on another host.
+    """
 
     def __init__(
         self,
@@ -93,10 +105,11 @@ class Pipe:
         self._src, self.dst = sender.host, dst or receiver.host
         self._retry_us_max = retry_us_max
         self._queue: deque[_Segment] = deque()
-        self._stalled_us: int | None = None
-        self._retry_us = RETRY_US_MIN
+        self._stalled_since_us: int | None = None  # when delivery first failed because the link is blocked
+        self._retry_us = RETRY_US_MIN  # the current backoff on a blocked link
         self._timer: SimTimer | None = None
-        self.is_immediate = False  # as for a socket pair, which is read in the loop's next iteration
+        self.is_immediate = False  # whether data arrives without a delay, as on a socket pair
+        # The virtual time of the latest immediate segment, and the number of segments sent at that time.
         self._instant_us, self._sent_in_instant = 0, 0
 
     def push(self, item: bytes | None) -> None:
@@ -122,7 +135,10 @@ class Pipe:
                 loop.post(flight_us, timer.fire)
 
     def _takes_no_time(self) -> bool:
-        """Whether the next segment arrives in this instant; an endless exchange must let time pass."""
+        """Count a segment, and return whether it arrives without a delay.
+
+        At most `IMMEDIATE_MAX` do at one virtual time, so that an endless exchange cannot stop the clock.
+        """
         if not self.is_immediate:
             return False
         now_us = self._world.loop.now_us
@@ -176,15 +192,16 @@ class Pipe:
         """Deliver the segments that are due, and set the timer for the next."""
         self._timer = None
         control = self._world.network.control
-        if control.held and control.waits(self._src, self.dst, self.resume):
+        # If the test is holding back this link's traffic, `resume` is called when it releases the link.
+        if control.held and control.defer_if_held(self._src, self.dst, self.resume):
             return
         now_us = self._world.loop.now_us
         delivered_bytes = 0
         while self._queue and self._queue[0].at_us <= now_us:
-            if not self._passes(now_us):
+            if not self._first_segment_passes(now_us):
                 break
             if not self._receiver.readable:
-                return  # `resume` continues
+                return  # the receiver calls `resume` when it reads again
             item = self._queue.popleft().item
             if item is _RESET:
                 self.drop()
@@ -199,32 +216,34 @@ class Pipe:
         if self._queue and self._timer is None:
             self._wait_until(self._queue[0].at_us)
 
-    def _passes(self, now_us: int) -> bool:
+    def _first_segment_passes(self, now_us: int) -> bool:
         """Whether the first segment gets through now; if not, schedule a retransmission or the timeout."""
-        first = self._queue[0]
+        segment = self._queue[0]
         if blocked(self._world, self._src, self.dst):
             self._stall(now_us)
             return False
-        self._stalled_us, self._retry_us = None, RETRY_US_MIN
-        if first.retry_us and self._world.network.loses(self._src, self.dst):
-            at_us, end_us = first.at_us + first.retry_us, first.sent_us + self._sender.timeout_us
-            if at_us >= end_us:
-                self._give_up_at(max(now_us, end_us))
-            first.at_us, first.retry_us = at_us, min(2 * first.retry_us, RETRANSMIT_US_MAX)
+        self._stalled_since_us, self._retry_us = None, RETRY_US_MIN
+        if segment.retry_us and self._world.network.loses(
+            self._src, self.dst
+        ):  # the retransmission is lost too
+            at_us, deadline_us = segment.at_us + segment.retry_us, segment.sent_us + self._sender.timeout_us
+            if at_us >= deadline_us:
+                self._give_up_at(max(now_us, deadline_us))
+            segment.at_us, segment.retry_us = at_us, min(2 * segment.retry_us, RETRANSMIT_US_MAX)
             return False
-        first.retry_us = 0  # it has arrived, even if the program has not read it yet
+        segment.retry_us = 0  # it has arrived, even if the program has not read it yet
         return True
 
     def _stall(self, now_us: int) -> None:
         """Handle a blocked link: retry with exponential backoff until the sender's timeout."""
-        if self._stalled_us is None:
-            self._stalled_us = now_us
+        if self._stalled_since_us is None:
+            self._stalled_since_us = now_us
             item = self._queue[0].item
             shown = "the end of a connection" if item is EOF else repr(bytes(item[:SHOWN_BYTES]))
             self._world.emit("network", f"holds up {self._src} -> {self.dst}: {shown}")
-        end_us = self._stalled_us + self._sender.timeout_us
-        if now_us + self._retry_us >= end_us:
-            self._give_up_at(max(now_us, end_us))
+        deadline_us = self._stalled_since_us + self._sender.timeout_us
+        if now_us + self._retry_us >= deadline_us:
+            self._give_up_at(max(now_us, deadline_us))
             return
         self._wait_until(now_us + self._retry_us)
         self._retry_us = min(self._retry_us * 2, self._retry_us_max)

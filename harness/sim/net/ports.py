@@ -1,10 +1,12 @@
-"""Addresses of simulated hosts, and the tables of their listeners.
+"""IP addresses of simulated hosts, and the table of the ports on which a host listens.
 
 Rules of this module
     1. As on Linux, `0.0.0.0` matches every IPv4 address of the host and `::` every address, and an exact match wins.
-    2. Listeners share an address if all of them ask to. A hash of the source chooses one of them.
-    3. Addresses travel as text, IPv4 never as `::ffff:`. `seen` converts them for an IPv6 socket.
-    4. They are parsed by `ipaddress`, because packages such as PySyncObj replace `socket.inet_ntop`.
+    2. Several listeners may bind one address if all of them ask to share it (``SO_REUSEPORT``). A hash of the sender's
+       address then chooses the listener.
+    3. Inside the simulator an address is text, and an IPv4 address never has the IPv6 prefix `::ffff:`.
+       `normalize_address` converts a program's address to this form, and `to_sockaddr` converts it back.
+    4. Addresses are parsed by `ipaddress`, because packages such as PySyncObj replace `socket.inet_ntop`.
 
 >>> ports = Ports()
 >>> ports.add(80, "127.0.0.1", "a listener")
@@ -24,14 +26,14 @@ from typing import Any, NamedTuple
 
 LOOPBACK, LOOPBACK6 = "127.0.0.1", "::1"
 ANY, ANY6 = "0.0.0.0", "::"  # noqa: S104 - names, not a bind
-MAPPED = "::ffff:"  # an IPv4 address on an IPv6 socket
+MAPPED = "::ffff:"  # the prefix with which an IPv6 socket shows an IPv4 address
 
 Port = int | str  # a number, or the path of a Unix socket
 
 
 @functools.lru_cache(maxsize=4096)
-def plain(text: str) -> str:
-    """Normalize an address: drop the zone, and unmap IPv4. A name is returned unchanged."""
+def normalize_address(text: str) -> str:
+    """Drop the zone (``%eth0``) and the prefix ``::ffff:`` from an address. A host name is returned unchanged."""
     if ":" not in text:
         return text
     try:
@@ -67,10 +69,10 @@ def is_broadcast(address: str) -> bool:
     return address.endswith(".255")
 
 
-def is_group(address: str) -> bool:
+def is_multicast(address: str) -> bool:
     """Whether it is a multicast address."""
-    first = address.partition(".")[0]
-    return address[:2] == "ff" or (len(first) == 3 and "224" <= first <= "239")
+    first_octet = address.partition(".")[0]
+    return address[:2] == "ff" or (len(first_octet) == 3 and "224" <= first_octet <= "239")
 
 
 def family_of(address: str) -> socket.AddressFamily:
@@ -85,7 +87,7 @@ def source_address(own: str, destination: str) -> str:
     return address6(own) if ":" in destination else own
 
 
-def seen(address: str, port: int, family: int) -> Any:
+def to_sockaddr(address: str, port: int, family: int) -> Any:
     """Return the address tuple that a socket of that family reports."""
     if family != socket.AF_INET6:
         return (address, port)
@@ -99,8 +101,15 @@ def covers(bound: str, address: str, *, only_ipv6: bool) -> bool:
     return bound == address or (bound == ANY and ":" not in address)
 
 
-class Bound(NamedTuple):
-    """A listener and its address, which is empty for a Unix socket."""
+class Binding(NamedTuple):
+    """The binding of a listener to an address.
+
+    Attributes:
+        address: the IP address; empty for a Unix socket.
+        owner: the listener: a server, a listening socket or a datagram transport.
+        is_shared: whether other listeners may bind the same address.
+        only_ipv6: whether ``IPV6_V6ONLY`` is set, so that `::` does not match IPv4 addresses.
+    """
 
     address: str
     owner: Any
@@ -116,16 +125,16 @@ class Ports:
     """The listeners of one host, by port or by the path of a Unix socket."""
 
     def __init__(self) -> None:
-        self._by_port: dict[Port, list[Bound]] = {}
+        self._by_port: dict[Port, list[Binding]] = {}
 
     def __contains__(self, port: Port) -> bool:
         return port in self._by_port
 
     def check(self, port: Port, address: str, *, is_shared: bool = False, only_ipv6: bool = False) -> None:
         """Raise `OSError` if the address is in use and not shared."""
-        wanted = Bound(address, None, is_shared, only_ipv6)
+        requested = Binding(address, None, is_shared, only_ipv6)
         for bound in self._by_port.get(port, ()):
-            overlaps = wanted.matches(bound.address) or bound.matches(address)
+            overlaps = requested.matches(bound.address) or bound.matches(address)
             if overlaps and not (is_shared and bound.is_shared):
                 raise OSError(errno.EADDRINUSE, f"Address already in use: {_format(bound.address, port)}")
 
@@ -134,18 +143,18 @@ class Ports:
     ) -> None:
         """Add a listener, or raise `OSError` if the address is in use."""
         self.check(port, address, is_shared=is_shared, only_ipv6=only_ipv6)
-        self._by_port.setdefault(port, []).append(Bound(address, owner, is_shared, only_ipv6))
+        self._by_port.setdefault(port, []).append(Binding(address, owner, is_shared, only_ipv6))
 
-    def find(self, port: Port, address: str, source: Any = None) -> Bound | None:
-        """Return the listener that receives traffic for this port and address."""
-        listening = self._by_port.get(port)
-        if listening is None:
+    def find(self, port: Port, address: str, source: Any = None) -> Binding | None:
+        """Return the binding that receives traffic for this port and address; `source` chooses among shared ones."""
+        bindings = self._by_port.get(port)
+        if bindings is None:
             return None
-        if len(listening) == 1:
-            return listening[0] if listening[0].matches(address) else None
-        matching = [bound for bound in listening if bound.matches(address)]
-        exact = [bound for bound in matching if bound.address == address] or matching
-        return exact[zlib.crc32(repr(source).encode()) % len(exact)] if exact else None
+        if len(bindings) == 1:
+            return bindings[0] if bindings[0].matches(address) else None
+        matching = [bound for bound in bindings if bound.matches(address)]
+        candidates = [bound for bound in matching if bound.address == address] or matching
+        return candidates[zlib.crc32(repr(source).encode()) % len(candidates)] if candidates else None
 
     def find_all(self, port: Port, address: str) -> Iterator[Any]:
         """Yield the listeners that receive a broadcast or multicast to this port and address."""
@@ -155,9 +164,9 @@ class Ports:
 
     def has(self, owner: Any) -> bool:
         """Whether the owner listens on any port."""
-        return any(bound.owner is owner for listening in self._by_port.values() for bound in listening)
+        return any(bound.owner is owner for bindings in self._by_port.values() for bound in bindings)
 
-    def where(self, port: Port) -> str:
+    def describe_bindings(self, port: Port) -> str:
         """Describe the addresses that are bound on this port."""
         return " and ".join(
             dict.fromkeys(_format(bound.address, port) for bound in self._by_port.get(port, ()))
@@ -167,13 +176,13 @@ class Ports:
         """Remove the owner's listeners."""
         self._keep(lambda bound: bound.owner is not owner)
 
-    def end(self, process: Any) -> None:
+    def remove_process(self, process: Any) -> None:
         """Remove the listeners of a process."""
         self._keep(lambda bound: bound.owner.process is not process)
 
-    def _keep(self, wanted: Callable[[Bound], bool]) -> None:
-        for port, listening in list(self._by_port.items()):
-            if kept := [bound for bound in listening if wanted(bound)]:
+    def _keep(self, should_keep: Callable[[Binding], bool]) -> None:
+        for port, bindings in list(self._by_port.items()):
+            if kept := [bound for bound in bindings if should_keep(bound)]:
                 self._by_port[port] = kept
             else:
                 del self._by_port[port]

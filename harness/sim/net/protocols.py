@@ -1,6 +1,6 @@
-"""The interfaces that the network layer needs from a world, its hosts and their processes.
+"""The interfaces that the network layer needs from a world (one simulated run), its hosts and their processes.
 
-`harness.sim.world` implements them. They keep this layer from importing that one.
+`harness.sim.world` implements them. They let the network layer work without importing that package.
 """
 
 from __future__ import annotations
@@ -14,7 +14,10 @@ from splitbrain.harness.sim.net.ports import Ports
 
 
 class NetHost(BaseHost, Protocol):
-    """A host with tables of its TCP and UDP listeners."""
+    """A host with tables of its TCP listeners (`ports`) and its UDP listeners (`datagram_ports`).
+
+    The network layer records in `incarnation` when connections of the host's current process break.
+    """
 
     ports: Ports
     datagram_ports: Ports
@@ -32,8 +35,8 @@ class NetProcess(BaseProcess, Protocol):
     """A process with its open connections, which are reset when it dies."""
 
     host: NetHost
-    endpoints: dict[Any, None]
-    socket_timeout: float | None
+    endpoints: dict[Any, None]  # its ends of open connections, as an ordered set
+    socket_timeout: float | None  # the default timeout of new sockets
 
     def after_disk(self, callback: Callable[..., object], *args: Any) -> None:
         """Call back once the disk has finished the process's earlier calls, unless the process is killed first."""
@@ -44,7 +47,7 @@ class NetWorld(BaseWorld, Protocol):
 
     hosts: Mapping[str, NetHost]
     sockets: dict[int, Any]
-    open_datagrams: Callable[[Any, Any, Any], object]  # of `harness.sim.net.loop.NetLoop`
+    open_datagrams: Callable[[Any, Any, Any], object]  # `harness.sim.net.loop.NetLoop.open_datagrams`
 
     def current(self) -> NetProcess:
         """Return the running process."""

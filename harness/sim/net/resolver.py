@@ -1,7 +1,7 @@
-"""Name resolution among the hosts of a world.
+"""Name resolution among the hosts of a world (one simulated run).
 
-A host has an IPv4 address, an IPv6 address, 127.0.0.0/8 and ::1. Its name resolves to the IPv4 address, unless the
-caller asks for IPv6.
+Each host has one IPv4 address, one IPv6 address, and the loopback addresses 127.0.0.0/8 and ::1. Its name resolves to
+the IPv4 address, unless the caller asks for IPv6.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ def getaddrinfo(
         port_number = socket.getservbyname(as_text(port))
     address = address_of(world, host, family, flags)
     address_family = ports.family_of(address)
-    kinds = ((socket.SOCK_STREAM, 6), (socket.SOCK_DGRAM, 17), (socket.SOCK_RAW, 0))
+    kinds = ((socket.SOCK_STREAM, 6), (socket.SOCK_DGRAM, 17), (socket.SOCK_RAW, 0))  # 6 is TCP, 17 is UDP
     return [
-        (address_family, kind, protocol, "", ports.seen(address, port_number, address_family))
+        (address_family, kind, protocol, "", ports.to_sockaddr(address, port_number, address_family))
         for kind, protocol in kinds
         if type in (0, kind) and proto in (0, protocol)
     ]
@@ -42,7 +42,7 @@ def address_of(world: NetWorld, host: Any, family: int = 0, flags: int = 0) -> s
         return ports.LOOPBACK6 if wants_ipv6 else ports.LOOPBACK
     if ports.is_address(text.partition("%")[0]):
         if family in (0, ports.family_of(text)):
-            return text if text.startswith(ports.MAPPED) else ports.plain(text)
+            return text if text.startswith(ports.MAPPED) else ports.normalize_address(text)
         if wants_ipv6 and flags & socket.AI_V4MAPPED:
             return ports.MAPPED + text
         raise socket.gaierror(socket.EAI_ADDRFAMILY, f"Address family for hostname not supported: {text}")
@@ -54,7 +54,7 @@ def address_of(world: NetWorld, host: Any, family: int = 0, flags: int = 0) -> s
 
 def getnameinfo(world: NetWorld, sockaddr: Any, flags: int = 0) -> tuple[str, str]:
     """Simulate `socket.getnameinfo`."""
-    address = ports.plain(str(sockaddr[0]))
+    address = ports.normalize_address(str(sockaddr[0]))
     host = world.current().host.find_host(address)
     if flags & socket.NI_NUMERICHOST or host is None:
         return address, str(sockaddr[1])
@@ -73,15 +73,19 @@ def host_of(world: NetWorld, name: Any) -> NetHost:
 
 def bind_address(world: NetWorld, name: Any, port: Any, family: int = 0) -> str:
     """Return the address to bind to, or raise `OSError` if the name belongs to another host."""
-    here = world.current().host
+    local_host = world.current().host
     text = as_text(name)
-    if here.find_host(text) is here:
-        return ports.plain(address_of(world, text, family, socket.AI_PASSIVE | socket.AI_V4MAPPED))
+    if local_host.find_host(text) is local_host:
+        return ports.normalize_address(
+            address_of(world, text, family, socket.AI_PASSIVE | socket.AI_V4MAPPED)
+        )
     if ports.is_address(text):
-        where = f"error while attempting to bind on address {(text, port)}: cannot assign requested address"
-        raise OSError(errno.EADDRNOTAVAIL, f"{where}; {here.name} has the address {here.address}")
-    host_of(world, text)
-    raise OSError(errno.EADDRNOTAVAIL, f"{text} is another host than {here.name}; listen on 0.0.0.0")
+        message = f"error while attempting to bind on address {(text, port)}: cannot assign requested address"
+        raise OSError(
+            errno.EADDRNOTAVAIL, f"{message}; {local_host.name} has the address {local_host.address}"
+        )
+    host_of(world, text)  # raises `socket.gaierror` if the name is unknown
+    raise OSError(errno.EADDRNOTAVAIL, f"{text} is another host than {local_host.name}; listen on 0.0.0.0")
 
 
 def as_text(name: str | bytes | None) -> str:

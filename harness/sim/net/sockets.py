@@ -1,8 +1,12 @@
 """The replacement of `socket.socket`, and of `select` for such sockets.
 
-A socket is an address, and after `connect` or `accept` one end of a connection. Most programs hand it to the loop,
-which takes that end over. A program that reads and writes it directly gets the kernel's behavior: a non-blocking call
-raises `BlockingIOError`, and a blocking call in a thread waits in virtual time. In the event loop it is rejected.
+A socket has an address and, after `connect` or `accept`, an endpoint: the asyncio transport for its end of the
+connection (`harness.sim.net.transports`). A program uses a socket in one of two ways:
+
+- It hands the socket to the event loop, which attaches the program's asyncio protocol to the endpoint.
+- It calls `recv` and `send` directly. Then a `ReceiveBuffer` is attached as the protocol, and plays the kernel's part.
+  A non-blocking call raises `BlockingIOError` if it cannot proceed. A blocking call waits in virtual time if it is made
+  in a thread, and raises `NotSimulated` if it would block the event loop.
 """
 
 from __future__ import annotations
@@ -27,7 +31,7 @@ from splitbrain.harness.sim.kernel import cpython
 from splitbrain.harness.sim.kernel.failures import os_error
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net import resolver
-from splitbrain.harness.sim.net.ports import ANY, ANY6, family_of, plain, seen
+from splitbrain.harness.sim.net.ports import ANY, ANY6, family_of, normalize_address, to_sockaddr
 from splitbrain.harness.sim.net.protocols import NetWorld
 from splitbrain.harness.sim.process import threads
 
@@ -36,8 +40,8 @@ if sys.platform != "win32":
 
 
 POLL_S = 1.0  # a thread in `select` polls this often, in case it misses a notification
-ROOM_BYTES = 1024 * 1024  # the kernel's send buffer, after which `send` would block
-JOINS = {  # the options that join (True) or leave (False) a multicast group
+SEND_BUFFER_BYTES = 1024 * 1024  # the size of the kernel's send buffer; `send` blocks when it is full
+MEMBERSHIP_OPTIONS = {  # the options that join (True) or leave (False) a multicast group
     (socket.IPPROTO_IP, socket.IP_ADD_MEMBERSHIP): True,
     (socket.IPPROTO_IP, socket.IP_DROP_MEMBERSHIP): False,
     (socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP): True,
@@ -64,10 +68,10 @@ class SimSocket:
     """A simulated socket.
 
     Attributes:
-        endpoint: its transport.
-        bound: the address that it was bound to.
+        endpoint: its asyncio transport; None until it is connected or, for datagrams, first used.
+        bound: the address that it was bound to, as `getsockname` reports it.
         groups: the multicast groups that it has joined.
-        watchers: each is called once, when the socket may have become readable or writable.
+        waiters: callbacks that are called once, the next time that the socket may have become readable or writable.
     """
 
     def __init__(
@@ -76,24 +80,27 @@ class SimSocket:
     ) -> None:  # fmt: skip
         del fileno
         self.family = socket.AF_INET if family == -1 else socket.AddressFamily(family)
+        # The mask removes flags such as ``SOCK_NONBLOCK`` from the type.
         self.type = socket.SOCK_STREAM if type == -1 else socket.SocketKind(type & 0xF)
         self.proto = 0 if proto == -1 else proto
         self.endpoint = endpoint
         self.bound = bound
         self.groups: set[str] = set()
-        self._options: dict[Any, Any] = {}
+        self._options: dict[Any, Any] = {}  # the values from `setsockopt`, by (level, option)
         self._timeout = None if threads.simulated() is None else _world().current().socket_timeout
-        self._fd = 0
+        self._fd = 0  # 0 until `fileno` assigns a descriptor
         self._inheritable = False
         self._closed = False
-        self._close_requested = False  # by the program; a file from `makefile` may still use it
+        self._close_requested = (
+            False  # the program has called `close`; a file from `makefile` may keep it open
+        )
         self._io_refs = 0  # open files from `makefile`; the name is that of `socket.socket`
         self._listener: _Listener | None = None
         self._buffer: ReceiveBuffer | None = None
         self._connecting: asyncio.Task[Any] | None = None
         self._error = 0  # the value of SO_ERROR
-        self.watchers: list[Callable[[], None]] = []
-        self._callbacks: dict[Condition, asyncio.Handle] = {}  # from `add_reader` and `add_writer`
+        self.waiters: list[Callable[[], None]] = []
+        self._loop_callbacks: dict[Condition, asyncio.Handle] = {}  # from `add_reader` and `add_writer`
 
     def __repr__(self) -> str:
         """Leave out the memory address, which differs between runs."""
@@ -115,12 +122,13 @@ class SimSocket:
 
     def setsockopt(self, *args: Any) -> None:
         """Store an option; only address reuse, IPv6, multicast and ``TCP_USER_TIMEOUT`` have an effect."""
-        self._options[args[:2]] = args[2]
-        joins = JOINS.get(args[:2])
-        if joins is not None:
-            length = 4 if args[0] == socket.IPPROTO_IP else 16
-            group = str(ipaddress.ip_address(bytes(args[2][:length])))
-            (self.groups.add if joins else self.groups.discard)(group)
+        level_and_option, value = args[:2], args[2]
+        self._options[level_and_option] = value
+        is_join = MEMBERSHIP_OPTIONS.get(level_and_option)
+        if is_join is not None:
+            address_bytes = 4 if args[0] == socket.IPPROTO_IP else 16
+            group = str(ipaddress.ip_address(bytes(value[:address_bytes])))
+            (self.groups.add if is_join else self.groups.discard)(group)
 
     @property
     def timeout_us(self) -> int:
@@ -163,7 +171,7 @@ class SimSocket:
     def get_inheritable(self) -> bool:
         return self._inheritable
 
-    def control(self, command: int, flags: int = 0) -> int:
+    def handle_fcntl(self, command: int, flags: int = 0) -> int:
         """Simulate `fcntl.fcntl`."""
         if command == fcntl.F_GETFD:
             return 0 if self._inheritable else fcntl.FD_CLOEXEC
@@ -191,32 +199,36 @@ class SimSocket:
             self.bound = address
             return
         world = _world()
-        here = world.current().host
-        text = resolver.bind_address(world, address[0], address[1], self.family)
-        port = address[1] or here.free_port()
-        ports = here.datagram_ports if self.type == socket.SOCK_DGRAM else here.ports
-        ports.check(port, text, is_shared=self.is_shared, only_ipv6=self.only_ipv6)
-        self.bound = seen(text, port, self.family)
+        local_host = world.current().host
+        ip_address = resolver.bind_address(world, address[0], address[1], self.family)
+        port = address[1] or local_host.free_port()
+        ports = local_host.datagram_ports if self.type == socket.SOCK_DGRAM else local_host.ports
+        ports.check(port, ip_address, is_shared=self.is_shared, only_ipv6=self.only_ipv6)
+        self.bound = to_sockaddr(ip_address, port, self.family)
 
     @classmethod
-    def at(cls, address: str, port: Any) -> SimSocket:
+    def for_address(cls, address: str, port: Any) -> SimSocket:
         """Create a socket that only reports this address, for `Server.sockets`."""
         if not address:
             return cls(socket.AF_UNIX, bound=port)
-        return cls(family_of(address), bound=seen(address, port, family_of(address)))
+        return cls(family_of(address), bound=to_sockaddr(address, port, family_of(address)))
 
     def address(self) -> tuple[str, Any]:
         """Return the bound address and port in the form that `harness.sim.net.ports` uses."""
         if self.bound is None:
             return (ANY6 if self.family == socket.AF_INET6 else ANY), 0
-        return ("", self.bound) if self.family == socket.AF_UNIX else (plain(self.bound[0]), self.bound[1])
+        return (
+            ("", self.bound)
+            if self.family == socket.AF_UNIX
+            else (normalize_address(self.bound[0]), self.bound[1])
+        )
 
     def getsockname(self) -> Any:
         if self.endpoint is not None:
             return self.endpoint.get_extra_info("sockname")
         if self.bound is not None:
             return self.bound
-        return "" if self.family == socket.AF_UNIX else seen(*self.address(), self.family)
+        return "" if self.family == socket.AF_UNIX else to_sockaddr(*self.address(), self.family)
 
     def getpeername(self) -> Any:
         peer = self.endpoint.get_extra_info("peername") if self.endpoint is not None else None
@@ -234,7 +246,7 @@ class SimSocket:
             loop = _world().loop
             connecting = loop.sock_connect(cast("Any", self), address)
             self._connecting = _in_loop(loop.create_task, connecting)
-            self._connecting.add_done_callback(self._connected)
+            self._connecting.add_done_callback(self._on_connect_done)
             if self._timeout == 0.0:
                 raise BlockingIOError(errno.EINPROGRESS, "Operation now in progress")
         self._wait(self._connecting.done)
@@ -255,10 +267,10 @@ class SimSocket:
             return error.errno or errno.EIO
         return 0
 
-    def _connected(self, task: asyncio.Task[Any]) -> None:
+    def _on_connect_done(self, task: asyncio.Task[Any]) -> None:
         error = None if task.cancelled() else task.exception()
         self._error = getattr(error, "errno", None) or (errno.EIO if error is not None else 0)
-        self.changed()
+        self.notify_readiness()
 
     def listen(self, _backlog: int = 128) -> None:
         if self._listener is None:
@@ -276,8 +288,8 @@ class SimSocket:
         listener = self._listener
         if listener is None:
             raise os_error(errno.EINVAL)
-        self._wait(lambda: bool(listener.waiting))
-        endpoint = listener.waiting.popleft()
+        self._wait(lambda: bool(listener.backlog))
+        endpoint = listener.backlog.popleft()
         return SimSocket(self.family, self.type, endpoint=endpoint), endpoint.get_extra_info("peername")
 
     # -- bytes ------------------------------------------------------------------------------------------------
@@ -303,10 +315,11 @@ class SimSocket:
     def recvmsg(self, size: int, ancbufsize: int = 0, flags: int = 0) -> tuple[bytes, list[Any], int, Any]:
         if flags & getattr(socket, "MSG_ERRQUEUE", 0):  # errors are raised here, and never queued
             raise os_error(errno.EAGAIN)
-        data, source, address = self._receive(size, flags)
+        data, source, destination = self._receive(size, flags)
         ancdata = []
-        if ancbufsize and address and self._options.get((socket.IPPROTO_IPV6, RECVPKTINFO)):
-            packed = ipaddress.IPv6Address(seen(address, 0, socket.AF_INET6)[0]).packed
+        if ancbufsize and destination and self._options.get((socket.IPPROTO_IPV6, RECVPKTINFO)):
+            packed = ipaddress.IPv6Address(to_sockaddr(destination, 0, socket.AF_INET6)[0]).packed
+            # C's `in6_pktinfo`: the destination address, and the index of the network interface.
             ancdata = [(socket.IPPROTO_IPV6, PKTINFO, packed + struct.pack("=I", 1))]
         return data, ancdata, 0, source
 
@@ -327,11 +340,11 @@ class SimSocket:
 
     def recvmsg_into(self, buffers: Any, ancbufsize: int = 0, flags: int = 0) -> tuple[Any, ...]:
         views = [memoryview(buffer).cast("B") for buffer in buffers]
-        data, *rest = self.recvmsg(sum(map(len, views)), ancbufsize, flags)
-        return sum(map(io.BytesIO(data).readinto, views)), *rest
+        data, ancdata, message_flags, source = self.recvmsg(sum(map(len, views)), ancbufsize, flags)
+        return sum(map(io.BytesIO(data).readinto, views)), ancdata, message_flags, source
 
     def sendfile(self, file: Any, offset: int = 0, count: int | None = None) -> int:
-        data = file_part(file, offset, count)
+        data = read_file_part(file, offset, count)
         self.sendall(data)
         return len(data)
 
@@ -342,10 +355,10 @@ class SimSocket:
         if self.type == socket.SOCK_DGRAM:
             return self.sendto(data, None)
         buffer = self._open_buffer()
-        self._wait(lambda: buffer.room > 0)
+        self._wait(lambda: buffer.writable_bytes > 0)
         if buffer.error is not None or buffer.transport.is_closing():
             raise BrokenPipeError(errno.EPIPE, "Broken pipe")
-        piece = bytes(memoryview(data).cast("B")[: buffer.room])
+        piece = bytes(memoryview(data).cast("B")[: buffer.writable_bytes])
         _in_loop(buffer.transport.write, piece)
         return len(piece)
 
@@ -357,7 +370,7 @@ class SimSocket:
     def sendto(self, data: Any, *args: Any) -> int:
         if self.endpoint is None:
             self._open_buffer()
-        _in_loop(self.endpoint.send, bytes(data), args[-1])
+        _in_loop(self.endpoint.send, bytes(data), args[-1])  # the address is last, after optional flags
         return len(data)
 
     def sendmsg(self, buffers: Any, ancdata: Any = (), flags: int = 0, address: Any = None) -> int:
@@ -379,6 +392,7 @@ class SimSocket:
         return makefile(self, *args, **options)
 
     def _decref_socketios(self) -> None:
+        """Count a closed file from `makefile`; the standard library calls this method by name."""
         self._io_refs -= 1
         if self._close_requested:
             self.close()
@@ -390,9 +404,9 @@ class SimSocket:
         self.close()
 
     def detach(self) -> int:
-        number = self.fileno()
+        fd = self.fileno()
         self._closed = True
-        return number
+        return fd
 
     def close(self) -> None:
         self._close_requested = True
@@ -416,7 +430,10 @@ class SimSocket:
     # -- waiting ----------------------------------------------------------------------------------------------
 
     def _wait(self, ready: Callable[[], bool], timeout: float | None = None) -> None:
-        """Block the calling thread until `ready()`, within the socket's timeout."""
+        """Block the calling thread until `ready()`, within the socket's timeout.
+
+        Raise `BlockingIOError` instead if the socket is non-blocking, or if `timeout` is 0 (for ``MSG_DONTWAIT``).
+        """
         while not ready():
             if 0.0 in (self._timeout, timeout):
                 raise os_error(errno.EAGAIN)
@@ -439,58 +456,65 @@ class SimSocket:
                 return call(*args)
             except BlockingIOError:
                 waiter = asyncio.get_running_loop().create_future()
-                self.watchers.append(lambda waiter=waiter: waiter.done() or waiter.set_result(None))  # type: ignore[misc]
+                self.waiters.append(lambda waiter=waiter: waiter.done() or waiter.set_result(None))  # type: ignore[misc]
             finally:
                 self._timeout = timeout
             await waiter
 
-    def changed(self) -> None:
-        """Notify the watchers that the socket may have become readable or writable."""
-        watchers, self.watchers = self.watchers, []
-        for watcher in watchers:
-            watcher()
-        for condition in list(self._callbacks):
-            self._call_back(condition)
+    def notify_readiness(self) -> None:
+        """Tell the waiters and the loop's callbacks that the socket may have become readable or writable."""
+        pending, self.waiters = self.waiters, []
+        for wake in pending:
+            wake()
+        for condition in list(self._loop_callbacks):
+            self._schedule_loop_callback(condition)
 
-    def watch(self, condition: Condition, handle: asyncio.Handle | None) -> bool:
-        """Set or remove the loop's callback for a condition; return whether there was one."""
-        previous = self._callbacks.pop(condition, None)
+    def set_loop_callback(self, condition: Condition, handle: asyncio.Handle | None) -> bool:
+        """Set the callback of `add_reader` or `add_writer`, or remove it if `handle` is None.
+
+        Return whether the condition had a callback before.
+        """
+        previous = self._loop_callbacks.pop(condition, None)
         if handle is not None:
-            self._callbacks[condition] = handle
+            self._loop_callbacks[condition] = handle
             if self.endpoint is not None or self.type == socket.SOCK_DGRAM:
                 self._open_buffer()
-            self._call_back(condition)
+            self._schedule_loop_callback(condition)
         return previous is not None
 
-    def _call_back(self, condition: Condition) -> None:
+    def _schedule_loop_callback(self, condition: Condition) -> None:
         """Schedule the loop's callback for a condition, if that holds."""
-        handle = self._callbacks.get(condition)
-        if handle is not None and self._holds(condition):
-            _world().loop.call_soon(self._run, condition, handle, context=cpython.context_of(handle))
+        handle = self._loop_callbacks.get(condition)
+        if handle is not None and self._condition_holds(condition):
+            _world().loop.call_soon(
+                self._run_loop_callback, condition, handle, context=cpython.context_of(handle)
+            )
 
-    def _run(self, condition: Condition, handle: asyncio.Handle) -> None:
+    def _run_loop_callback(self, condition: Condition, handle: asyncio.Handle) -> None:
         """Run the callback if it is still due, and schedule it again while the condition holds (level-triggered)."""
-        if self._callbacks.get(condition) is handle and self._holds(condition):
+        if self._loop_callbacks.get(condition) is handle and self._condition_holds(condition):
             cpython.call_directly(handle)
-            self._call_back(condition)
+            self._schedule_loop_callback(condition)
 
     def is_ready(self, condition: Condition) -> bool:
         """Whether the condition holds, for a program that reads and writes the socket directly."""
         if self._buffer is None and getattr(self.endpoint, "is_unattached", False):
             self._open_buffer()
-        return self._holds(condition)
+        return self._condition_holds(condition)
 
-    def _holds(self, condition: Condition) -> bool:
+    def _condition_holds(self, condition: Condition) -> bool:
+        """Whether the socket is readable or writable now, as `select` would report it."""
         if self._listener is not None:
-            return condition == "readable" and bool(self._listener.waiting)
+            return condition == "readable" and bool(self._listener.backlog)
         if self._connecting is not None and not self._connecting.done():
             return False
-        if self._buffer is None and self.endpoint is not None:  # a protocol takes the data; only EOF shows
+        if self._buffer is None and self.endpoint is not None:
+            # The program's asyncio protocol consumes all data, so only the end of the stream makes it readable.
             has_ended = self.endpoint.is_closing() or getattr(self.endpoint, "peer_ended", False)
             return condition == "writable" or has_ended
-        if self._buffer is None:
+        if self._buffer is None:  # not connected: it is ready only to report that `connect` has failed
             return self._connecting is not None
-        return self._buffer.readable if condition == "readable" else self._buffer.room > 0
+        return self._buffer.readable if condition == "readable" else self._buffer.writable_bytes > 0
 
 
 def descriptor_of(file: Any) -> int:
@@ -498,7 +522,7 @@ def descriptor_of(file: Any) -> int:
     return file if isinstance(file, int) else file.fileno()
 
 
-def file_part(file: Any, offset: int, count: int | None) -> bytes:
+def read_file_part(file: Any, offset: int, count: int | None) -> bytes:
     """Read the part of a file that `sendfile` sends."""
     file.seek(offset)
     data: bytes = file.read() if count is None else file.read(count)
@@ -531,12 +555,13 @@ class SimPoll:
         del self._events[descriptor_of(file)]
 
     def poll(self, timeout: float | None = None) -> list[tuple[int, int]]:
-        names: dict[int, Condition] = {POLLIN: "readable", POLLOUT: "writable"}
+        conditions: dict[int, Condition] = {POLLIN: "readable", POLLOUT: "writable"}
         requested = [
-            (file, event) for file, events in self._events.items() for event in names if events & event
+            (file, event) for file, events in self._events.items() for event in conditions if events & event
         ]
         ready = _wait_for_any(
-            [(file, names[event]) for file, event in requested], None if timeout is None else timeout / 1000
+            [(file, conditions[event]) for file, event in requested],
+            None if timeout is None else timeout / 1000,
         )
         revents: dict[int, int] = {}
         for index in ready:
@@ -550,6 +575,7 @@ def select_sockets(readers: Any, writers: Any, _others: Any, timeout: float | No
     requested: list[tuple[Any, Condition]] = [(file, "readable") for file in readers]
     requested += [(file, "writable") for file in writers]
     ready = [requested[index] for index in _wait_for_any(requested, timeout)]
+    # No socket ever has the condition "other", so the third list, of exceptional conditions, is empty.
     return tuple(
         [file for file, condition in ready if condition == wanted]
         for wanted in ("readable", "writable", "other")
@@ -567,7 +593,7 @@ def _wait_for_any(requested: list[tuple[Any, Condition]], timeout_s: float | Non
                 "socket made while the program runs"
             )
     end_us = None if timeout_s is None else world.loop.now_us + round(timeout_s * 1e6)
-    watched = [world.sockets[fd] for fd in dict.fromkeys(fds)]
+    sockets = [world.sockets[fd] for fd in dict.fromkeys(fds)]
     while True:
         ready = [index for index, fd in enumerate(fds) if world.sockets[fd].is_ready(requested[index][1])]
         left_s = POLL_S if end_us is None else (end_us - world.loop.now_us) / 1e6
@@ -578,12 +604,12 @@ def _wait_for_any(requested: list[tuple[Any, Condition]], timeout_s: float | Non
                 "select would block the event loop until something happens; use asyncio's streams, add_reader, "
                 "or a thread"
             )
-        with _woken_by(watched) as woken, contextlib.suppress(concurrent.futures.TimeoutError):
+        with _woken_by(sockets) as woken, contextlib.suppress(concurrent.futures.TimeoutError):
             woken.result(min(left_s, POLL_S))
 
 
 @contextlib.contextmanager
-def _woken_by(watched: list[SimSocket]) -> Iterator[concurrent.futures.Future[None]]:
+def _woken_by(sockets: list[SimSocket]) -> Iterator[concurrent.futures.Future[None]]:
     """Yield a future that is resolved when one of the sockets changes."""
     woken: concurrent.futures.Future[None] = concurrent.futures.Future()
 
@@ -591,14 +617,14 @@ def _woken_by(watched: list[SimSocket]) -> Iterator[concurrent.futures.Future[No
         if not woken.done():
             woken.set_result(None)
 
-    for sock in watched:
-        sock.watchers.append(wake)
+    for sock in sockets:
+        sock.waiters.append(wake)
     try:
         yield woken
     finally:
-        for sock in watched:
-            if wake in sock.watchers:
-                sock.watchers.remove(wake)
+        for sock in sockets:
+            if wake in sock.waiters:
+                sock.waiters.remove(wake)
 
 
 class ReceiveBuffer(asyncio.Protocol, asyncio.DatagramProtocol):
@@ -606,13 +632,13 @@ class ReceiveBuffer(asyncio.Protocol, asyncio.DatagramProtocol):
 
     def __init__(self, owner: SimSocket) -> None:
         self._owner = owner
-        self._arrived: deque[_Chunk] = deque()
+        self._chunks: deque[_Chunk] = deque()
         self._ended = False
         self.error: Exception | None = None
         self.transport: Any = None
 
     def pull(self) -> None:
-        """Deliver at once the bytes that were written on the same host."""
+        """If the peer is on the same host, receive its bytes in flight at once, as a real kernel would have."""
         peer = getattr(self.transport, "peer", None)
         if peer is not None:
             peer.out.pull()
@@ -620,59 +646,62 @@ class ReceiveBuffer(asyncio.Protocol, asyncio.DatagramProtocol):
     @property
     def readable(self) -> bool:
         """Whether there is data, an error, or the end of the stream."""
-        return bool(self._arrived) or self._ended or self.error is not None
+        return bool(self._chunks) or self._ended or self.error is not None
 
     @property
-    def room(self) -> int:
+    def writable_bytes(self) -> int:
         """The number of bytes that can be written without blocking."""
         if self.transport.is_closing():
-            return ROOM_BYTES
+            return SEND_BUFFER_BYTES
         unsent: int = self.transport.get_write_buffer_size()
-        return max(0, ROOM_BYTES - unsent)
+        return max(0, SEND_BUFFER_BYTES - unsent)
 
     def take(self, size: int, *, is_peek: bool = False) -> _Chunk:
-        """Remove the first chunk, unless the caller only peeks."""
-        if not self._arrived:
+        """Return up to `size` bytes of the first chunk, and consume them unless `is_peek`.
+
+        The rest of a datagram is discarded. If there is no chunk, raise the pending error or return an empty chunk.
+        """
+        if not self._chunks:
             error, self.error = self.error, None
             if error is not None:
                 raise error
             return _Chunk(b"")
-        data, source, address = self._arrived[0]
+        data, source, destination = self._chunks[0]
         if not is_peek:
-            self._arrived.popleft()
+            self._chunks.popleft()
             if len(data) > size and self._owner.type == socket.SOCK_STREAM:
-                self._arrived.appendleft(_Chunk(data[size:], source, address))
-        return _Chunk(data[:size], source, address)
+                self._chunks.appendleft(_Chunk(data[size:], source, destination))
+        return _Chunk(data[:size], source, destination)
 
     def connection_made(self, transport: Any) -> None:
         self.transport = transport
         self._owner.endpoint = transport
-        transport.set_write_buffer_limits(high=ROOM_BYTES - 1, low=ROOM_BYTES // 2)
+        transport.set_write_buffer_limits(high=SEND_BUFFER_BYTES - 1, low=SEND_BUFFER_BYTES // 2)
 
     def data_received(self, data: bytes) -> None:
-        self._arrived.append(_Chunk(data))
-        self._owner.changed()
+        self._chunks.append(_Chunk(data))
+        self._owner.notify_readiness()
 
     def message_received(self, address: str, data: bytes, source: Any) -> None:
         """Store a datagram that has arrived at this address."""
-        self._arrived.append(_Chunk(data, source, address))
-        self._owner.changed()
+        self._chunks.append(_Chunk(data, source, address))
+        self._owner.notify_readiness()
 
     def error_received(self, exc: Exception) -> None:
         self.error = exc
-        self._owner.changed()
+        self._owner.notify_readiness()
 
     def eof_received(self) -> bool:
         self._ended = True
-        self._owner.changed()
+        self._owner.notify_readiness()
         return True
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._ended, self.error = True, exc
-        self._owner.changed()
+        self._owner.notify_readiness()
 
     def resume_writing(self) -> None:
-        self._owner.changed()
+        self._owner.notify_readiness()
 
 
 class _Listener:
@@ -681,16 +710,16 @@ class _Listener:
     def __init__(self, world: NetWorld, owner: SimSocket) -> None:
         self.context = contextvars.copy_context()
         self.process = world.current()
-        self.waiting: deque[Any] = deque()
+        self.backlog: deque[Any] = deque()
         self._owner = owner
         self._ports = world.current().host.ports
         address, port = owner.address()
         self._ports.add(port, address, self, is_shared=owner.is_shared, only_ipv6=owner.only_ipv6)
 
-    def take(self, endpoint: Any) -> None:
+    def on_connection(self, endpoint: Any) -> None:
         """Queue a new connection."""
-        self.waiting.append(endpoint)
-        self._owner.changed()
+        self.backlog.append(endpoint)
+        self._owner.notify_readiness()
 
     def close(self) -> None:
         self._ports.remove(self)

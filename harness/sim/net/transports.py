@@ -1,13 +1,14 @@
 """The asyncio transports of simulated TCP connections, servers and UDP sockets.
 
 Theory of operation
-    A connection is two endpoints, each an asyncio transport, and one `Pipe` for each direction. A sender times
-    out after `TIMEOUT_US`, or its ``TCP_USER_TIMEOUT``.
+    A connection is two endpoints, each an asyncio transport, and one `Pipe` for each direction. A sender whose data
+    stays unacknowledged times out after `TIMEOUT_US`, or after its ``TCP_USER_TIMEOUT`` if that is set.
 
-    A partition leaves a connection half-open. When a process dies, its kernel resets its connections; if the reset
-    cannot pass, the peer learns of it when it next sends a segment that does.
+    A partition leaves a connection half-open. When a process dies, its kernel sends a reset on each connection. If a
+    partition blocks that reset, the peer finds out later: its next segment that gets through is answered by a reset.
 
-    A protocol is called in the context of its own process, so a dead process is never called, and a paused one later.
+    An asyncio protocol is called in the `contextvars` context of its own process. So the event loop drops the call if
+    that process is dead, and delays it if the process is paused.
 """
 
 from __future__ import annotations
@@ -30,8 +31,12 @@ from splitbrain.harness.sim.net.sockets import ReceiveBuffer, SimSocket
 
 TIMEOUT_US = 60_000_000  # how long data may stay unacknowledged; Linux gives up after minutes
 HIGH_WATER = 64 * 1024  # asyncio's default limit of a write buffer
-KERNEL_BYTES = 1024 * 1024  # the socket buffers of both kernels
-HELD_DATAGRAMS_MAX = 256  # while reading is paused; a kernel drops the rest, too
+KERNEL_BYTES = (
+    1024 * 1024
+)  # what the socket buffers of sender and receiver hold; it is still sent after a close
+HELD_DATAGRAMS_MAX = (
+    256  # how many are buffered while reading is paused; the rest are dropped, as by a kernel
+)
 DATAGRAM_BYTES_MAX = 65_507
 
 Address = tuple[str, int]
@@ -43,8 +48,9 @@ class Endpoint(asyncio.Transport):
     Attributes:
         out: the `Pipe` that carries its data to `peer`, the other end.
         peer_ended: whether the peer's end of stream has arrived.
-        only_writes: whether it is the write end of an OS pipe, whose protocol has no `eof_received`.
-        pipe: the file object of an OS pipe, kept so that Python does not close it.
+        server: the server that accepted the connection; None at the client's end.
+        only_writes: whether it stands for the write end of an `os.pipe`, whose protocol has no `eof_received`.
+        pipe: if it stands for an `os.pipe`, the file object, kept so that Python does not close it.
     """
 
     def __init__(self, world: NetWorld, host: str, local: Any, remote: Any) -> None:
@@ -53,7 +59,7 @@ class Endpoint(asyncio.Transport):
         super().__init__({"sockname": local, "peername": remote, "socket": sock})
         self._sock = sock
         self.host = host
-        self.out: Pipe  # set by `connected`
+        self.out: Pipe  # set by `connected_endpoints`
         self.peer: Endpoint
         self._world = world
         self._protocol: asyncio.BaseProtocol | None = None
@@ -61,12 +67,13 @@ class Endpoint(asyncio.Transport):
         self._process = world.current()
         self._reading = True
         self._open = True
-        self._broken: Exception | None = None
+        self._reset_error: Exception | None = None  # kept for a protocol that attaches after the reset
         self._eof_sent = False
         self._buffered = 0  # bytes written and not yet delivered
         self._writing_paused = False
         self._high, self._low = HIGH_WATER, HIGH_WATER // 4
-        self._flushing = False  # closed by its program, with more to send than a kernel takes
+        # The program has closed it, but more than `KERNEL_BYTES` are unsent, so `connection_lost` has to wait.
+        self._flushing = False
         self.peer_ended = False
         self.server: Server | None = None
         self.only_writes = False
@@ -79,7 +86,7 @@ class Endpoint(asyncio.Transport):
         """The time that its kernel waits for an acknowledgement."""
         return self._sock.timeout_us or TIMEOUT_US
 
-    def belongs_to(self, process: NetProcess) -> None:
+    def assign_to(self, process: NetProcess) -> None:
         """Assign an accepted connection to a process, so that it is reset if the process dies before attaching."""
         self._process = process
         process.endpoints[self] = None
@@ -92,7 +99,7 @@ class Endpoint(asyncio.Transport):
         self._protocol = protocol
         if not self._open:  # the connection broke before the process could attach
             protocol.connection_made(self)
-            self._call(protocol.connection_lost, self._broken)
+            self._call_in_process(protocol.connection_lost, self._reset_error)
             return
         self._process.endpoints[self] = None
         protocol.connection_made(self)
@@ -115,14 +122,15 @@ class Endpoint(asyncio.Transport):
         if not self._open or not self._process.alive:
             if item is not EOF and not self._flushing:
                 self._send_reset()
-        elif isinstance(self._protocol, ReceiveBuffer):  # this is the kernel's buffer, which needs no process
+        elif isinstance(self._protocol, ReceiveBuffer):
+            # This protocol stands for the kernel's buffer, which fills even while the process is paused.
             self.peer_ended = self.peer_ended or item is EOF
             self._eof_received() if item is EOF else self._data_received(item)
         elif item is EOF:
             self.peer_ended = True
-            self._call(self._eof_received)
+            self._call_in_process(self._eof_received)
         else:
-            wire = self._world.network.wire
+            wire = self._world.network.wire  # an optional listener for all traffic between hosts
             if wire is not None and self.host != self.peer.host:
                 wire.arrived(self.peer.host, self.host, item)
             self._world.loop.call_soon(self._data_received, item, context=self._context)
@@ -131,31 +139,31 @@ class Endpoint(asyncio.Transport):
         """Remove acknowledged bytes from the write buffer."""
         self._buffered -= count
         if self._flushing and self._buffered <= KERNEL_BYTES:
-            self._lose(None)
+            self._mark_ended(None)
         if self._writing_paused and self._buffered <= self._low:
             self._writing_paused = False
             if self._open and self._protocol is not None:
-                self._call(self._protocol.resume_writing)
+                self._call_in_process(self._protocol.resume_writing)
 
     def reset(self, error: Exception | None) -> None:
         """Break the connection at this end."""
         if self._open or self._flushing:
             self._world.emit(self.host, f"loses its connection with {self.peer.host}: {error}")
             self._world.hosts[self.host].incarnation.broken_us = self._world.loop.now_us
-            self._broken = error
+            self._reset_error = error
             self.out.drop()
-            self._lose(error)
+            self._mark_ended(error)
 
-    def _lose(self, error: BaseException | None) -> None:
+    def _mark_ended(self, error: BaseException | None) -> None:
         """Mark the connection as ended, and call the protocol's `connection_lost`."""
         self._open = self._flushing = False
         self._process.endpoints.pop(self, None)
         if self.server is not None:
-            self.server.forget(self)
+            self.server.on_connection_ended(self)
         if self._protocol is not None:
-            self._call(self._protocol.connection_lost, error)
+            self._call_in_process(self._protocol.connection_lost, error)
 
-    def die(self) -> None:
+    def on_process_death(self) -> None:
         """Reset the connection, because its process has died."""
         if self._open or self._flushing:
             self._open = self._flushing = False
@@ -171,10 +179,10 @@ class Endpoint(asyncio.Transport):
 
     def _deliver_reset(self, error: Exception) -> None:
         if not blocked(self._world, self.host, self.peer.host):
-            ended = self.peer.peer_ended  # a peer that has read the end of the stream notices when it writes
-            self.peer.reset(os_error(errno.EPIPE) if ended else error)
+            # A peer that has already read the end of the stream would notice the reset only in a write, as EPIPE.
+            self.peer.reset(os_error(errno.EPIPE) if self.peer.peer_ended else error)
 
-    def _call(self, callback: Callable[..., object], *args: Any) -> None:
+    def _call_in_process(self, callback: Callable[..., object], *args: Any) -> None:
         """Schedule a callback in the context of the endpoint's process."""
         self._world.loop.call_soon(callback, *args, context=self._context)
 
@@ -184,20 +192,20 @@ class Endpoint(asyncio.Transport):
             # Like asyncio, call `data_received` even on a protocol that derives from `BaseProtocol` alone.
             if isinstance(protocol, asyncio.BufferedProtocol):
                 method = "buffer_updated"
-                _fill(protocol, data)
+                _feed_buffered_protocol(protocol, data)
             else:
                 protocol.data_received(data)  # type: ignore[union-attr]
         except BaseException as error:  # noqa: BLE001 - as asyncio
-            self._failed(method, error)
+            self._on_protocol_error(method, error)
 
     def _eof_received(self) -> None:
         try:
             if self.only_writes or not self._protocol.eof_received():  # type: ignore[union-attr]
                 self.close()
         except BaseException as error:  # noqa: BLE001 - as asyncio
-            self._failed("eof_received", error)
+            self._on_protocol_error("eof_received", error)
 
-    def _failed(self, method: str, error: BaseException) -> None:
+    def _on_protocol_error(self, method: str, error: BaseException) -> None:
         """Pass a protocol's exception to the loop's handler, and close the connection."""
         if isinstance(error, SystemExit | KeyboardInterrupt | Crashed):
             raise error
@@ -227,6 +235,7 @@ class Endpoint(asyncio.Transport):
             self._protocol.pause_writing()
 
     def _push(self, item: bytes | None) -> None:
+        """Send bytes or `EOF` once the process's earlier disk calls, which would block a real one, are done."""
         self._process.after_disk(self.out.push, item)
 
     def write_eof(self) -> None:
@@ -244,7 +253,7 @@ class Endpoint(asyncio.Transport):
         if self._buffered > KERNEL_BYTES:
             self._open, self._flushing = False, True
         else:
-            self._lose(None)
+            self._mark_ended(None)
         self.peer.out.resume()
 
     def abort(self) -> None:
@@ -254,10 +263,11 @@ class Endpoint(asyncio.Transport):
     def _force_close(self, error: BaseException | None) -> None:
         if (self._open or self._flushing) and self._process.alive:
             self.out.cut(KERNEL_BYTES)
+            # Reopen, so that `write_eof` sends the end of the stream again: `cut` may have removed an earlier one.
             self._eof_sent = False
             self._open = True
             self.write_eof()
-            self._lose(error)
+            self._mark_ended(error)
             self.peer.out.resume()
 
     def is_closing(self) -> bool:
@@ -290,7 +300,7 @@ class Endpoint(asyncio.Transport):
         return (self._low, self._high)
 
 
-def _fill(protocol: asyncio.BufferedProtocol, data: bytes) -> None:
+def _feed_buffered_protocol(protocol: asyncio.BufferedProtocol, data: bytes) -> None:
     """Feed data to a `BufferedProtocol`, one buffer at a time."""
     while data:
         buffer = memoryview(protocol.get_buffer(len(data)))
@@ -300,8 +310,10 @@ def _fill(protocol: asyncio.BufferedProtocol, data: bytes) -> None:
         data = data[count:]
 
 
-def connected(world: NetWorld, a: tuple[str, Any, Any], b: tuple[str, Any, Any]) -> tuple[Endpoint, Endpoint]:
-    """Create both ends of a connection, each from its host, its own address and its peer's."""
+def connected_endpoints(
+    world: NetWorld, a: tuple[str, Any, Any], b: tuple[str, Any, Any]
+) -> tuple[Endpoint, Endpoint]:
+    """Create both ends of a connection. Each of `a` and `b` is (host name, local address, remote address)."""
     left, right = Endpoint(world, *a), Endpoint(world, *b)
     left.peer, right.peer = right, left
     left.out, right.out = Pipe(world, left, right), Pipe(world, right, left)
@@ -317,32 +329,34 @@ class Server(asyncio.AbstractServer):
     ) -> None:  # fmt: skip
         self.world = world
         self.addresses = tuple(addresses)
-        self.accept = accept
+        self.accept = accept  # the protocol factory
         self.process = world.current()
         self.context = contextvars.copy_context()
         self._bind_options = {"is_shared": is_shared, "only_ipv6": only_ipv6}
         self._closed = False
-        self._ssl_context: Any = None  # programs read it, since asyncio offers no other way
-        self._forever: asyncio.Future[None] | None = None
+        self._ssl_context: Any = (
+            None  # asyncio's private name; programs read it, since there is no public one
+        )
+        self._forever: asyncio.Future[None] | None = None  # what `serve_forever` awaits
         self._finished = world.loop.create_future()  # resolved when `wait_closed` may return
         self._accepted: dict[Endpoint, None] = {}
 
     @property
     def sockets(self) -> tuple[Any, ...]:
-        return () if self._closed else tuple(SimSocket.at(*address) for address in self.addresses)
+        return () if self._closed else tuple(SimSocket.for_address(*address) for address in self.addresses)
 
-    def check(self) -> None:
+    def check_addresses_free(self) -> None:
         """Raise `OSError` if an address is in use."""
         for address, port in self.addresses:
             self.process.host.ports.check(port, address, **self._bind_options)
 
-    def take(self, endpoint: Endpoint) -> None:
+    def on_connection(self, endpoint: Endpoint) -> None:
         """Accept a connection; runs in the context of the server's process."""
         endpoint.server = self
         self._accepted[endpoint] = None
         endpoint.attach(self.accept())
 
-    def forget(self, endpoint: Endpoint) -> None:
+    def on_connection_ended(self, endpoint: Endpoint) -> None:
         """Note that an accepted connection has ended."""
         self._accepted.pop(endpoint, None)
         self._finish_if_done()
@@ -408,7 +422,9 @@ class DatagramEndpoint(asyncio.DatagramTransport):
     def __init__(
         self, world: NetWorld, sock: SimSocket, remote: Address | None, protocol: asyncio.DatagramProtocol
     ) -> None:
-        self._peer = ports.seen(*remote, sock.family) if remote is not None else None
+        self._peer = (
+            ports.to_sockaddr(*remote, sock.family) if remote is not None else None
+        )  # as the program sees it
         super().__init__({"sockname": sock.bound, "peername": self._peer, "socket": sock})
         sock.endpoint = self
         self._world = world
@@ -445,28 +461,31 @@ class DatagramEndpoint(asyncio.DatagramTransport):
             raise OSError(errno.EDESTADDRREQ, "Destination address required")
         if len(data) > DATAGRAM_BYTES_MAX:
             raise OSError(errno.EMSGSIZE, "Message too long")
-        here, address = self.process.host, ports.plain("255.255.255.255" if to[0] == "<broadcast>" else to[0])
+        local_host, address = (
+            self.process.host,
+            ports.normalize_address("255.255.255.255" if to[0] == "<broadcast>" else to[0]),
+        )
         if ports.is_broadcast(address) and not self._sock.getsockopt(socket.SOL_SOCKET, socket.SO_BROADCAST):
             raise PermissionError(errno.EACCES, "Permission denied: broadcasts need allow_broadcast=True")
-        if ports.is_group(address) or ports.is_broadcast(address):
+        if ports.is_multicast(address) or ports.is_broadcast(address):
             targets = [
-                host for host in self._world.hosts.values() if host is not here or self._sock.loops_back
+                host for host in self._world.hosts.values() if host is not local_host or self._sock.loops_back
             ]
         else:
-            target = here.find_host(address)
+            target = local_host.find_host(address)
             if target is None and not ports.is_address(address):
                 raise socket.gaierror(socket.EAI_NONAME, f"Name or service not known: {address!r}")
             targets = [target] if target is not None else []
             if target is not None and not ports.is_address(address):
-                address = ports.LOOPBACK if target is here else target.address
+                address = ports.LOOPBACK if target is local_host else target.address
         source_ip = self._local[0]
-        if ports.is_loopback(source_ip) and targets != [here]:
+        if ports.is_loopback(source_ip) and targets != [local_host]:
             raise OSError(errno.EINVAL, f"Invalid argument: {source_ip} reaches its own host only")
         if source_ip in (ports.ANY, ports.ANY6):
-            source_ip = ports.source_address(here.address, address)
-        message = ((source_ip, self._local[1]), (address, to[1]), data)
+            source_ip = ports.source_address(local_host.address, address)
+        message = ((source_ip, self._local[1]), (address, to[1]), data)  # source, destination and payload
         for host in targets:
-            self.process.after_disk(self._world.network.send, here.name, host.name, message)
+            self.process.after_disk(self._world.network.send, local_host.name, host.name, message)
 
     def receive(self, source: Address, data: bytes, address: str) -> None:
         """Handle a datagram that has arrived at this address."""
@@ -477,7 +496,7 @@ class DatagramEndpoint(asyncio.DatagramTransport):
             received: Any = self._protocol.datagram_received
             if isinstance(self._protocol, ReceiveBuffer):
                 received = functools.partial(self._protocol.message_received, address)
-            sender = ports.seen(*source, self._sock.family)
+            sender = ports.to_sockaddr(*source, self._sock.family)
             self._world.loop.call_soon(received, data, sender, context=self._context)
 
     def receive_multicast(self, address: str, source: Address, data: bytes) -> None:
@@ -485,7 +504,7 @@ class DatagramEndpoint(asyncio.DatagramTransport):
         if ports.is_broadcast(address) or address in self._sock.groups:
             self.receive(source, data, address)
 
-    def refused(self) -> None:
+    def on_port_unreachable(self) -> None:
         """Report an ICMP "port unreachable", which only a connected socket sees."""
         if self._open and self.process.alive and self._remote is not None:
             self.process.host.incarnation.broken_us = self._world.loop.now_us

@@ -207,12 +207,14 @@ def _guarded_mmap(real: Any) -> type:
 
 def _simulated_file(file: Any) -> OpenFile | None:
     files = current_files()
-    return files.at(descriptor_of(file)) if files is not None and files.knows(descriptor_of(file)) else None
+    return (
+        files.lookup(descriptor_of(file)) if files is not None and files.knows(descriptor_of(file)) else None
+    )
 
 
 def _fcntl(real: Callable[..., Any], world: PatchedWorld, file: Any, command: int, *args: Any) -> Any:
     if (sock := world.sockets.get(descriptor_of(file))) is not None:
-        return sock.control(command, *args)
+        return sock.handle_fcntl(command, *args)
     if (opened := _simulated_file(file)) is None:
         return real(file, command, *args)
     results = {

@@ -29,14 +29,15 @@ from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.process import threads
 
 PYTHON = re.compile(r"(python|pypy)[0-9.]*")
-WITH_VALUE = ("-W", "-X")  # options of Python that take a value and change nothing here
-_Popen = subprocess.Popen
+OPTIONS_WITH_VALUE = ("-W", "-X")  # options of Python that take a value and change nothing here
+_Popen = subprocess.Popen  # the original, which is patched during a run
 
 
 class OsProcess(BaseProcess, Protocol):
-    """The view that `Child` has of its parent and of the process that it starts.
+    """The interface of a simulated process that `Child` needs; `harness.sim.world.host.SimProcess` implements it.
 
     Attributes:
+        environment: its arguments, environment variables and standard streams.
         pipes: its ends of the pipes to its parent.
         standard_fds: the simulated descriptors that stand for 0, 1 and 2.
     """
@@ -70,8 +71,8 @@ class Command:
     """
 
     def __init__(self, words: Sequence[Any], executable: Any = None) -> None:
-        texts = [os.fsdecode(word) for word in words]
-        program = os.fsdecode(executable) if executable else texts[0]
+        arguments = [os.fsdecode(word) for word in words]
+        program = os.fsdecode(executable) if executable else arguments[0]
         if program != sys.executable and not PYTHON.fullmatch(posixpath.basename(program)):
             raise NotSimulated(
                 f"{program!r} is not a Python program, and the simulator runs Python only; put the call behind a "
@@ -79,24 +80,25 @@ class Command:
             )
         self.module: str | None = None
         self.code: str | None = None
-        rest = texts[1:]
-        while rest and rest[0].startswith("-") and rest[0] != "-":
-            option = rest.pop(0)
-            if option[:2] in ("-m", "-c"):
-                value = option[2:] or (rest.pop(0) if rest else "")
-                if option[1] == "m":
+        remaining = arguments[1:]
+        while remaining and remaining[0].startswith("-") and remaining[0] != "-":
+            option = remaining.pop(0)
+            flag, attached_value = option[:2], option[2:]  # as in ``-mhttp.server``
+            if flag in ("-m", "-c"):
+                value = attached_value or (remaining.pop(0) if remaining else "")
+                if flag == "-m":
                     self.module = value
                 else:
                     self.code = value
-                self.argv = [option[:2], *rest]
+                self.argv = [flag, *remaining]
                 return
-            if option in WITH_VALUE and rest:
-                rest.pop(0)
-        if not rest or rest[0] == "-":
+            if option in OPTIONS_WITH_VALUE and remaining:
+                remaining.pop(0)
+        if not remaining or remaining[0] == "-":
             raise NotSimulated(
                 "Python was started without a program, and would read one from its input; give it a file, -m or -c"
             )
-        self.argv = rest
+        self.argv = remaining
 
     def run(self) -> None:
         """Run the command as the main program of the current process."""
@@ -114,10 +116,10 @@ class Command:
 
 
 class Child(subprocess.Popen):  # type: ignore[type-arg]
-    """The replacement of `subprocess.Popen`."""
+    """The replacement of `subprocess.Popen`: the parent's handle on a simulated child process, which is `process`."""
 
     def __new__(cls, *args: Any, **options: Any) -> Any:
-        """Start a real process if the caller has kept this class beyond a run."""
+        """Start a real process if no simulation is running, as when a module has kept a reference to this class."""
         return _Popen(*args, **options) if threads.simulated() is None else super().__new__(cls)
 
     def __init__(  # noqa: PLR0913, PLR0917 - the signature of `Popen`
@@ -129,7 +131,7 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
     ) -> None:  # fmt: skip
         del close_fds, startupinfo, creationflags, restore_signals, start_new_session
         self.returncode: int | None = None
-        self._child_created = False
+        self._child_created = False  # a private attribute of `Popen`
         if shell:
             raise NotSimulated(
                 f"a shell was requested ({args!r}), and the simulator runs Python only; start sys.executable "
@@ -141,24 +143,24 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
             )
         self.args = args
         command = Command([args] if isinstance(args, str | bytes | os.PathLike) else args, executable)
-        simulated = threads.simulated()
-        assert simulated is not None, "only simulated programs come here"
-        parent = cast("OsProcess", simulated.world.current())
-        self.process = child = parent.spawn(self, None if cwd is None else os.fsdecode(cwd))
-        self.pid = child.pid
+        world_threads = threads.simulated()
+        assert world_threads is not None, "only simulated programs come here"
+        parent = cast("OsProcess", world_threads.world.current())
+        self.process = process = parent.spawn(self, None if cwd is None else os.fsdecode(cwd))
+        self.pid = process.pid
         self._done = threading.Event()
         self._callbacks: list[Callable[[], None]] = []
-        parent_ends, child_ends = self._pipes((stdin, stdout, stderr))
-        child.environment = Environment(parent.environment, command.argv, child_ends, env)
+        parent_ends, child_ends = self._create_streams((stdin, stdout, stderr))
+        process.environment = Environment(parent.environment, command.argv, child_ends, env)
         is_text = text or universal_newlines or encoding or errors
         self.stdin, self.stdout, self.stderr = (
-            _file(sock, "wb" if fd == 0 else "rb", bufsize, (encoding, errors) if is_text else None)
+            _pipe_file(sock, "wb" if fd == 0 else "rb", bufsize, (encoding, errors) if is_text else None)
             for fd, sock in enumerate(parent_ends)
         )
         self._child_created = True
-        child.context().run(simulated.start, lambda: self._main(command))
+        process.context().run(world_threads.start, lambda: self._main(command))
 
-    def _pipes(self, streams: tuple[Any, ...]) -> tuple[list[Any], list[Any]]:
+    def _create_streams(self, streams: tuple[Any, ...]) -> tuple[list[Any], list[Any]]:
         """Create the child's standard streams; return the parent's ends (None without a pipe) and the child's."""
         parent_ends: list[Any] = []
         child_ends: list[Any] = []
@@ -169,7 +171,7 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
                 parent_end, child_end = socket.socketpair()
                 self.process.pipes.append(child_end)
                 self.process.standard_fds[fd] = child_end.fileno()
-            elif stream == subprocess.STDOUT and fd == 2:
+            elif stream == subprocess.STDOUT and fd == 2:  # stderr is redirected to stdout
                 child_end = child_ends[1]
                 if 1 in self.process.standard_fds:
                     self.process.standard_fds[2] = self.process.standard_fds[1]
@@ -210,7 +212,7 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         self.exit(code)
 
     def exit(self, code: Any) -> None:
-        """End the child, which has called `sys.exit` or returned."""
+        """Shut the child down as Python does after `sys.exit(code)`: run `atexit` functions, flush, and end it."""
         if code is not None and not isinstance(code, int):
             sys.stderr.write(f"{code}\n")
             code = 1
@@ -220,7 +222,7 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         self.process.end(code or 0)
 
     def ended(self, code: int) -> None:
-        """Record the exit code, wake the threads in `wait`, and run the callbacks."""
+        """Record the exit code, wake the threads in `wait`, and run the callbacks; called as the process ends."""
         self.returncode = code
         self._done.set()
         callbacks, self._callbacks = self._callbacks, []
@@ -245,10 +247,10 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
     def communicate(self, input: Any = None, timeout: float | None = None) -> tuple[Any, Any]:  # noqa: A002
         output: list[Any] = [None, None]
 
-        def read(fd: int, file: Any) -> None:
-            output[fd] = file.read()
+        def read(index: int, file: Any) -> None:
+            output[index] = file.read()
 
-        files = [(fd, file) for fd, file in enumerate((self.stdout, self.stderr)) if file is not None]
+        files = [(index, file) for index, file in enumerate((self.stdout, self.stderr)) if file is not None]
         readers = [threading.Thread(target=read, args=pair, daemon=True) for pair in files]
         for reader in readers:
             reader.start()
@@ -276,10 +278,11 @@ class Child(subprocess.Popen):  # type: ignore[type-arg]
         """Do nothing: the world ends its processes."""
 
 
-def _file(sock: Any, mode: str, bufsize: int, text: tuple[str | None, str | None] | None) -> Any:
+def _pipe_file(sock: Any, mode: str, bufsize: int, text: tuple[str | None, str | None] | None) -> Any:
     """Wrap the parent's end of a pipe as a file; `text` is the encoding and error mode for a text file."""
     if sock is None:
         return None
+    # A `bufsize` of 1 asks for line buffering, which only the text layer does.
     file = sock.makefile(mode, buffering=bufsize if bufsize != 1 else -1)
     sock.close()  # takes effect when the file is closed
     if text is None:

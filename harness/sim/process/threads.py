@@ -5,14 +5,16 @@ Theory of operation
     a sleep, or on the disk. Then the event loop continues. A thread that becomes runnable is resumed after a short
     seeded delay, so threads and tasks interleave as in reality, but deterministically. Two real locks pass control:
 
-        loop     resume(): releases `_go`, blocks on `back` . . . . . . . continues
-        thread   . . . . . runs until wait(): releases `back`, blocks on `_go`
+        loop     resume(): releases `_thread_turn`, blocks on `loop_turn` . . . . . . . . . . . . . . . . . continues
+        thread   . . . . . . . . . . . . . . runs until wait(): releases `loop_turn`, blocks on `_thread_turn`
 
-    If the event loop itself blocks on a lock, it runs the threads of its process until the lock is free. Time cannot
-    pass meanwhile; if nothing else would free the lock, the call is rejected.
+    If code in the event loop blocks on a lock, the loop runs the threads of that code's process until the lock is free.
+    Virtual time cannot pass meanwhile. If none of those threads frees the lock, `NotSimulated` is raised.
+
+    A world is one simulated run, with all its hosts and processes.
 
 Rules of this module
-    1. A `SimLock` works for every thread, so a lock that outlives its run still works.
+    1. A `SimLock` also works for threads outside the simulation, so a lock that outlives its run still works.
     2. The threads of a killed process never run again. When the world ends they are unwound with `Ended`.
     3. Locks from before the run are real. A thread that blocks on one aborts the run after `STUCK_S` seconds.
 """
@@ -36,11 +38,11 @@ from splitbrain.harness.sim.kernel.failures import Crashed
 from splitbrain.harness.sim.kernel.protocols import BaseProcess, BaseWorld
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 
-TURN_US = 1000  # the longest delay before a runnable thread resumes
+WAKE_DELAY_MAX_US = 1000  # the longest delay before a runnable thread resumes
 STUCK_S = 60.0  # the real time that a thread may run without blocking
 THREADS_MAX = 1000  # of one world at once
 UNWINDS_MAX = 20  # how often `Ended` is raised in a thread that keeps catching it
-NEVER = -1.0  # the timeout of `Lock.acquire` that means none
+NO_TIMEOUT = -1.0  # the `timeout` with which `Lock.acquire` waits forever
 
 # The originals, which are patched during a run.
 _allocate, _start_new_thread, _get_ident = _thread.allocate_lock, _thread.start_new_thread, _thread.get_ident
@@ -57,21 +59,21 @@ class SimThread:
 
     Attributes:
         done: a lock that is held until the thread has ended.
-        ready: the timer that will resume it, if there is one.
-        ending: how often `Ended` has been raised in it.
+        wakeup: the timer that will resume it, if there is one.
+        unwind_count: 0 while its world runs. `Threads.close` sets it to 1, and each `Ended` raised in it adds 1.
     """
 
     def __init__(self, threads: Threads, process: BaseProcess, body: Callable[[], Any]) -> None:
         self.process = process
         self.done = SimLock()
         self.done.acquire()
-        self.ready: asyncio.TimerHandle | None = None
+        self.wakeup: asyncio.TimerHandle | None = None
         self.alive = True
-        self.ending = 0
+        self.unwind_count = 0
         self._threads = threads
         self._body = body
-        self._go = _allocate()
-        self._go.acquire()
+        self._thread_turn = _allocate()
+        self._thread_turn.acquire()
         self.ident = 0
 
     def begin(self) -> None:
@@ -80,9 +82,9 @@ class SimThread:
 
     def _main(self) -> None:
         threads = self._threads
-        self._go.acquire()
+        self._thread_turn.acquire()
         try:
-            if not self.ending:
+            if not self.unwind_count:
                 contextvars.Context().run(self._in_context)
         except (Ended, Crashed, SystemExit):
             pass
@@ -91,10 +93,10 @@ class SimThread:
         finally:
             self.alive = False
             cpython.unregister_thread(_get_ident())
-            threads.known.pop(_get_ident(), None)
-            if not self.ending:
+            threads.by_ident.pop(_get_ident(), None)
+            if not self.unwind_count:
                 self.done.release()
-            threads.back.release()
+            threads.loop_turn.release()
 
     def _in_context(self) -> None:
         self.process.enter()
@@ -104,10 +106,10 @@ class SimThread:
 
     def resume(self) -> None:
         """Run the thread until it blocks; called by the event loop."""
-        back = self._threads.back
-        self.ready = None
-        self._go.release()
-        if not back.acquire(timeout=STUCK_S):
+        loop_turn = self._threads.loop_turn
+        self.wakeup = None
+        self._thread_turn.release()
+        if not loop_turn.acquire(timeout=STUCK_S):
             raise NotSimulated(
                 f"a thread computed for more than {STUCK_S:g} s, or waits for a lock that was made before the run and "
                 "that another thread holds; make the lock when the program starts"
@@ -115,14 +117,14 @@ class SimThread:
 
     def wait(self) -> None:
         """Block until `Threads.wake` resumes the thread; called by the thread itself."""
-        if not self.ending:
-            self._threads.back.release()
-            self._go.acquire()
-        if self.ending:
-            self.ending += 1
-            if self.ending > UNWINDS_MAX:  # it keeps catching `Ended`, so leave it blocked forever
-                self._threads.back.release()
-                self._go.acquire()
+        if not self.unwind_count:
+            self._threads.loop_turn.release()
+            self._thread_turn.acquire()
+        if self.unwind_count:
+            self.unwind_count += 1
+            if self.unwind_count > UNWINDS_MAX:  # it keeps catching `Ended`, so leave it blocked forever
+                self._threads.loop_turn.release()
+                self._thread_turn.acquire()
             raise Ended
 
 
@@ -132,39 +134,39 @@ class Threads:
     def __init__(self, world: BaseWorld) -> None:
         self.world = world
         self._rng = world.streams.stream("threads")
-        self.back = _allocate()  # released by a thread that waits or ends
-        self.back.acquire()
-        self.known: dict[int, SimThread] = {}  # the live threads, by identifier
+        self.loop_turn = _allocate()  # released by a thread that waits or ends
+        self.loop_turn.acquire()
+        self.by_ident: dict[int, SimThread] = {}  # the live threads, by identifier
 
     def start(self, body: Callable[[], Any]) -> SimThread:
         """Start a thread in the running process."""
-        if len(self.known) >= THREADS_MAX:
+        if len(self.by_ident) >= THREADS_MAX:
             raise RuntimeError("can't start new thread")
         thread = SimThread(self, self.world.current(), body)
         thread.begin()
-        self.known[thread.ident] = thread
+        self.by_ident[thread.ident] = thread
         self.wake(thread)
         return thread
 
     def start_now(self, body: Callable[[], Any]) -> None:
         """Start a thread, and run it until it blocks; called by the event loop."""
         thread = self.start(body)
-        assert thread.ready is not None, "set by `start`"
-        thread.ready.cancel()
+        assert thread.wakeup is not None, "set by `start`"
+        thread.wakeup.cancel()
         thread.resume()
 
     def wake(self, thread: SimThread, delay_us: int | None = None) -> None:
         """Schedule the thread to resume after `delay_us`, by default after a short random delay."""
-        if thread.ready is None and thread.alive:
-            turn_us = 1 + int(self._rng.random() * TURN_US) if delay_us is None else delay_us
-            thread.ready = self.world.call_for(thread.process, turn_us, thread.resume)
+        if thread.wakeup is None and thread.alive:
+            turn_us = 1 + int(self._rng.random() * WAKE_DELAY_MAX_US) if delay_us is None else delay_us
+            thread.wakeup = self.world.call_for(thread.process, turn_us, thread.resume)
 
     def current(self) -> SimThread | None:
         """Return the running thread, or None in the event loop."""
-        return self.known.get(_get_ident())
+        return self.by_ident.get(_get_ident())
 
     def run_job(self, function: Callable[..., Any], *args: Any) -> Any:
-        """Yield to other threads, then call the function: a pool hands out jobs in order, but they run in any."""
+        """Run a job of a thread pool after a random delay, so that jobs can overtake each other."""
         thread = self.current()
         if thread is not None:
             self.wake(thread)
@@ -172,7 +174,7 @@ class Threads:
         return function(*args)
 
     def sleep(self, seconds: float) -> bool:
-        """Sleep on the host's clock; return False if that would block the event loop."""
+        """Sleep on the host's clock. Return False, without sleeping, if that would block the event loop."""
         thread = self.current()
         if thread is not None:
             delay_us = thread.process.host.clock.true_delay_us(round(min(seconds, 1e9) * 1e6))
@@ -182,16 +184,17 @@ class Threads:
 
     def run_one(self) -> bool:
         """Run one runnable thread of the process whose event loop is blocked; return False if there is none."""
-        process, soon_s = self.world.current(), (self.world.loop.now_us + TURN_US) / 1e6
+        # A thread is runnable if it is due within `WAKE_DELAY_MAX_US`; one that is due later is sleeping.
+        process, soon_s = self.world.current(), (self.world.loop.now_us + WAKE_DELAY_MAX_US) / 1e6
         runnable = [
-            (thread, thread.ready)
-            for thread in self.known.values()
-            if thread.process is process and thread.ready is not None and thread.ready.when() <= soon_s
+            (thread, thread.wakeup)
+            for thread in self.by_ident.values()
+            if thread.process is process and thread.wakeup is not None and thread.wakeup.when() <= soon_s
         ]
         if not runnable:
             return False
-        thread, wakeup = runnable[int(self._rng.random() * len(runnable))]
-        wakeup.cancel()
+        thread, timer = runnable[int(self._rng.random() * len(runnable))]
+        timer.cancel()
         thread.resume()
         return True
 
@@ -202,20 +205,21 @@ class Threads:
 
     def close(self) -> None:
         """Unwind all remaining threads."""
-        if not self.known:
+        if not self.by_ident:
             return
         logger = logging.getLogger("concurrent.futures")  # a pool would log the end of each of its threads
         disabled, logger.disabled = logger.disabled, True
-        for thread in list(self.known.values()):
+        for thread in list(self.by_ident.values()):
             if thread.alive:
-                thread.ending = 1
+                thread.unwind_count = 1
                 thread.resume()
         logger.disabled = disabled
+        # Python joins the threads of pools when it exits, so remove the simulated ones from its table.
         queues = cpython.pool_threads()
         for thread in list(queues):
             if hasattr(thread, "splitbrain_thread"):
                 queues.pop(thread, None)
-        self.known.clear()
+        self.by_ident.clear()
 
 
 class _Running:
@@ -251,7 +255,7 @@ def suspended() -> Iterator[None]:
 def simulated() -> Threads | None:
     """Return the threads of the simulation that the calling thread belongs to, if any."""
     threads = _Running.threads
-    if threads is not None and (_get_ident() == _Running.loop_thread or _get_ident() in threads.known):
+    if threads is not None and (_get_ident() == _Running.loop_thread or _get_ident() in threads.by_ident):
         return threads
     return None
 
@@ -265,7 +269,7 @@ class SimLock:
         self._real = _allocate()
         self._waiting: list[SimThread] = []
 
-    def acquire(self, blocking: bool = True, timeout: float = NEVER) -> bool:  # noqa: FBT001, FBT002 - the lock's signature
+    def acquire(self, blocking: bool = True, timeout: float = NO_TIMEOUT) -> bool:  # noqa: FBT001, FBT002 - the lock's signature
         if self._real.acquire(False):
             return True
         if not blocking:
@@ -307,9 +311,9 @@ class SimLock:
         self._real.release()
         if self._waiting and _Running.threads is not None:
             thread = self._waiting.pop(0)
-            if thread.ready is not None:  # its timeout
-                thread.ready.cancel()
-                thread.ready = None
+            if thread.wakeup is not None:  # cancel the timer of its timeout, so that `wake` sets a new one
+                thread.wakeup.cancel()
+                thread.wakeup = None
             _Running.threads.wake(thread)
 
     def locked(self) -> bool:
@@ -341,6 +345,8 @@ def make_rlock() -> Any:
 
 
 class _SimpleQueueType(type):
+    """A metaclass that makes real queues pass `isinstance(..., SimpleQueue)` while `queue.SimpleQueue` is patched."""
+
     def __instancecheck__(cls, instance: Any) -> bool:
         return super().__instancecheck__(instance) or (
             cls is SimpleQueue and isinstance(instance, REAL_SIMPLE_QUEUE)
@@ -388,7 +394,7 @@ def join_thread(self: threading.Thread, timeout: float | None = None) -> None:
     thread: SimThread | None = getattr(self, "splitbrain_thread", None)
     if thread is None:
         _join(self, timeout)
-    elif thread.done.acquire(timeout=NEVER if timeout is None else max(0.0, timeout)):
+    elif thread.done.acquire(timeout=NO_TIMEOUT if timeout is None else max(0.0, timeout)):
         thread.done.release()
 
 

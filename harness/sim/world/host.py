@@ -1,10 +1,14 @@
-"""A machine of a `World`, and the processes that run on it.
+"""A machine of a `World` (one simulated run), and the processes that run on it.
 
-While a host is `held` (paused, slow, or blocked on its disk), each of its callbacks passes `Host.admit`. Those that
-cannot run yet are queued, and later run in order. On a slow host each callback takes `EVENT_US` times (factor - 1).
+A host runs one program, an async function. Each start of the program creates a new `SimProcess`, called an incarnation,
+which may start child processes. The test itself runs on a special host, which has no program and no simulated files.
 
-A process that reaches its crash point dies there. The disk first completes its requests, so a sync can have happened
-although the process never learned of it.
+A host is `held` while it is paused, slow, or blocked on its disk. The event loop then asks `Host.admit` before it runs
+a callback of that host. Callbacks that cannot run yet are queued in the host's `inbox`, and later run in order. On a
+host that is slowed by some factor, each callback takes `EVENT_US` * (factor - 1) of virtual time.
+
+A crash point is a named moment, such as "before-sync", at which the nemesis can arrange for the program to die. The
+disk first completes its requests, so a sync can have happened although the process never learned of it.
 """
 
 from __future__ import annotations
@@ -34,7 +38,15 @@ from splitbrain.harness.sim.kernel.incarnation import Incarnation
 from splitbrain.harness.sim.kernel.loop import NEVER_US
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.net.pipe import blocked, transit_us
-from splitbrain.harness.sim.net.ports import ANY, ANY6, Ports, is_broadcast, is_group, is_loopback, plain
+from splitbrain.harness.sim.net.ports import (
+    ANY,
+    ANY6,
+    Ports,
+    is_broadcast,
+    is_loopback,
+    is_multicast,
+    normalize_address,
+)
 from splitbrain.harness.sim.net.protocols import NetHost
 from splitbrain.harness.sim.net.transports import Endpoint
 from splitbrain.harness.sim.patches.base import PatchedProcess, PatchedWorld
@@ -44,13 +56,13 @@ from splitbrain.nemesis.target import CrashPoint
 
 Program = Callable[[], Coroutine[Any, Any, Any]]
 INBOX_MAX = 100_000  # queued callbacks of one host; more end the run
-EPHEMERAL_PORT, EPHEMERAL_PORTS = 49_152, 16_384  # the first one, and their number
+EPHEMERAL_PORT_MIN, EPHEMERAL_PORT_COUNT = 49_152, 16_384
 EVENT_US = 100  # the cost of one callback at normal speed; charged only on a slow host
-LOST_SHOWN = 4  # how many files with lost data the timeline names
+LOSSES_SHOWN_MAX = 4  # how many files with lost data the timeline names
 CHILDREN_MAX = 1000  # of one host at once
 
 #: The signals whose default action does not end a process.
-HARMLESS = tuple(
+NON_FATAL_SIGNALS = tuple(
     number for number in signal.Signals if number.name in ("SIGCHLD", "SIGURG", "SIGWINCH", "SIGCONT")
 )
 
@@ -60,7 +72,7 @@ current_loop: contextvars.ContextVar[Any] = contextvars.ContextVar("splitbrain_l
 
 
 class HostWorld(PatchedWorld, Protocol):
-    """The view that hosts and the event loop have of `harness.sim.world.World`, which explains the attributes."""
+    """The part of `harness.sim.world.World` that hosts and the event loop use. `World` explains the attributes."""
 
     hosts: dict[str, Host]
     host_by_address: dict[str, Host]
@@ -82,50 +94,54 @@ class HostWorld(PatchedWorld, Protocol):
         """Record an error that asyncio would log."""
 
     def note_fault(self, spared: Host | None = None) -> None:
-        """Note a fault that every host but one may notice, in its connections or its timeouts."""
+        """Record that every host except `spared` may notice a fault, as broken connections or as timeouts."""
 
     def record_crash(self, host: Host, error: BaseException, *, is_fatal: bool) -> None:
         """Record an exception that has ended a program, or one of its tasks, callbacks or threads."""
 
 
 def run_callback(handle: asyncio.Handle) -> None:
-    """Run a callback; `sys.exit` in it ends its process, unless that is the test's."""
-    loop = cpython.context_of(handle).get(current_loop)
-    if loop is not None:
-        loop.run_own(handle)
+    """Run a callback. If it calls `sys.exit` in a node's process, end that process; in the test, raise `SystemExit`."""
+    program_loop = cpython.context_of(handle).get(current_loop)
+    if program_loop is not None:
+        program_loop.run_callback(handle)
         return
     try:
         cpython.run_handle(handle)
     except SystemExit as error:
         process = cpython.context_of(handle).get(current_process)
-        if process is None or process.files is None:
+        if process is None or process.files is None:  # only the test's process has no simulated files
             raise
         process.host.exit(process, error)
 
 
 class SimProcess(PatchedProcess):
-    """One incarnation of a host's program, or a child process of it."""
+    """One incarnation of a host's program, or a child process of it.
+
+    It holds the state that the operating system and Python keep for a real process. The patched standard library reads
+    and writes that state. The protocols from which `PatchedProcess` derives document the overridden methods.
+    """
 
     def __init__(self, host: Host) -> None:
         self.host: Host = host
         self.alive = True
         self.pid: int = host.world.next_pid()
-        self.child: Child | None = None  # the `Popen` that its parent holds
-        self.pipes = []
-        self.standard_fds = {}
+        self.child: Child | None = None  # for a child process, the `Popen` object that its parent holds
+        self.pipes = []  # for a child process, its ends of the pipes to its parent
+        self.standard_fds = {}  # the simulated descriptors that stand for 0, 1 and 2
         self.environment: Environment | None = None
-        self.endpoints: dict[Endpoint, None] = {}
-        self.main: asyncio.Task[Any] | None = None
-        self.executor: Any = None  # the default one
+        self.endpoints: dict[Endpoint, None] = {}  # its open connections, as an ordered set
+        self.main: asyncio.Task[Any] | None = None  # the task that runs the program
+        self.executor: Any = None  # the default executor of `run_in_executor`
         self.modules: Modules = {}  # its copies of the program's modules
-        self.handlers: dict[int, Any] = {}  # of signals
-        self.loop_handlers: dict[int, asyncio.Handle] = {}  # set through the loop; these take precedence
+        self.handlers: dict[int, Any] = {}  # by signal number, from `signal.signal`
+        self.loop_handlers: dict[int, asyncio.Handle] = {}  # from `add_signal_handler`; these take precedence
         self.files = None if host.tree is None else Files(self, host.tree, host.world.next_fd)
         self.at_exit: list[Callable[[], object]] = []
-        self.socket_timeout: float | None = None  # of new sockets
+        self.socket_timeout: float | None = None  # the default timeout of new sockets
         self.uuid_state: dict[str, Any] = {}
         self.rng = None
-        self.was_signalled = False  # by the test, so any exit code is expected
+        self.was_signalled = False  # if the test has sent it a signal, no exit code counts as a crash
         self.exception_handler: Callable[..., Any] | None = None
         self.task_factory: Callable[..., Any] | None = None
 
@@ -160,6 +176,7 @@ class SimProcess(PatchedProcess):
         return process
 
     def end(self, code: int) -> None:
+        """End this child process with an exit code, and close its pipes, connections and listeners."""
         if self.child is None or self not in self.host.children:
             return
         del self.host.children[self]
@@ -168,12 +185,13 @@ class SimProcess(PatchedProcess):
             context.run(pipe.end)
         for endpoint in list(self.endpoints):
             endpoint.abort()
-        self.host.ports.end(self)
-        self.host.datagram_ports.end(self)
+        self.host.ports.remove_process(self)
+        self.host.datagram_ports.remove_process(self)
         self.alive = False
         self.child.ended(code)
 
     def kill(self, pid: int, number: int) -> None:
+        """Simulate a call of `os.kill` by this process. Signal number 0 only checks that the target exists."""
         target = self if pid == self.pid else self.host.process_of(pid)
         if target is None:
             raise os_error(errno.ESRCH)
@@ -189,7 +207,7 @@ class SimProcess(PatchedProcess):
     def is_fatal(self, number: int) -> bool:
         """Whether that signal would end the process."""
         has_default = self.handlers.get(number, signal.SIG_DFL) == signal.SIG_DFL
-        return number not in HARMLESS and has_default and number not in self.loop_handlers
+        return number not in NON_FATAL_SIGNALS and has_default and number not in self.loop_handlers
 
     def prepare(self) -> None:
         self.host.world.prepare_process()
@@ -211,14 +229,16 @@ class Host(NetHost):
         name, address: the host name and the IPv4 address by which other hosts reach it.
         storage: a dictionary that survives kills; each change is immediately durable.
         files: the disk, on which only synced data is guaranteed to survive a kill.
+        tree: the directories and paths on that disk; None on the test's host.
         clock: the wall clock and the monotonic clock.
-        exits: how each incarnation of the program ended.
+        process: the process that runs the program; None while the program is down.
+        exits: a description of how each incarnation of the program ended.
         crash_point: the point at which the program will crash, once; None if no crash is armed.
         held: whether callbacks must pass `admit` before they run.
         on_end: a callback that receives a description of how each incarnation ended.
-        incarnation: the record of the latest process.
-        is_disturbed: whether a fault may have delayed or broken its connections.
-        is_damaged: whether a fault has changed its files.
+        incarnation: what has happened to the latest process; used to decide whether a fault excuses its crash.
+        is_disturbed: whether a fault may have delayed or broken the host's connections.
+        is_damaged: whether a fault has changed the host's files.
         waited: the number of times that a callback had to wait because the program was slow.
     """
 
@@ -231,8 +251,8 @@ class Host(NetHost):
             world.streams.timed_stream(f"disk/{name}", world.loop),
             is_strict=world.crash_model == "strict",
         )
-        self.files.blocks = self._wait_for_disk
-        self.files.reached = self.reached
+        self.files.block_caller = self._wait_for_disk
+        self.files.on_crash_point = self.reached
         self.clock = SimClock(world.loop)
         # The test's host has no program, and uses the real disk.
         self.tree = None if program is None else Tree(self.files, self.clock.unix_ns)
@@ -247,27 +267,29 @@ class Host(NetHost):
         self.ports = Ports()  # by number, or by the path of a Unix socket
         self.datagram_ports = Ports()
         self.process: SimProcess | None = None
-        self.children: dict[SimProcess, None] = {}  # that the program has started
-        self.inbox: deque[tuple[SimProcess, asyncio.Handle]] = deque()  # queued while it is held
+        self.children: dict[SimProcess, None] = {}  # the program's child processes, as an ordered set
+        self.inbox: deque[tuple[SimProcess, asyncio.Handle]] = deque()  # callbacks that wait while it is held
         self.paused = False
         self.rng = world.streams.stream(f"node/{name}")
         self.world = world
         self._program = program
         self._event_us = 0  # the extra time per callback of a slow host
-        self._busy_until_us = 0
-        self.disk_busy_until_us = 0  # the program itself waits for its disk
-        self._draining = False
-        self._free_ports = itertools.cycle(range(EPHEMERAL_PORT, EPHEMERAL_PORT + EPHEMERAL_PORTS))
+        self._busy_until_us = 0  # no callback runs before this time; `NEVER_US` while the disk is stalled
+        self.disk_busy_until_us = 0  # until this time the program is blocked in a call to its disk
+        self._is_drain_scheduled = False
+        self._free_ports = itertools.cycle(
+            range(EPHEMERAL_PORT_MIN, EPHEMERAL_PORT_MIN + EPHEMERAL_PORT_COUNT)
+        )
         world.network.attach(name, self._on_datagram)
 
     def free_port(self) -> int:
-        for port in itertools.islice(self._free_ports, EPHEMERAL_PORTS):
+        for port in itertools.islice(self._free_ports, EPHEMERAL_PORT_COUNT):
             if port not in self.ports and port not in self.datagram_ports:
                 return port
         raise OSError(errno.EADDRNOTAVAIL, f"Cannot assign requested address: no port of {self.name} is free")
 
     def find_host(self, name: str) -> Host | None:
-        address = plain(name)
+        address = normalize_address(name)
         if address in ("", "localhost", ANY, ANY6) or is_loopback(address):
             return self
         return self.world.hosts.get(name) or self.world.host_by_address.get(address)
@@ -284,36 +306,38 @@ class Host(NetHost):
     @property
     def has_had_disk_fault(self) -> bool:
         """Whether a fault has ever made the disk fail, or damaged it."""
-        return self._disk_errors > 0 or "damaged-data" in self.faults()
+        return self._disk_error_count > 0 or "damaged-data" in self.faults()
 
     @property
-    def _disk_errors(self) -> int:
+    def _disk_error_count(self) -> int:
+        """The number of syncs and writes that faults have made fail, over all incarnations."""
         return self.files.troubles["sync_error"] + self.files.troubles["write_error"]
 
     def faults(self) -> tuple[Exposure, ...]:
-        """Return the faults that have reached the latest incarnation."""
-        troubles = self.files.troubles
-        reached: dict[Exposure, bool] = {
+        """Return the kinds of faults to which the latest incarnation was exposed, and which may excuse its crash."""
+        fault_counts = self.files.troubles  # how often each disk fault took effect
+        was_exposed_to: dict[Exposure, bool] = {
             "network": self.is_disturbed,
-            "disk-error": self._disk_errors > self.incarnation.disk_errors_before,
-            "damaged-data": self.is_damaged or troubles["lying_sync"] + troubles["misdirect"] > 0,
+            "disk-error": self._disk_error_count > self.incarnation.disk_errors_before,
+            "damaged-data": self.is_damaged or fault_counts["lying_sync"] + fault_counts["misdirect"] > 0,
         }
-        return tuple(fault for fault, has_reached in reached.items() if has_reached)
+        return tuple(fault for fault, was_exposed in was_exposed_to.items() if was_exposed)
 
     def start(self) -> None:
         """Start the program, unless it is already running."""
         if self.process is None and self._program is not None:
-            self.incarnation = Incarnation(self.incarnation.number + 1, self._disk_errors)
+            self.incarnation = Incarnation(self.incarnation.number + 1, self._disk_error_count)
             self.process = SimProcess(self)
             self.world.emit(self.name, "starts")
-            self.world.loop.call_soon(self._main, context=self.process.context())
+            self.world.loop.call_soon(self._start_main_task, context=self.process.context())
 
-    def _main(self) -> None:
+    def _start_main_task(self) -> None:
         """Start the program's main task; runs in the context of the new process."""
         process = self.process
         assert process is not None, "started"
         assert self._program is not None, "only hosts with a program are started"
-        if decimal := sys.modules.get("decimal"):  # otherwise it would share its starter's decimal context
+        # Without a copy, the process would share the decimal context of the code that started it.
+        if decimal := sys.modules.get("decimal"):
             decimal.setcontext(decimal.getcontext().copy())
         try:
             process.main = asyncio.ensure_future(self._program())
@@ -322,9 +346,9 @@ class Host(NetHost):
         except Exception as error:  # noqa: BLE001 - as if the program had begun and raised
             self._crash(error)
         else:
-            process.main.add_done_callback(self._exited)
+            process.main.add_done_callback(self._on_main_done)
 
-    def _exited(self, task: asyncio.Task[Any]) -> None:
+    def _on_main_done(self, task: asyncio.Task[Any]) -> None:
         """End the process, because its main task is done."""
         error = None if task.cancelled() else task.exception()
         if isinstance(error, NotSimulated):
@@ -344,10 +368,14 @@ class Host(NetHost):
     def exit(self, process: SimProcess, error: object = None, *, code: object = None) -> None:
         """End a process as `sys.exit` does.
 
-        Args:
-            process: the program, or one of its child processes.
-            error: the `SystemExit` that the process raised, which is a crash unless its code is 0; or an exit code.
-            code: the exit code, if `error` is not given.
+        There are three ways to call it:
+
+            exit(process, system_exit)    The process raised this `SystemExit`. If it is the program's process and the
+                                          code is not 0, that is recorded as a crash, unless the test sent a signal.
+            exit(process, code=3)         End the process with this exit code, and record no crash.
+            exit(process, 3)              The same, kept for compatibility: `error` is then the exit code.
+
+        `process` is the program's process or one of its children.
         """
         if error is not None:
             code = error.code if isinstance(error, SystemExit) else error
@@ -388,10 +416,10 @@ class Host(NetHost):
             if process is self.process:
                 self._end(f"ended by {signal.Signals(number).name}")
             else:
-                process.end(-number)
+                process.end(-number)  # `subprocess` reports death by a signal as a negative exit code
 
     def reached(self, point: CrashPoint) -> None:
-        """Kill the program and raise `Crashed` if this is the armed crash point."""
+        """Report that the program is at a crash point. If that one is armed, kill the program and raise `Crashed`."""
         if self.crash_point == point and self.process is not None:
             self.crash_point = None
             self.crash_points_reached += 1
@@ -400,7 +428,10 @@ class Host(NetHost):
             raise Crashed(point)
 
     def _end(self, how: str, at_us: int | None = None) -> None:
-        """End the program and its children, reset their connections, and cut the disk's power at `at_us` or now."""
+        """End the program and its children, reset their connections, and cut the disk's power.
+
+        `how` describes the end for `on_end` and the timeline. The power is cut at `at_us`, by default now.
+        """
         process, self.process, self.paused = self.process, None, False
         if process is None:
             return
@@ -411,17 +442,19 @@ class Host(NetHost):
         self.held = self._event_us > 0
         self.ports.clear()
         self.datagram_ports.clear()
-        for member in (process, *self.children):
-            member.alive = False
-            for endpoint in list(member.endpoints):
-                endpoint.die()
-            member.endpoints.clear()
+        for dying in (process, *self.children):
+            dying.alive = False
+            for endpoint in list(dying.endpoints):
+                endpoint.on_process_death()
+            dying.endpoints.clear()
         self.children.clear()
-        if lost := self.files.crash(at_us):
-            more = f" and {len(lost) - LOST_SHOWN} more" if len(lost) > LOST_SHOWN else ""
-            self.world.emit(self.name, f"lost what was not synced: {', '.join(lost[:LOST_SHOWN])}{more}")
+        if losses := self.files.crash(at_us):
+            more = f" and {len(losses) - LOSSES_SHOWN_MAX} more" if len(losses) > LOSSES_SHOWN_MAX else ""
+            self.world.emit(
+                self.name, f"lost what was not synced: {', '.join(losses[:LOSSES_SHOWN_MAX])}{more}"
+            )
 
-    # -- processes --------------------------------------------------------------------------------------------
+    # -- processes; all but `process_of` are kept for compatibility with earlier releases ---------------------
 
     def process_of(self, pid: int) -> SimProcess | None:
         """Return the running process with that id, if there is one."""
@@ -429,7 +462,7 @@ class Host(NetHost):
         return next((process for process in running if process is not None and process.pid == pid), None)
 
     def adopt(self, child: Child) -> SimProcess:
-        """Create the process of a child, which ends with the program at the latest."""
+        """Create the process for a `Popen` object. It is killed when the program ends, if it still runs then."""
         process = SimProcess(self)
         process.child = child
         self.children[process] = None
@@ -496,13 +529,15 @@ class Host(NetHost):
         self._drain_in(self._busy_until_us - self.world.loop.now_us)
 
     def _drain_in(self, wait_us: int) -> None:
-        if not self._draining and wait_us < NEVER_US // 2:
-            self._draining = True
+        """Schedule `_drain`, unless it is scheduled already or the host is blocked on a stalled disk."""
+        is_wait_finite = wait_us < NEVER_US // 2  # a stalled disk gives `NEVER_US` minus the current time
+        if not self._is_drain_scheduled and is_wait_finite:
+            self._is_drain_scheduled = True
             self.world.loop.post(wait_us, self._drain)
 
     def _drain(self) -> None:
         """Run queued callbacks at the speed of the host."""
-        self._draining = False
+        self._is_drain_scheduled = False
         loop = self.world.loop
         while not self.paused:
             if not self.inbox:
@@ -523,7 +558,7 @@ class Host(NetHost):
         thread = self.world.threads.current()
         if thread is not None:
             while (end_us := self.files.end_us) is None or end_us > self.world.loop.now_us:
-                if end_us is None:
+                if end_us is None:  # the disk is stalled
                     self.files.when_unstalled(functools.partial(self.world.threads.wake, thread))
                 else:
                     self.world.threads.wake(thread, end_us - self.world.loop.now_us)
@@ -536,20 +571,22 @@ class Host(NetHost):
             self.files.when_unstalled(self._on_disk_unstalled)
 
     def _on_disk_unstalled(self) -> None:
+        """Replace the endless wait for a stalled disk by a wait until the disk has completed its requests."""
         self._wait_for_disk()
         self._drain_in(self._busy_until_us - self.world.loop.now_us)
 
     def _on_datagram(self, src: str, message: Any) -> None:
         """Deliver a datagram to its listeners, or answer with "port unreachable"."""
         source, (address, port), data = message
-        if is_group(address) or is_broadcast(address):
+        if is_multicast(address) or is_broadcast(address):
             for endpoint in self.datagram_ports.find_all(port, address):
                 endpoint.receive_multicast(address, source, data)
             return
-        bound = self.datagram_ports.find(port, address, source)
-        if bound is not None:
-            bound.owner.receive(source, data, address)
+        binding = self.datagram_ports.find(port, address, source)
+        if binding is not None:
+            binding.owner.receive(source, data, address)
         elif not blocked(self.world, self.name, src):
-            sender = self.world.hosts[src].datagram_ports.find(source[1], source[0])
+            source_address, source_port = source
+            sender = self.world.hosts[src].datagram_ports.find(source_port, source_address)
             if sender is not None:
-                self.world.loop.post(transit_us(self.world, self.name, src), sender.owner.refused)
+                self.world.loop.post(transit_us(self.world, self.name, src), sender.owner.on_port_unreachable)

@@ -1,8 +1,12 @@
-"""The event loop of a `World`: every callback belongs to a process, and ties are broken by the seed.
+"""The event loop of a `World` (one simulated run), which all its hosts share.
+
+Every callback belongs to a simulated process, which the context variable `current_process` names. Events that are due
+at the same time run in an order that the seed decides. Exception handlers, task factories and executors are kept for
+each process. The test runs in a process too, the only one whose `files` is None.
 
 `run_in_executor`, and so `asyncio.to_thread`, runs the function in a simulated thread, so that other tasks run before
-it returns. With `World.inline_executor` the function runs at once in the loop: it must not block, and it takes as long
-as its calls to the host's disk. Exception handlers, task factories and executors are kept for each process.
+it returns. With `World.inline_executor` the function runs at once in the loop instead. It must then not block, and its
+result is delivered when the host's disk has completed the function's requests.
 """
 
 from __future__ import annotations
@@ -45,7 +49,7 @@ from splitbrain.harness.sim.world.host import (
     run_callback,
 )
 
-POOL_THREADS = 32  # of the default executor, as asyncio on a large machine
+POOL_THREADS = 32  # the size of the default executor; asyncio uses as many on a large machine
 
 
 class SimFuture(asyncio.Future[Any]):
@@ -75,7 +79,7 @@ def _serial_number(future: Any) -> int:
     try:
         number: int = future.splitbrain_number
     except AttributeError:
-        number = future.splitbrain_number = future.get_loop().next_number()
+        number = future.splitbrain_number = future.get_loop().next_serial_number()
     return number
 
 
@@ -88,46 +92,51 @@ class WorldLoop(NetLoop):
 
     _world: HostWorld
     slow_callback_duration = 0.1  # programs read it; no callback takes time
-    patience_s = 20.0  # a program may load large libraries
+    patience_s = (
+        20.0  # the CPU time that the watchdog allows one callback; a program may load large libraries
+    )
 
     def __init__(self, world: HostWorld) -> None:
         super().__init__(world)
         self._tie_breaker_bits = world.streams.stream("loop").getrandbits
-        self.next_number = itertools.count().__next__
+        self.next_serial_number = itertools.count().__next__
         self._task_numbers = itertools.count(1)
         self._process_of: weakref.WeakKeyDictionary[asyncio.Task[Any], SimProcess] = (
             weakref.WeakKeyDictionary()
         )
-        self._hidden: list[asyncio.Task[Any]] = []
+        self._hidden_tasks: list[
+            asyncio.Task[Any]
+        ] = []  # the simulator's own tasks, which programs must not see
         self.program_loops: dict[WorldLoop, Any] = {}
 
     def post(self, delay_us: int, callback: Callable[..., Any], *args: Any) -> None:
         """Like `SimLoop.post`, but events that are due at the same time run in a seeded random order."""
         when_us = self.now_us + delay_us if delay_us > 0 else self.now_us
         self._seq = seq = self._seq + 1
-        # Drawn for each event, so that every order of a tie can occur; the low bits make it unique.
+        # The tie-breaker is random, so that every order of a tie can occur. Its low bits, a counter, make it unique.
         heappush(
             self._heap, (when_us, (self._tie_breaker_bits(31) << 32) | (seq & 0xFFFFFFFF), callback, args)
         )
 
     def use_delays(self, schedule: DelaySchedule) -> None:
-        """Delay the events that this schedule chooses."""
+        """Delay the events that this schedule chooses; see `harness.sim.kernel.delay_bounding`."""
         schedule.host_of, schedule.on_delay = self._host_of_event, self._report_delay
         self.pop = schedule.pop
 
     def _host_of_event(self, event: Event) -> str | None:
         """Return the host that an event affects; None if it is unknown, and "" if the event must not be delayed."""
-        callback, args = event[2:]
-        if callback == self.dispatch:
-            process = cpython.context_of(args[0]).get(current_process)
-            return "" if args[0].cancelled() or process is None else process.host.name
+        _when_us, _tie_breaker, callback, args = event
+        if callback == self.dispatch:  # a callback of a program
+            handle = args[0]
+            process = cpython.context_of(handle).get(current_process)
+            return "" if handle.cancelled() or process is None else process.host.name
         owner = getattr(callback, "__self__", None)
-        if isinstance(owner, SimTimer):
+        if isinstance(owner, SimTimer):  # if it delivers TCP data, its callback is a method of a `Pipe`
             pipe = getattr(owner.callback, "__self__", None)
             return str(getattr(pipe, "dst", ""))
         if callback == self._on_time_limit:
             return ""
-        return getattr(args[0], "dst", None) if args else None  # a datagram on its link
+        return getattr(args[0], "dst", None) if args else None  # a datagram's first argument is its link
 
     def _report_delay(self, when_us: int, host: str | None) -> None:
         self.now_us = when_us
@@ -160,7 +169,10 @@ class WorldLoop(NetLoop):
     def call_soon_threadsafe(
         self, callback: Callable[..., Any], *args: Any, context: Context | None = None
     ) -> asyncio.Handle:
-        """Like `call_soon`, since one thread runs at a time; the caller may be running another loop."""
+        """Like `call_soon`; no lock is needed, because only one thread runs at a time.
+
+        The caller may be running a `ProgramLoop`. The callback is for this loop, so it must not inherit that one.
+        """
         context = copy_context() if context is None else context
         if context.get(current_loop) is not None:
             context = context.copy()
@@ -168,21 +180,25 @@ class WorldLoop(NetLoop):
         return self.call_soon(callback, *args, context=context)
 
     def _context_for(self, context: Context | None) -> Context | None:
-        """Make a context that a program has supplied belong to its process."""
+        """Assign a context that a program has supplied to the running process, unless it already has a process."""
         if context is not None and current_process not in context:
             context.run(self._world.current().enter)
         return context
 
-    def _owner(self) -> WorldLoop:
-        """Return the loop for new tasks and futures; the simulator's own parts know only the world's."""
+    def _owning_loop(self) -> WorldLoop:
+        """Return the loop to which new tasks and futures belong: the running `ProgramLoop`, or else this loop.
+
+        The two differ when simulator code, which only has the world's loop, works for a program with a loop of its own.
+        """
         return current_loop.get() or self
 
-    def _handle(self, callback: Callable[..., Any], args: tuple[Any, ...]) -> asyncio.Handle:
+    def _make_handle(self, callback: Callable[..., Any], args: tuple[Any, ...]) -> asyncio.Handle:
         return asyncio.Handle(callback, args, self, self._context_for(None))
 
     def _call_at_us(
         self, when_us: int, callback: Callable[..., Any], args: tuple[Any, ...], context: Context | None
     ) -> asyncio.TimerHandle:
+        """Schedule a callback for the moment when the current host's monotonic clock, which may drift, is `when_us`."""
         handle = asyncio.TimerHandle(when_us / US_PER_S, callback, args, self, self._context_for(context))
         if when_us >= NEVER_US:
             return handle
@@ -201,13 +217,17 @@ class WorldLoop(NetLoop):
         return self._call_at_us(to_us(self.time() + delay), callback, args, context)
 
     def dispatch(self, handle: asyncio.Handle) -> None:
-        """Run a callback with the state of its process; drop it if that is dead, and queue it if that is paused."""
+        """Run a callback with the modules and global state of its process.
+
+        The callback is dropped if the process is dead, and queued if its host is paused, slow or blocked on its disk.
+        """
         if handle.cancelled():
             return
         world, process = self._world, cpython.context_of(handle).get(current_process)
         if process is not None:
             if not process.alive or (process.host.held and not process.host.admit(process, handle)):
                 return
+            # Swap in the process's modules and global state, unless they are installed already.
             if world.switch is not None and world.switch.holds is not process.modules:
                 world.switch_to(process)
         run_callback(handle)
@@ -222,33 +242,34 @@ class WorldLoop(NetLoop):
         if isinstance(error, NotSimulated):
             self.fail(error)
             return
-        process = self._process_in(context)
+        process = self._process_of_error(context)
         handler = process.exception_handler
         if error is not None and (handler is None or isinstance(error, AssertionError)):
             self._world.record_crash(process.host, error, is_fatal=False)
-        # A process that was killed before its error is reported cannot use files, which logging a traceback does.
+        # Logging a traceback reads source files, which raises `Crashed` if the process has been killed meanwhile.
         with contextlib.nullcontext() if process.alive else contextlib.suppress(Crashed):
             if handler is None:
                 self.default_exception_handler(context)
                 return
             try:
-                process.context().run(handler, self._owner(), context)
+                process.context().run(handler, self._owning_loop(), context)
             except Exception as raised:  # noqa: BLE001 - like asyncio, log it and continue
                 self._world.log(f"Unhandled error in exception handler: {raised!r}")
 
     def default_exception_handler(self, context: dict[str, Any]) -> None:
         """Record the error for the report, and log it if the program has set up logging."""
         error = context.get("exception")
-        self._world.log(f"{context.get('message')}: {error!r}", self._process_in(context).host.name)
+        self._world.log(f"{context.get('message')}: {error!r}", self._process_of_error(context).host.name)
         logger = logging.getLogger("asyncio")
         if logger.hasHandlers():
             logger.error(context.get("message"), exc_info=error or False)
 
-    def _process_in(self, context: dict[str, Any]) -> SimProcess:
+    def _process_of_error(self, context: dict[str, Any]) -> SimProcess:
         """Return the process of the task or callback that an error report is about, or else the running one."""
         task: Any = context.get("task") or context.get("future")
         owner = self._process_of.get(task) if isinstance(task, asyncio.Task) else None
-        if owner is None and isinstance(task, SimTask):  # its weak references are gone when it is freed
+        # A task that reports its error while it is being freed has already left the weak dictionary.
+        if owner is None and isinstance(task, SimTask):
             owner = getattr(task, "splitbrain_process", None)
         if owner is None and isinstance(handle := context.get("handle"), asyncio.Handle):
             owner = cpython.context_of(handle).get(current_process)
@@ -262,7 +283,7 @@ class WorldLoop(NetLoop):
     def get_exception_handler(self) -> Any:
         return self._world.current().exception_handler
 
-    # -- shutdown and tasks------------------------------------------------------------------------------------
+    # -- shutdown and tasks -----------------------------------------------------------------------------------
 
     def report_failed_tasks(self) -> None:
         """Report the exceptions of tasks that were never retrieved; asyncio would when it frees them."""
@@ -305,7 +326,7 @@ class WorldLoop(NetLoop):
         """Create a task of the running process; its default name does not depend on earlier runs."""
         if name is None:
             name = f"Task-{next(self._task_numbers)}"
-        factory, loop = self._world.current().task_factory, self._owner()
+        factory, loop = self._world.current().task_factory, self._owning_loop()
         if context is not None:
             options["context"] = self._context_for(context)
         if factory is None:
@@ -321,10 +342,13 @@ class WorldLoop(NetLoop):
 
     def hide(self, task: asyncio.Task[Any]) -> None:
         """Keep a task of the simulator out of `asyncio.all_tasks`."""
-        self._hidden.append(task)
+        self._hidden_tasks.append(task)
 
     def own_tasks(self, loop: Any, known: set[asyncio.Task[Any]]) -> set[asyncio.Task[Any]]:
-        """Simulate `asyncio.all_tasks`; since Python 3.14, `known` lacks the tasks that other threads created."""
+        """Simulate `asyncio.all_tasks`: return the unfinished tasks of `loop` that the running process may see.
+
+        `known` is the result of the real `all_tasks`. Since Python 3.14 it lacks the tasks that other threads created.
+        """
         created = (task for task in self._tasks if task.get_loop() is loop and not task.done())
         return set(filter(self._is_visible, (*known, *created)))
 
@@ -332,10 +356,10 @@ class WorldLoop(NetLoop):
         owner = self._process_of.get(task)
         if owner is None and hasattr(task, "get_context"):  # made by calling `asyncio.Task`
             owner = task.get_context().get(current_process)
-        return owner in (None, self._world.current()) and task not in self._hidden
+        return owner in (None, self._world.current()) and task not in self._hidden_tasks
 
     def create_future(self) -> asyncio.Future[Any]:
-        return SimFuture(loop=self._owner())
+        return SimFuture(loop=self._owning_loop())
 
     def _describe(self, task: asyncio.Task[Any]) -> str:
         process = self._process_of.get(task)
@@ -352,7 +376,8 @@ class WorldLoop(NetLoop):
             return asyncio.wrap_future(job, loop=self)
         future = self.create_future()
         files = process.host.files
-        files.in_call, files.took_time = True, False
+        # Tell the disk not to block the host during the call: the future does the waiting.
+        files.in_executor, files.took_time = True, False
         try:
             settle = functools.partial(_resolve, future, func(*args))
         except Crashed:
@@ -362,7 +387,7 @@ class WorldLoop(NetLoop):
         except Exception as error:  # noqa: BLE001 - the future passes it on
             settle = functools.partial(_reject, future, error)
         finally:
-            files.in_call = False
+            files.in_executor = False
         self._when_disk_is_done(files, settle)
         return future
 
@@ -387,7 +412,7 @@ class WorldLoop(NetLoop):
         self._world.current().executor = executor
 
     def add_signal_handler(self, sig: int, callback: Callable[..., object], *args: Any) -> None:
-        self._world.current().loop_handlers[sig] = self._handle(callback, args)
+        self._world.current().loop_handlers[sig] = self._make_handle(callback, args)
 
     def remove_signal_handler(self, sig: int) -> bool:
         return self._world.current().loop_handlers.pop(sig, None) is not None
@@ -417,26 +442,31 @@ class WorldLoop(NetLoop):
         return await self._attach(endpoint, protocol_factory)
 
     def _socket(self, file: Any) -> SimSocket:
-        number = descriptor_of(file)
-        sock = self._world.sockets.get(number)
+        """Return the simulated socket behind a file object or a descriptor, or raise `NotSimulated`."""
+        fd = descriptor_of(file)
+        sock = self._world.sockets.get(fd)
         if sock is None:
             raise NotSimulated(
-                f"the file {number} is not a simulated socket, and cannot be waited for; use asyncio's streams, "
+                f"the file {fd} is not a simulated socket, and cannot be waited for; use asyncio's streams, "
                 "or a socket made while the program runs"
             )
         return sock  # type: ignore[no-any-return]
 
     def add_reader(self, fd: Any, callback: Callable[..., Any], *args: Any) -> None:
-        self._socket(fd).watch("readable", self._handle(callback, args))
+        self._socket(fd).set_loop_callback("readable", self._make_handle(callback, args))
 
     def add_writer(self, fd: Any, callback: Callable[..., Any], *args: Any) -> None:
-        self._socket(fd).watch("writable", self._handle(callback, args))
+        self._socket(fd).set_loop_callback("writable", self._make_handle(callback, args))
 
     def remove_reader(self, fd: Any) -> bool:
-        return descriptor_of(fd) in self._world.sockets and self._socket(fd).watch("readable", None)
+        return descriptor_of(fd) in self._world.sockets and self._socket(fd).set_loop_callback(
+            "readable", None
+        )
 
     def remove_writer(self, fd: Any) -> bool:
-        return descriptor_of(fd) in self._world.sockets and self._socket(fd).watch("writable", None)
+        return descriptor_of(fd) in self._world.sockets and self._socket(fd).set_loop_callback(
+            "writable", None
+        )
 
 
 def _resolve(future: asyncio.Future[Any], value: Any) -> None:

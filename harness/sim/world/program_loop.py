@@ -1,13 +1,18 @@
 """An event loop that a program creates itself, as `asyncio.run`, `asyncio.Runner` and `new_event_loop` do.
 
 Theory of operation
-    A `ProgramLoop` is another object with the same `__dict__` as the world's loop, so the two share their queues and
-    their clock. It has its own identity, by which asyncio tells which loop a task or future belongs to, and its own
-    life cycle. The thread that calls `run_forever` blocks, and the world runs the loop's callbacks in its place, with
-    `asyncio.get_running_loop` returning the `ProgramLoop`.
+    A world (one simulated run) has a single real scheduler, its `WorldLoop`. A `ProgramLoop` is a second object with
+    the same `__dict__`, so the two share their queues and their clock. Only two things are its own: its identity, by
+    which asyncio tells which loop a task or future belongs to, and its life cycle (running, stopped or closed).
 
-    A callback carries its loop in a context variable, like its process. So a connection, which calls its protocol in
-    the context that opened it, needs to know nothing of loops.
+    The simulated thread that calls `run_forever` blocks until the loop is stopped. Meanwhile the `WorldLoop` runs the
+    callbacks, with `asyncio.get_running_loop` returning the `ProgramLoop`.
+
+    The context variable `current_loop` records which loop a callback belongs to. A connection calls its protocol in
+    the context that opened the connection, so the network code needs to know nothing of loops.
+
+    Because the `__dict__` is shared, `self._closed` means that the world's loop is closed and the run is over. Whether
+    the program has closed its own loop is `self._life.is_closed`.
 
 Rules of this module
     1. Callbacks wait while their loop is not running, and are dropped once it is closed.
@@ -31,19 +36,19 @@ from splitbrain.harness.sim.world.loop import WorldLoop
 
 @dataclass(slots=True)
 class _LifeCycle:
-    """The state that a `ProgramLoop` does not share.
+    """The state that a `ProgramLoop` does not share with the world's loop.
 
     Attributes:
-        running: the lock on which the thread in `run_forever` waits; None if there is no such thread.
-        waiting: the callbacks that became due while the loop was not running.
+        run_lock: the lock on which the thread in `run_forever` waits; None if there is no such thread.
+        deferred_callbacks: the callbacks that became due while the loop was not running.
         error: what `run_forever` is to raise.
     """
 
     process: SimProcess
-    running: threads.SimLock | None = None
+    run_lock: threads.SimLock | None = None
     is_stopping: bool = False
     is_closed: bool = False
-    waiting: list[asyncio.Handle] = field(default_factory=list)
+    deferred_callbacks: list[asyncio.Handle] = field(default_factory=list)
     error: BaseException | None = None
 
 
@@ -52,7 +57,7 @@ class ProgramLoop(WorldLoop):
 
     @classmethod
     def adopt(cls, world_loop: WorldLoop, blank: Any, process: SimProcess) -> None:
-        """Turn an event loop of asyncio that is not yet initialized into a `ProgramLoop` of the process."""
+        """Turn `blank`, an asyncio event loop that is not yet initialized, into a `ProgramLoop` of the process."""
         blank.__class__, blank.__dict__ = cls, vars(world_loop)
         world_loop.program_loops[blank] = _LifeCycle(process)
 
@@ -67,7 +72,7 @@ class ProgramLoop(WorldLoop):
         if context.get(current_loop) is not self:
             try:
                 context.run(self._enter)
-            except RuntimeError:  # it is running, on another loop
+            except RuntimeError:  # another loop has entered this context, and it cannot be entered twice
                 context = context.copy()
                 context.run(self._enter)
         return context
@@ -76,13 +81,13 @@ class ProgramLoop(WorldLoop):
         current_loop.set(self)
         current_process.set(self._life.process)
 
-    def _owner(self) -> WorldLoop:
+    def _owning_loop(self) -> WorldLoop:
         return self
 
     def call_soon(  # type: ignore[override]
         self, callback: Callable[..., Any], *args: Any, context: contextvars.Context | None = None
     ) -> asyncio.Handle:
-        if not self._closed:  # programs are unwound after the end of the world
+        if not self._closed:  # after the run, the `finally` blocks of programs may still schedule callbacks
             self._check_closed()
         return super().call_soon(callback, *args, context=self._context_for(context))
 
@@ -97,16 +102,16 @@ class ProgramLoop(WorldLoop):
     ) -> asyncio.TimerHandle:
         return super()._call_at_us(when_us, callback, args, self._context_for(context))
 
-    def run_own(self, handle: asyncio.Handle) -> None:
-        """Run a callback of this loop."""
+    def run_callback(self, handle: asyncio.Handle) -> None:
+        """Run a callback of this loop, or keep it for later if the loop is not running."""
         life = self._life
-        if life.running is None:
-            if len(life.waiting) >= INBOX_MAX:
+        if life.run_lock is None:
+            if len(life.deferred_callbacks) >= INBOX_MAX:
                 self.fail(
                     NotSimulated(f"{INBOX_MAX} callbacks wait for an event loop that is not running; run it")
                 )
             elif not life.is_closed:
-                life.waiting.append(handle)
+                life.deferred_callbacks.append(handle)
             return
         previous = cpython.get_running_loop()
         cpython.set_running_loop(self)
@@ -114,7 +119,7 @@ class ProgramLoop(WorldLoop):
             cpython.run_handle(handle)
         except (SystemExit, KeyboardInterrupt) as error:
             life.error = error
-            self._end_run_forever(life.running)
+            self._end_run_forever(life.run_lock)
         finally:
             cpython.set_running_loop(previous)
 
@@ -138,13 +143,13 @@ class ProgramLoop(WorldLoop):
     def run_forever(self) -> None:
         self._check_runnable()
         life = self._life
-        running = life.running = threads.SimLock()
-        running.acquire()
-        self._ready.extend((self.dispatch, (handle,)) for handle in life.waiting)
-        life.waiting.clear()
+        run_lock = life.run_lock = threads.SimLock()
+        run_lock.acquire()
+        self._ready.extend((self.dispatch, (handle,)) for handle in life.deferred_callbacks)
+        life.deferred_callbacks.clear()
         if life.is_stopping:
             self.stop()
-        running.acquire()
+        run_lock.acquire()  # the second acquisition blocks until `_end_run_forever` releases the lock
         error, life.error = life.error, None
         if error is not None:
             raise error
@@ -162,7 +167,8 @@ class ProgramLoop(WorldLoop):
         return task.result()
 
     def _stop_when_done(self, task: asyncio.Future[Any]) -> None:
-        # These two have stopped the loop already, and this callback runs when it is started again.
+        # `SystemExit` and `KeyboardInterrupt` have stopped the loop already (rule 2). In that case this callback runs
+        # only when the loop is started again, and must not stop it a second time.
         if task.cancelled() or not isinstance(task.exception(), SystemExit | KeyboardInterrupt):
             self.stop()
 
@@ -170,24 +176,24 @@ class ProgramLoop(WorldLoop):
         """Return from `run_forever` after the callbacks that are ready."""
         life = self._life
         life.is_stopping = True
-        if life.running is not None:
-            self.call_soon(self._end_run_forever, life.running)
+        if life.run_lock is not None:
+            self.call_soon(self._end_run_forever, life.run_lock)
 
-    def _end_run_forever(self, running: threads.SimLock) -> None:
+    def _end_run_forever(self, run_lock: threads.SimLock) -> None:
         """Let the call of `run_forever` that waits on this lock return."""
         life = self._life
-        if life.running is running:
-            life.running, life.is_stopping = None, False
-            running.release()
+        if life.run_lock is run_lock:
+            life.run_lock, life.is_stopping = None, False
+            run_lock.release()
 
     def close(self) -> None:
         if self.is_running() and not self._closed:
             raise RuntimeError("Cannot close a running event loop")
         self._life.is_closed = True
-        self._life.waiting.clear()
+        self._life.deferred_callbacks.clear()
 
     def is_running(self) -> bool:
-        return self._life.running is not None
+        return self._life.run_lock is not None
 
     def is_closed(self) -> bool:
         return self._life.is_closed or self._closed

@@ -1,9 +1,10 @@
 r"""Full-stack simulation: a world of hosts that run unmodified asyncio programs.
 
-Each host runs one program, an async function. Its tasks and callbacks carry their process in a context variable, which
-asyncio hands on from task to task. The loop reads it before each callback: it drops those of a dead process, queues
-those of a paused one, and swaps in the process's global state. So a kill needs no help from the program and runs none
-of its `finally` blocks, as in a power cut.
+Each host runs one program, an async function; the test runs on one more host. The tasks and callbacks of a program
+carry their process in a context variable, which asyncio hands on from task to task. The loop reads that variable before
+each callback. It drops the callback if the process is dead, queues it if the process is paused, and otherwise swaps in
+the process's global state and runs it. So a kill needs no help from the program and runs none of its `finally` blocks,
+as in a power cut.
 
 A run is deterministic for its seed. An operation that is not simulated raises `NotSimulated`. A program that returns or
 raises is a process that has exited, which is recorded and does not end the run.
@@ -63,8 +64,8 @@ from splitbrain.nemesis.target import HEALTHY_DISK, ClockRule, CrashPoint, Damag
 
 T = TypeVar("T")
 
-UNCAUGHT_MAX = 1000  # entries of each of `World.uncaught`, `crashes` and `unsupported`
-CLOCK_READS_MAX = 2_000_000  # in one instant, by all programs; more are taken for a busy wait
+UNCAUGHT_MAX = 1000  # the most entries in each of `World.uncaught`, `crashes` and `unsupported`
+CLOCK_READS_MAX = 2_000_000  # more reads of clocks while no virtual time passes are reported as a busy wait
 TEST = "test"  # the name of the host on which the test runs
 
 
@@ -73,7 +74,8 @@ class Crash(NamedTuple):
 
     Attributes:
         is_fatal: whether it has ended the program, and not only one of its tasks, callbacks or threads.
-        faults, incarnation: what had happened to the process until then.
+        faults: the kinds of faults to which the process had been exposed, which may excuse the crash.
+        incarnation: a copy of the record of that process, as it was at the crash.
     """
 
     host: str
@@ -85,19 +87,23 @@ class Crash(NamedTuple):
 
 
 class World(HostWorld):
-    """All hosts of one run, and their network; a `nemesis.target.Target`.
+    """All hosts of one run, and their network. It implements `nemesis.target.Target`, so faults can be injected.
+
+    `HostWorld` and the protocols from which it derives document the methods that have no docstring here.
 
     Attributes:
+        streams: named random number generators, all derived from the seed.
         uncaught: the errors that asyncio would have logged, each as (host, message).
         crashes: the exceptions that nodes did not handle.
         inline_executor: whether an executor's functions run at once in the loop, and not in simulated threads.
         crash_model: the model of `nemesis.crash_model` that the disks follow.
-        switch, memory: give each process its own modules and its own state of packages; set by `isolated`.
+        switch: swaps the modules of one process for those of another; None until `isolated` is entered.
+        memory: gives each process its own global state of installed packages; None until `isolated` is entered.
         prepare_process: is called in each new process of a node, before its program.
         unsupported: the unsupported operations that were tried, each as (host, message), even if the error was caught.
         clocks_agree: whether no monotonic clock has ever drifted.
-        checks: are called after each callback of a program.
-        observer: is called with the source and the text of each event; it changes nothing.
+        checks: functions, such as invariant checks, that are called after each callback of a program.
+        observer: a passive listener, called with the source and the text of each event for the timeline.
     """
 
     def __init__(
@@ -132,21 +138,21 @@ class World(HostWorld):
         self.checks: tuple[Callable[[], None], ...] = ()
         self._is_running = False
         self._clock_read_at_us = self._clock_reads = 0
-        self._environment: Environment | None = None  # the installed one
-        self._test = self._add(TEST, None)
+        self._environment: Environment | None = None  # that of the process whose state is swapped in
+        self._test = self._add_host(TEST, None)
         self._outside = SimProcess(self._test)  # the process of code that runs before and after `run`
 
     def host(self, name: str, program: Program) -> Host:
         """Add a host that runs the program; it starts with the world, or at once if that is running."""
         if name in self.hosts:
             raise ValueError(f"there are two hosts named {name!r}; give each its own name")
-        host = self._add(name, program)
+        host = self._add_host(name, program)
         host.is_disturbed = self._test.is_disturbed
         if self._is_running:
             host.start()
         return host
 
-    def _add(self, name: str, program: Program | None) -> Host:
+    def _add_host(self, name: str, program: Program | None) -> Host:
         number = len(self.hosts)
         host = Host(self, name, f"10.0.{number // 250}.{number % 250 + 1}", program)
         self.hosts[name] = host
@@ -266,21 +272,21 @@ class World(HostWorld):
     def reset_connections(self, a: str, b: str) -> None:
         """Break all connections between two hosts; both ends see it at once."""
         self.note_fault()
-        for endpoint in self._between(a, b):
+        for endpoint in self._endpoints_between(a, b):
             endpoint.reset(os_error(errno.ECONNRESET))
 
     def half_open(self, a: str, b: str) -> None:
-        """Break the ends at `b` of all connections with `a`, which notices when it next sends."""
+        """Break all connections between `a` and `b` at `b`'s end only; `a` notices when it next sends."""
         self.note_fault()
-        for endpoint in self._between(a, b):
+        for endpoint in self._endpoints_between(a, b):
             if endpoint.host == b:
                 endpoint.reset(os_error(errno.ECONNRESET))
 
-    def _between(self, a: str, b: str) -> Iterator[Endpoint]:
+    def _endpoints_between(self, a: str, b: str) -> Iterator[Endpoint]:
         """Yield the endpoints on both sides of all connections between two hosts' programs."""
-        for here, there in ((a, b), (b, a)):
-            if (process := self.hosts[here].process) is not None:
-                yield from [endpoint for endpoint in process.endpoints if endpoint.peer.host == there]
+        for local_host, remote_host in ((a, b), (b, a)):
+            if (process := self.hosts[local_host].process) is not None:
+                yield from [endpoint for endpoint in process.endpoints if endpoint.peer.host == remote_host]
 
     # -- processes --------------------------------------------------------------------------------------------
 
@@ -293,6 +299,7 @@ class World(HostWorld):
         return handle
 
     def read_clock(self) -> SimClock:
+        """Return the current host's clock; raise `NotSimulated` if programs poll clocks while no time passes."""
         if self.loop.now_us != self._clock_read_at_us:
             self._clock_read_at_us, self._clock_reads = self.loop.now_us, 0
         self._clock_reads += 1
@@ -349,8 +356,8 @@ class World(HostWorld):
 
     def record_crash(self, host: Host, error: BaseException, *, is_fatal: bool) -> None:
         if self._is_running and host is not self._test and len(self.crashes) < UNCAUGHT_MAX:
-            evidence = host.faults(), replace(host.incarnation)
-            self.crashes.append(Crash(host.name, error, self.loop.now_us, is_fatal, *evidence))
+            faults, incarnation = host.faults(), replace(host.incarnation)  # `replace` makes a copy
+            self.crashes.append(Crash(host.name, error, self.loop.now_us, is_fatal, faults, incarnation))
             if is_fatal:
                 self.note_fault(spared=host)
 

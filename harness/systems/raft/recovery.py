@@ -91,7 +91,7 @@ class MonitoredWal(Wal):
     def _recover_copy(self) -> None:
         copy = SimFiles(SimpleNamespace(now_us=0), Random(0))  # draws only the durations of its syncs
         for name in self.disk.names():
-            copy.provide(name, self.disk.read(name))
+            copy.add_durable_file(name, self.disk.read(name))
         try:
             saved = Wal(copy).load() or Saved()
         except CorruptLog as error:

@@ -85,7 +85,7 @@ def encode_address(address: Address, *, is_ipv6: bool) -> bytes:
 @functools.lru_cache(maxsize=1024)
 def unpack_host(packed: bytes) -> str:
     """Parse an IP address of 4 or 16 bytes. A mapped IPv4 address becomes a plain one."""
-    return ports.plain(str(ipaddress.ip_address(packed)))
+    return ports.normalize_address(str(ipaddress.ip_address(packed)))
 
 
 @functools.lru_cache(maxsize=1024)

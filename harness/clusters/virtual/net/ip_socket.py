@@ -125,7 +125,7 @@ class IpSocket(ABC):
         if not self.is_ipv6 and family_of(sockaddr) == socket.AF_UNSPEC and not any(sockaddr[4:8]):
             sockaddr = bytes([socket.AF_INET]) + sockaddr[1:]  # Linux forgives that for the wildcard
         host, port = decode_address(sockaddr, is_ipv6=self.is_ipv6)
-        if ports.is_group(host):
+        if ports.is_multicast(host):
             raise UnsupportedCall("bind to a multicast address")
         if self.interface.route(host) is not self.interface and not self.options.free_bind:
             raise os_error(errno.EADDRNOTAVAIL)

@@ -150,7 +150,7 @@ class UdpSocket(IpSocket):
         (host, port), options = destination, self.options
         if call.address and not port:
             raise os_error(errno.EINVAL)
-        if ports.is_group(host) or host in BROADCASTS:
+        if ports.is_multicast(host) or host in BROADCASTS:
             raise UnsupportedCall("sendto a multicast or broadcast address")
         datagram = Datagram(
             source=(self.source_for(host), self.local[1]),

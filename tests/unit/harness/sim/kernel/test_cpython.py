@@ -58,7 +58,7 @@ BREAKAGES = {  # by words of the assumption: the attribute that a different inte
     "os.environ": (os, "environb", type("Separate", (dict,), {})()),
     "reference counts": (sys, "getrefcount", lambda obj: 1 << 30),
     "datetime": hidden_from_the_collector(lambda obj: isinstance(obj, types.MappingProxyType)),
-    "changed in place": (cpython, "_WORD", 1),
+    "changed in place": (cpython, "_POINTER_BYTES", 1),
     "a flag marks": (cpython, "SubprocessTransport", int),
     "lru_cache": hidden_from_the_collector(lambda obj: isinstance(obj, type(functools.cache(hex)))),
     "threading.local": hidden_from_the_collector(lambda obj: isinstance(obj, threading.local)),

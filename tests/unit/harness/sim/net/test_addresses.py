@@ -9,7 +9,7 @@ import struct
 
 import pytest
 
-from splitbrain.harness.sim.net.ports import address6, plain
+from splitbrain.harness.sim.net.ports import address6, normalize_address
 from splitbrain.harness.sim.world import World
 
 
@@ -82,9 +82,9 @@ def test_a_package_may_have_replaced_how_sockets_write_addresses(monkeypatch):
     for name in ("inet_ntop", "inet_pton"):
         monkeypatch.setattr(socket, name, None)
     address6.cache_clear()
-    plain.cache_clear()
+    normalize_address.cache_clear()
     assert asked("fd00::a00:2", "::") == "'fd00::a00:1'"
-    assert plain("::FFFF:10.0.0.1") == "10.0.0.1"
+    assert normalize_address("::FFFF:10.0.0.1") == "10.0.0.1"
 
 
 def test_an_ipv6_address_is_not_reached_by_ipv4():
