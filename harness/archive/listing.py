@@ -146,7 +146,7 @@ def _load_index(directory: Path) -> dict[str, tuple[_Stamp, Row]]:
 
 def _save_index(directory: Path, index: dict[str, tuple[_Stamp, Row]]) -> None:
     with contextlib.suppress(OSError):  # a store that is read-only or full is read without an index
-        files.write_whole(directory / INDEX, msgspec.json.encode(_Index(VERSION, index)))
+        files.write_atomically(directory / INDEX, msgspec.json.encode(_Index(VERSION, index)))
 
 
 def _incomplete_row(run_dir: Path) -> Row | None:

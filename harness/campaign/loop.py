@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from splitbrain.harness.campaign.tally import Tally
 from splitbrain.harness.config.requirements import for_single_run
 from splitbrain.harness.subjects import run_task
-from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task, failed
+from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Task, error_result
 
 STORED_MAX = 100  # run directories of one campaign; later failures are listed with their seeds
 
@@ -110,7 +110,7 @@ def run_tasks(
     if workers is None:
         results = (work(task) for task in tasks)
     else:
-        results = workers.results(tasks, work=work, failed=failed, idle=idle)
+        results = workers.results(tasks, work=work, failed=error_result, idle=idle)
     with contextlib.closing(results):
         for result in results:
             yield result

@@ -27,7 +27,7 @@ from splitbrain.harness import plan as plans
 from splitbrain.harness.archive.listing import files_of
 from splitbrain.harness.campaign import pool
 from splitbrain.harness.record import files
-from splitbrain.harness.subjects.base import Result, Task, failed
+from splitbrain.harness.subjects.base import Result, Task, error_result
 
 RUN_BYTES_MAX = 256 << 20  # the size limit of a returned run; its largest files are left out to meet it
 
@@ -92,7 +92,7 @@ def run(sweep: str, work: Callable[[Task], Result], task: Task) -> Parcel:
             return child.run(work, task)
         except (OSError, EOFError, ValueError, pickle.UnpicklingError):
             _end_child(thread)
-    return Parcel(task, failed(task, pool.DIED_TWICE))
+    return Parcel(task, error_result(task, pool.DIED_TWICE))
 
 
 def end(sweep: str) -> None:
@@ -141,7 +141,7 @@ def serve(parent: int) -> None:
             try:
                 parcel = pack(work, task)
             except Exception as error:  # noqa: BLE001 - a seed never ends a campaign
-                parcel = Parcel(task, failed(task, f"{type(error).__name__}: {error}"))
+                parcel = Parcel(task, error_result(task, f"{type(error).__name__}: {error}"))
             pickle.dump(parcel, responses)
             responses.flush()
 

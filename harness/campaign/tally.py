@@ -169,7 +169,7 @@ class Tally:
         ]
         if self.requires_any_fault and "" not in self.effects.values():
             gaps.append(f"no fault had an effect in any of {seeds}")
-        if self.requires_failover and (gap := self.exercise.gap()):
+        if self.requires_failover and (gap := self.exercise.failover_gap()):
             gaps.append(f"in {seeds}, {gap}")
         if self.requires_properties and (
             never := [name for name, held in self.properties.items() if not held]

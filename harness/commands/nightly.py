@@ -19,7 +19,7 @@ from splitbrain.harness.errors import EXIT_CODES, EXIT_INTERNAL, ConfigError, Se
 from splitbrain.harness.nightly import night, reports, settings
 from splitbrain.harness.nightly.findings import Night
 from splitbrain.harness.nightly.settings import Settings
-from splitbrain.harness.record.files import taken
+from splitbrain.harness.record.files import try_lock
 
 JOB_SUMMARY_VARIABLE = (
     "GITHUB_STEP_SUMMARY"  # GitHub Actions names a file there, and shows what is appended to it
@@ -64,7 +64,7 @@ def main(args: argparse.Namespace) -> int:
         nightly_settings.artifacts.mkdir(parents=True, exist_ok=True)
     except OSError as error:
         raise reports.unwritable(nightly_settings.artifacts, error) from None
-    with taken(nightly_settings.artifacts) as is_free:  # locks the folder, unless another process has
+    with try_lock(nightly_settings.artifacts) as is_free:
         if not is_free:
             raise SetupError(
                 f"artifacts {nightly_settings.artifacts}: in use by another nightly run; wait for it, or set another "

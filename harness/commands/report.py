@@ -16,7 +16,7 @@ from splitbrain.harness.errors import EXIT_INTERNAL, EXIT_VALID, ConfigError
 from splitbrain.harness.record import files, store
 from splitbrain.harness.record.results import find_results
 from splitbrain.harness.report import page, trace
-from splitbrain.harness.report.page import judged
+from splitbrain.harness.report.page import history_digest
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -69,7 +69,7 @@ def _report_run(args: argparse.Namespace, run_dir: Path) -> int:
             )
     results = find_results(run_dir)
     try:
-        is_history_modified = judged.is_another(run_dir, results)
+        is_history_modified = history_digest.is_modified(run_dir, results)
     except OSError as error:
         raise ConfigError(
             f"history {run_dir / store.HISTORY}: {error.strerror or error}; give the directory of a run"
@@ -84,5 +84,5 @@ def _report_run(args: argparse.Namespace, run_dir: Path) -> int:
                 sys.stderr.write(f"note: the page lacks details that need a rerun. {one_line(str(error))}\n")
     sys.stdout.write(f"{one_line(str(page.save(run_dir, args.output)))}\n")
     if is_history_modified:
-        raise ConfigError(judged.warning(run_dir))
+        raise ConfigError(history_digest.warning(run_dir))
     return EXIT_VALID

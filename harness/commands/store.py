@@ -141,13 +141,13 @@ def _stale_report_warning(run_dir: Path) -> list[str]:
     """Return a warning if the history has changed since the report was written. `verify` reports unreadable files."""
     from splitbrain.checkers import HistoryError  # noqa: PLC0415 - keeps `list` fast
     from splitbrain.harness.record.results import find_results  # noqa: PLC0415 - as above
-    from splitbrain.harness.report.page import judged  # noqa: PLC0415 - as above
+    from splitbrain.harness.report.page import history_digest  # noqa: PLC0415 - as above
 
     try:
-        is_changed = judged.is_another(run_dir, find_results(run_dir))
+        is_changed = history_digest.is_modified(run_dir, find_results(run_dir))
     except (OSError, HistoryError, ConfigError):
         return []
-    return [judged.warning(run_dir), ""] if is_changed else []
+    return [history_digest.warning(run_dir), ""] if is_changed else []
 
 
 # -- prune -------------------------------------------------------------------------------------------------------

@@ -36,7 +36,7 @@ from splitbrain.checkers.verdict.words import counted
 from splitbrain.harness.config.paths import from_here
 from splitbrain.harness.errors import JSON_VALID, SetupError, Valid
 from splitbrain.harness.nightly.findings import FAILING, Finding, Night, SuiteCampaign
-from splitbrain.harness.record.files import PAGE, STORY, write_whole
+from splitbrain.harness.record.files import PAGE, STORY, write_atomically
 from splitbrain.harness.verdict.signature import describe
 
 SUMMARY, JUNIT, VALUES, NIGHTS = "summary.md", "junit.xml", "nightly.json", "nights"
@@ -73,7 +73,7 @@ def write(night: Night, folder: Path) -> None:
     try:
         (folder / NIGHTS).mkdir(parents=True, exist_ok=True)
         for name, text in texts.items():
-            write_whole(folder / name, text)
+            write_atomically(folder / name, text)
         for old in sorted((folder / NIGHTS).glob("*.json"))[:-NIGHTS_MAX]:
             old.unlink(missing_ok=True)
     except OSError as error:

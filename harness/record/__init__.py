@@ -1,1 +1,1 @@
-"""What a run leaves behind: its history as it happens, and its directory."""
+"""What is recorded of a run: its history, the outcome of its faults, and the files of its run directory."""

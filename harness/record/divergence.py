@@ -1,4 +1,8 @@
-"""Finds where two runs of one plan diverge, and for a virtual cluster the likely reason."""
+"""Finds where two runs of one plan diverge, and for a virtual cluster the likely reason.
+
+A virtual cluster runs real programs under a system call tracer, on virtual time. The seed controls their clocks,
+randomness and network, so two runs of one plan should have the same history.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ _UNCONTROLLED = "the RDRAND instruction, inode numbers, /proc, or a file outside
 
 
 class _Segment(msgspec.Struct, array_like=True):
-    """A line of the journal of messages."""
+    """One transmission between hosts, as a line of `messages.jsonl`; `ended_us` is when it arrived or was lost."""
 
     sent_us: int
     ended_us: int
@@ -38,7 +42,7 @@ def history_bytes(run_dir: Path) -> bytes:
 
 
 def difference(recorded: bytes, replayed: bytes) -> str:
-    r"""Quote the first lines in which two histories differ; an older way to write a line is no difference.
+    r"""Quote the first lines in which two histories differ, ignoring differences between the formats of releases.
 
     >>> difference(b'{"delay_ms":5}\n{"value":1}', b'{"delay_ms":5.0}\n{"value":2}')
     'the histories differ from line 2: recorded {"value":1}, now {"value":2}'
@@ -78,13 +82,13 @@ def event_times_ns(history: bytes) -> list[int]:
 
 
 def has_diverged(run_dir: Path) -> bool:
-    """Return whether a second run of this one's plan is known to have had another history."""
+    """Return whether this run's plan was run a second time, with a different outcome."""
     results = find_results(run_dir)
     return results is not None and results.facts.get("is_exact") is False
 
 
 def changed_digests(old: Mapping[str, str], after: Results) -> list[str]:
-    """Describe each image or program of a virtual run that had another digest before."""
+    """Describe each image or program whose digest in the run `after` differs from its digest in `old`."""
     new = after.facts.get("programs") or {}
     return [
         f"{name} has changed (sha256 {old[name]}, now {new[name]})"
@@ -118,11 +122,11 @@ def explain(first: Path, second: Path) -> list[str]:
     )
     if (segments := _first_different_segments(first, second)) is not None:
         segment = min(segments, key=lambda one: one.ended_us)
-        is_content = msgspec.structs.replace(segments[0], body=segments[1].body) == segments[1]
-        what = "sent different bytes" if is_content else "sent something in only one run"
+        only_body_differs = msgspec.structs.replace(segments[0], body=segments[1].body) == segments[1]
+        deviation = "sent different bytes" if only_body_differs else "sent something in only one run"
         at_s = segment.sent_us / 1e6
         lines.append(
-            f"first divergence: at {at_s:.6f} s {segment.src} {what}, to {segment.dst} ({segment.kind})"
+            f"first divergence: at {at_s:.6f} s {segment.src} {deviation}, to {segment.dst} ({segment.kind})"
         )
         source = f"{segment.src} read something that the seed does not control: {_UNCONTROLLED}"
     results = [one for one in map(find_results, (first, second)) if one is not None]
@@ -142,11 +146,13 @@ def _first_different_segments(first: Path, second: Path) -> tuple[_Segment, _Seg
         unpack.open_lines(first / files.MESSAGES) as old,
         unpack.open_lines(second / files.MESSAGES) as new,
     ):
-        shift_us = None  # times count from the start of the load, which a divergence before it moves
-        for one, other in zip(map(decode, old), map(decode, new), strict=False):
-            shift_us = one.sent_us - other.sent_us if shift_us is None else shift_us
-            other.sent_us += shift_us
-            other.ended_us += shift_us
-            if one != other:
-                return one, other
+        # Times count from the start of the load, and a divergence during startup moves that start. So the two
+        # journals are aligned at their first segments.
+        shift_us = None
+        for old_segment, new_segment in zip(map(decode, old), map(decode, new), strict=False):
+            shift_us = old_segment.sent_us - new_segment.sent_us if shift_us is None else shift_us
+            new_segment.sent_us += shift_us
+            new_segment.ended_us += shift_us
+            if old_segment != new_segment:
+                return old_segment, new_segment
     return None

@@ -1,4 +1,4 @@
-"""The events of a run."""
+"""The events and messages that the timeline of a failure shows, and the format of `trace.json`."""
 
 from __future__ import annotations
 
@@ -18,17 +18,17 @@ NEMESIS = "FAULT"  # the source of the nemesis's events
 class Kind(enum.Enum):
     """The kind of an event, which decides whether it gets a row of its own (`harness.report.timeline.text`)."""
 
-    REPEATED_MESSAGE = enum.auto()
+    REPEATED_MESSAGE = enum.auto()  # a message like an earlier one
     MESSAGE = enum.auto()
     LOST_MESSAGE = enum.auto()
-    REQUEST = enum.auto()
-    OPERATION = enum.auto()
-    VALUE = enum.auto()
-    CANDIDACY = enum.auto()
-    ELECTION = enum.auto()
-    EXIT = enum.auto()
-    NOTABLE = enum.auto()
-    CLUE = enum.auto()  # it is part of the proof, or mentions what the failure names
+    REQUEST = enum.auto()  # a node receives a client's request
+    OPERATION = enum.auto()  # an invocation or a completion in the history
+    VALUE = enum.auto()  # a watched variable of the program under test changes
+    CANDIDACY = enum.auto()  # a node starts an election
+    ELECTION = enum.auto()  # a node becomes leader
+    EXIT = enum.auto()  # a node's process ends
+    NOTABLE = enum.auto()  # any other event that deserves a row
+    CLUE = enum.auto()  # an event that proves the failure, or shares a rare word with its message
 
 
 class Event(NamedTuple):
@@ -63,8 +63,8 @@ class Trace(msgspec.Struct, omit_defaults=True):
     Attributes:
         messages: the last ones before the failure.
         wrong_s: the time of the failure, if the results lack it.
-        checks: the checks with their figures, if the results lack those.
-        failure: likewise.
+        checks: the results of the checks, for a run of an old release whose `results.json` lacks their drawings.
+        failure: the failure, if `results.json` lacks it.
     """
 
     messages: list[Message] = []

@@ -1,4 +1,9 @@
-"""What a run leaves behind beside its history: what became of it, and of each of its faults."""
+"""`RunRecord` and its parts: what the harness observed during a run, apart from the history.
+
+The runner fills the record, and the checks in `harness.verdict` read it. A reactive fault is injected whenever a
+trigger fires, such as an election, and not at a planned time. A site is a point in a node's execution at which a
+failpoint can inject a fault (`nemesis.sites`).
+"""
 
 from __future__ import annotations
 
@@ -22,23 +27,23 @@ if TYPE_CHECKING:  # a scenario loads none of these
 
 @dataclass(slots=True)
 class FaultRecord:
-    """What became of a fault; times in nanoseconds of the run, None where it did not happen.
+    """The outcome of one fault. Times count from the start of the run, and are None for what did not happen.
 
     Attributes:
-        event: the fault; for a reactive one that was set off, with the times of that.
-        description: the short label that the history has.
-        text: the same as a sentence; empty unless it was injected.
-        started_ns, stopped_ns: when it was in force.
-        evidence: what proved that it was.
-        caused: what the cluster did meanwhile and shortly after, by kind.
-        set_off: for a reactive fault, how often.
-        is_late: its time was over before its turn came.
+        event: the planned fault; for one injection of a reactive fault, with the times of that injection.
+        description: the short label of the fault in the history.
+        text: a sentence that describes the fault; empty unless it was injected.
+        started_ns, stopped_ns: when it was active.
+        evidence: what probes observed of its effect.
+        caused: how many cluster events of each kind, such as elections, occurred during the fault and shortly after.
+        set_off: for a reactive fault, how often it was triggered.
+        is_late: it was skipped, because its planned interval had passed before the nemesis got to it.
         requested_ms: when its injection and its heal were requested.
-        leader: the node that was last seen to lead at its injection.
-        hit_leader: it separated that node from a majority that was running, which calls for a failover.
+        leader: the last known leader at the time of the injection.
+        hit_leader: it separated the leader from a running majority, so a failover should follow.
         killed: the nodes that it killed.
         pinned: if it was injected at a site, the event that repeats just this injection.
-        reached: the nodes that it hit, or whose traffic it met.
+        reached: the nodes that it targeted, or whose traffic it affected.
     """
 
     event: FaultEvent
@@ -59,7 +64,7 @@ class FaultRecord:
 
     @property
     def kind(self) -> str:
-        """What it counts as."""
+        """The kind of the fault, as `--fault` names it."""
         return kind_of(self.event)
 
 
@@ -127,34 +132,34 @@ class EarlyStop(NamedTuple):
 
 @dataclass(slots=True)
 class RunRecord:
-    """What a run leaves behind, beside the history.
+    """Everything that the harness observed during a run, apart from the history.
 
     Attributes:
-        faults: one record for each planned fault, in order of their start, then one for each that was set off.
-        problems: sentences about what the harness could not do.
+        faults: one record for each planned fault, in order of their start, then one for each triggered injection.
+        problems: a message for each thing that the harness failed to do.
         exits: the nodes that ended although the nemesis did not kill them.
-        skipped: operations that were planned but not started before the time limit.
-        performed: what a live generator has asked for, as operations of a plan.
+        skipped: the number of planned operations that had not started by the time limit.
+        performed: the operations that a generator chose during the run, in the form of planned operations.
         is_test_driven: the user's async test made the operations.
         interrupted: the user ended the run early.
-        stopped: a broken invariant did, as was asked for.
-        end_ns: time of the run at its end.
-        violations: invariants of the system that its nodes broke; None where nobody could look.
-        violated_ns: when the first of them was broken.
-        facts: the cluster's own counts.
-        liveness: what became of the demand for progress; None where there was none.
-        requests: what the operations asked of the log: index of the invocation, client, number.
-        log: the committed log where that was asked for, or a sentence why there is none.
+        stopped: the run was configured to end at the first broken invariant, and did.
+        end_ns: the time at which the run ended.
+        violations: the invariants of the system that its nodes broke; None if invariants could not be monitored.
+        violated_ns: when the first invariant was broken.
+        facts: counts and settings that the cluster reports about itself, stored in `results.json`.
+        liveness: the outcome of the liveness phase (`harness.plan.liveness`); None if the run had none.
+        requests: the invocation's index, the client and the sequence number of each request to the replicated log.
+        log: the system's committed log, for `--with-log`; or a message that says why it is missing.
         nodes: the names of the nodes.
         leader_changes: how often another node became the leader; None if no leader was ever seen.
         events: what the nodes did, from all sources.
-        replicas: what the nodes told of their states, compared; None where the system does not tell.
+        replicas: the comparison of the nodes' data; None if the system reports no digests of its data.
         early_stop: None if the load ran to its time limit.
         positions: on real nodes, the position in `Plan.ops` of each invocation, by its index in the history.
         recovery: None in the simulator, and for a run that ended early.
         log_matches: panics in the nodes' output, or why it could not be searched; None if there are no patterns.
-        sites: those that nodes reached, with the number of faults at each; only in a run with failpoints.
-        assumed_settle_s: how long the final reads waited for a system that does not say when it has settled.
+        sites: each site that a node passed, with the number of faults injected there; empty without failpoints.
+        assumed_settle_s: how long the final reads waited, if the system cannot report that delayed effects are done.
     """
 
     faults: list[FaultRecord] = field(default_factory=list)

@@ -9,8 +9,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Any
 
-#: Values of `Failure.what` beside the names of models and checkers.
-CRASH, LIVENESS, INVARIANT = "a node died", "liveness", "invariant "  # the last is followed by a name
+#: Values of `Failure.what` other than the names of models and checkers. `INVARIANT` is a prefix of an invariant's name.
+CRASH, LIVENESS, INVARIANT = "a node died", "liveness", "invariant "
 #: The anomaly of a violation of a model that could not be classified.
 UNCLASSIFIED = "not linearizable"
 #: The checks of real nodes that fail without any wrong operation, each with its rule.
@@ -32,11 +32,11 @@ class Failure:
         index: `Op.index` of the completion that made the history impossible, or of the first event after a failure
             inside the nodes.
         time_ns: the time of the symptom.
-        what: the name of the model, the checker or the check; or `INVARIANT` with a name, `LIVENESS` or `CRASH`.
-        anomaly: its name in the failure signature; empty if that is unknown.
-        check: the name of the check that found it.
-        operations: `Op.index` of the invocations of the operations that prove it, in order.
-        cause_ns: when the first of those began, or else the last fault before the symptom; None if neither is known.
+        what: what was violated: the name of a model, checker or check; `INVARIANT` with a name; `LIVENESS`; or `CRASH`.
+        anomaly: the kind of violation, such as "stale read" (`harness.verdict.signature`); empty if unknown.
+        check: the name of the check that found the failure.
+        operations: `Op.index` of the invocations of the operations that prove the failure, in order.
+        cause_ns: when the first of these operations began, or else the last fault before the symptom; None if unknown.
         reason: what is wrong, in one line.
     """
 
@@ -52,7 +52,7 @@ class Failure:
 
     @property
     def inside(self) -> bool:
-        """Whether it is a failure inside the nodes, which clients need not have seen."""
+        """Whether it is a failure inside the nodes, such as a crash, which clients need not have seen."""
         return self.what.startswith(INVARIANT) or self.what in (CRASH, *NODE_CHECKS)
 
     @property

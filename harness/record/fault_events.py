@@ -16,10 +16,14 @@ from splitbrain.nemesis.plan.faults import Fault
 
 
 class FaultJournal:
-    """Follows the lines that our nemesis records. An injection has two: the fault, and then its details.
+    """A reader of the history lines that splitbrain's nemesis records, which turns them into sentences.
+
+    An injection has two lines with the same `f`, such as `start-partition`. The value of the first is the requested
+    fault. The value of the second holds the details: the fault's id (`event`), a `description`, and the affected nodes
+    (`hit` or `grudge`).
 
     Attributes:
-        texts: of all faults so far, by the id of their event.
+        texts: the description of each fault so far, by its id.
     """
 
     def __init__(self) -> None:
@@ -28,14 +32,14 @@ class FaultJournal:
         self._requested: defaultdict[str, deque[Any]] = defaultdict(deque)
 
     def add(self, f: str, value: Any) -> str | None:
-        """Take a line, and return its row of a timeline if it completes an injection or a heal."""
-        if (event := event_id(value)) is None:
+        """Process a line. Return the text for a timeline if the line completes an injection or a heal."""
+        if (fault_id := event_id(value)) is None:
             self._requested[f].append(value)
             return None
         if f.startswith("start-"):
-            text = self.texts[event] = self._active[event] = self._describe(f, value)
+            text = self.texts[fault_id] = self._active[fault_id] = self._describe(f, value)
             return f"inject: {text.injection}"
-        healed = self._active.pop(event, None)
+        healed = self._active.pop(fault_id, None)
         return f"heal: {healed.heal_among(self._active.values()) if healed else value['description']}"
 
     def _describe(self, f: str, details: Mapping[str, Any]) -> FaultText:
@@ -49,7 +53,7 @@ class FaultJournal:
 
 
 def event_id(value: Any) -> str | None:
-    """Return the id of the fault whose injection or heal a line with this value completes, if it does."""
+    """Return the fault's id if a nemesis line with this value completes an injection or a heal; else None."""
     return str(value.get("event")) if isinstance(value, Mapping) and "description" in value else None
 
 

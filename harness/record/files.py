@@ -1,6 +1,6 @@
-"""The files of a run directory, and whether somebody is at work on it; see `harness.record.store`.
+"""The file names of a run directory, and the lock that marks a run as in progress; see `harness.record.store`.
 
-Imports nothing of ours, since a list of runs is to be there at once.
+This module imports no other part of splitbrain when it is loaded, so that listing runs is fast.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-if sys.platform != "win32":  # where `_directory` opens nothing, so that nothing is locked
+if sys.platform != "win32":  # on Windows `_open_directory` yields None, so nothing is locked
     import fcntl
 
 PLAN = "plan.json"
@@ -22,21 +22,21 @@ RESULTS = "results.json"
 REPORT = "report.txt"
 PLOT = "plot.svg"
 PAGE = "report.html"
-TRACE = "trace.json"  # how the run went wrong, of one that did: messages, pictures
-MESSAGES = "messages.jsonl"  # of nodes that speak Maelstrom's protocol: all of them
-EVENTS = "nodes/events.jsonl"  # what the nodes said that they did
-PERFORMED = "performed.json"  # of real nodes: which planned operation each invocation was
-LOG_TIMES = "log-times.json"  # of real nodes: when the lines of their logs appeared
+TRACE = "trace.json"  # the last messages before a failure
+MESSAGES = "messages.jsonl"  # all messages of nodes that speak Maelstrom's protocol
+EVENTS = "nodes/events.jsonl"  # the nodes' starts, exits and changes of role
+PERFORMED = "performed.json"  # on real nodes: which planned operation each invocation was
+LOG_TIMES = "log-times.json"  # on real nodes: when the lines of their logs appeared
 BISECTION = "bisect.json"  # when the failure became inevitable
-STORY = "story.txt"
-FAULTS = "faults.json"  # of a scenario: its faults alone, for --fault-plan
-FAILURE = "failure.json"  # of a saved failure, which has a plan and is no run
-ORIGINAL = "original.json"  # of a saved failure: the plan with which it was first found
-PACKED = ".gz"  # what the names of compressed files end with, as `checkers.formats.unpack` has it
+STORY = "story.txt"  # the timeline of a failure
+FAULTS = "faults.json"  # the faults of a scenario, for --fault-plan
+FAILURE = "failure.json"  # describes a saved failure, which has a plan but no history
+ORIGINAL = "original.json"  # the plan with which a saved failure was first found
+PACKED = ".gz"  # the suffix of compressed files; the same as in `checkers.formats.unpack`
 
 
 def command(name: str, run_dir: str | Path) -> str:
-    """What to type to do that with a run, as a shell takes it.
+    """Return the shell command that applies the subcommand `name` to a run.
 
     >>> command("replay", "my store/latest")
     "splitbrain replay 'my store/latest'"
@@ -56,49 +56,50 @@ def portable_name(name: str, *, is_pattern: bool = False) -> str:
     return "".join(f"%{ord(char):02X}" if char in rejected else char for char in name)
 
 
-def write_whole(file: Path, data: bytes) -> None:
-    """Replace a file at once: who reads it has the old one or the new one, also after a kill and on a full disk.
+def write_atomically(file: Path, data: bytes) -> None:
+    """Replace a file atomically: a reader sees the old or the new content, even after a kill or on a full disk.
 
     Raises:
-        OSError: it cannot be written; what was there is there still.
+        OSError: the file cannot be written; its old content is intact.
     """
-    beside = file.with_name(f".{file.name}.{os.getpid()}")
+    temporary = file.with_name(f".{file.name}.{os.getpid()}")
     try:
-        beside.unlink(missing_ok=True)  # it may be a link
-        with beside.open("wb") as out:
+        temporary.unlink(missing_ok=True)  # it may be a link
+        with temporary.open("wb") as out:
             out.write(data)
             out.flush()
             os.fsync(out.fileno())
-        beside.replace(file)
+        temporary.replace(file)
     finally:
         with contextlib.suppress(OSError):
-            beside.unlink(missing_ok=True)
+            temporary.unlink(missing_ok=True)
 
 
 @contextlib.contextmanager
-def taken(folder: Path) -> Iterator[bool]:
-    """Keep others away from a folder until this process ends in whatever way; False where somebody else does."""
-    with _directory(folder) as handle:
+def try_lock(folder: Path) -> Iterator[bool]:
+    """Try to lock a folder exclusively; yield False if another process holds the lock."""
+    with _open_directory(folder) as handle:
         yield handle is None or _lock(handle, fcntl.LOCK_EX | fcntl.LOCK_NB)
 
 
 @contextlib.contextmanager
 def under_way(run_dir: Path) -> Iterator[None]:
-    """Others see meanwhile that the run goes on, until this process ends in whatever way."""
-    with _directory(run_dir) as handle:
+    """Mark a run as in progress by locking its directory. The kernel releases the lock if this process dies."""
+    with _open_directory(run_dir) as handle:
         if handle is not None:
             _lock(handle, fcntl.LOCK_EX)
         yield
 
 
 def is_under_way(run_dir: Path) -> bool:
-    """Whether a process is at work on that run."""
-    with _directory(run_dir) as handle:
+    """Whether a run is in progress, that is, whether a process holds the lock of its directory."""
+    with _open_directory(run_dir) as handle:
         return handle is not None and not _lock(handle, fcntl.LOCK_SH | fcntl.LOCK_NB)
 
 
 @contextlib.contextmanager
-def _directory(path: Path) -> Iterator[int | None]:
+def _open_directory(path: Path) -> Iterator[int | None]:
+    """Yield a file descriptor of the directory, or None if it cannot be opened."""
     try:
         handle = os.open(path, os.O_RDONLY)
     except OSError:  # gone, not ours to read, or on Windows
@@ -110,10 +111,10 @@ def _directory(path: Path) -> Iterator[int | None]:
         os.close(handle)
 
 
-def _lock(handle: int, how: int) -> bool:
-    """False where somebody else has it. A file system without locks has nobody who has one."""
+def _lock(handle: int, flags: int) -> bool:
+    """Call `flock`; return False if another process holds the lock. Without support for locks, return True."""
     try:
-        fcntl.flock(handle, how)
+        fcntl.flock(handle, flags)
     except BlockingIOError:
         return False
     except OSError:

@@ -1,4 +1,8 @@
-"""`bisect.json`: how often a failure recurred with new randomness from several times of its run."""
+"""`bisect.json`: the result of `splitbrain bisect`, which finds the time at which a failure became inevitable.
+
+The search reruns a failing run. Each rerun equals the original up to some time, and draws new randomness from then on.
+The later that time, the more reruns fail; the cause lies where the failure turns from rare to certain.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +15,7 @@ from splitbrain.checkers.formats.unpack import read_document, stored
 from splitbrain.checkers.history import HistoryError
 from splitbrain.harness.record import files
 
-RARE_SHARE = 0.25
+RARE_SHARE = 0.25  # a failure is rare if at most this share of the reruns has it
 FILE_BYTES_MAX = 1 << 20
 
 
@@ -50,15 +54,14 @@ class Inevitability(msgspec.Struct, frozen=True):
     @property
     def certain(self) -> Sample | None:
         """The first sample from which on every rerun failed."""
-        later = self.samples[
-            max((n + 1 for n, one in enumerate(self.samples) if not one.is_certain), default=0) :
-        ]
-        return next(iter(later), None)
+        uncertain_positions = (n for n, sample in enumerate(self.samples) if not sample.is_certain)
+        certain_samples = self.samples[max(uncertain_positions, default=-1) + 1 :]
+        return next(iter(certain_samples), None)
 
     @property
     def rare(self) -> Sample | None:
         """The last sample at which the failure was rare."""
-        return next((one for one in reversed(self.samples) if one.is_rare), None)
+        return next((sample for sample in reversed(self.samples) if sample.is_rare), None)
 
     @property
     def interval_s(self) -> tuple[float, float]:

@@ -61,7 +61,9 @@ def violation_in(message: str) -> InvariantViolation:
 
 
 def anomaly_in(details: Mapping[str, Any]) -> str:
-    """Return the anomaly with which a checker's stored evidence begins, or "". `anomalies` also counts allowed ones.
+    """Return the first anomaly that a checker's stored evidence names, or "".
+
+    The field `anomalies` alone does not suffice, because it also counts anomalies that the consistency model allows.
 
     >>> anomaly_in({"anomalies": {"lost": 2}, "evidence": ["lost (2): 4, 9"]})
     'lost'
@@ -76,7 +78,10 @@ def anomaly_in(details: Mapping[str, Any]) -> str:
 
 
 def node_failures(results: Results, ops: Sequence[Op]) -> list[Failure]:
-    """Return the failures inside the nodes, which up to 0.4.0 were not stored. By default they are at the end."""
+    """Reconstruct the failures inside the nodes, such as crashes, which releases up to 0.4.0 did not store.
+
+    A failure whose time is unknown is placed at the end of the history.
+    """
     if not ops:
         return []
     end = ops[-1]
@@ -107,7 +112,7 @@ def _fault_texts(run_dir: Path) -> dict[str, str]:
 
 
 def same_values(recorded: bytes, replayed: bytes) -> bool:
-    """Whether two histories say the same, as far as the version that recorded the first of them could say it."""
+    """Whether two histories are equal, apart from details that the release which recorded the first did not store."""
     old, new = recorded.splitlines(), replayed.splitlines()
     try:
         return len(old) == len(new) and all(same_line(a, b) for a, b in zip(old, new, strict=True))
@@ -116,27 +121,31 @@ def same_values(recorded: bytes, replayed: bytes) -> bool:
 
 
 def same_line(recorded: bytes, replayed: bytes) -> bool:
-    """As `same_values`, of one line.
+    """Like `same_values`, for one line.
 
     Raises:
-        ValueError: one of them is no JSON.
+        ValueError: one of the lines is not JSON.
     """
-    return recorded == replayed or _is_alike(json.loads(recorded), json.loads(replayed))
+    return recorded == replayed or _is_equivalent(json.loads(recorded), json.loads(replayed))
 
 
-def _is_alike(old: dict[str, Any], new: dict[str, Any]) -> bool:
+def _is_equivalent(old: dict[str, Any], new: dict[str, Any]) -> bool:
+    """Compare two decoded lines, after removing from the new one what release 0.1.0 did not record."""
     at_ns = old.get("time_ns")
     if at_ns is not None and at_ns % 1000 == 0 and at_ns < new.get("time_ns", 0) < at_ns + 1000:
-        new = new | {"time_ns": at_ns}
+        new = new | {"time_ns": at_ns}  # the old time was in whole microseconds
     if "revision" in new and "revision" not in old:
         new = {name: value for name, value in new.items() if name != "revision"}
-    if "splitbrain" in new and not any(_is_of_revisions(one) for one in old.get("checkers", ())):
-        new = new | {"checkers": [one for one in new.get("checkers", ()) if not _is_of_revisions(one)]}
+    is_header = "splitbrain" in new
+    if is_header and not any(_is_revisions_checker(checker) for checker in old.get("checkers", ())):
+        new = new | {
+            "checkers": [checker for checker in new.get("checkers", ()) if not _is_revisions_checker(checker)]
+        }
         old = {"checkers": []} | old
     return old == new
 
 
-def _is_of_revisions(checker: Any) -> bool:
+def _is_revisions_checker(checker: Any) -> bool:
     return isinstance(checker, dict) and checker.get("name") == "revisions"
 
 

@@ -1,4 +1,7 @@
-"""A run or a saved failure may come from anyone, so no link in it is followed to the user's other files."""
+"""Guards against links in a run directory.
+
+A stored run may come from an untrusted source. A link in it must not make splitbrain read or overwrite other files.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,7 @@ from pathlib import Path
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.record import files
 
-_READ = (
+_FILES_READ = (
     files.PLAN, files.VERSION, files.HISTORY, files.LOG, files.RESULTS, files.REPORT, files.TRACE, files.MESSAGES,
     files.EVENTS, files.PERFORMED, files.LOG_TIMES, files.STORY, files.FAULTS, files.FAILURE, files.ORIGINAL,
 )  # fmt: skip
@@ -18,9 +21,9 @@ _READ = (
 
 def require_contained(folder: Path) -> None:
     """Raise `ConfigError` if a file that splitbrain reads is a link out of the folder, a pipe or a device."""
-    paths = [folder / f"{name}{suffix}" for name in ("nodes", *_READ) for suffix in ("", files.PACKED)]
+    paths = [folder / f"{name}{suffix}" for name in ("nodes", *_FILES_READ) for suffix in ("", files.PACKED)]
     for path in (*paths, *folder.glob("nodes/*.log*")):
-        with contextlib.suppress(OSError):  # its reader reports that
+        with contextlib.suppress(OSError):  # the code that reads the file reports such errors
             if path.is_symlink() and not Path(os.path.realpath(path)).is_relative_to(folder.resolve()):
                 raise ConfigError(
                     f"{path} is a symbolic link to {path.readlink()}, outside its run; remove the link, or replace "

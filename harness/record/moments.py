@@ -1,4 +1,4 @@
-"""The time in a stored run for which a user names a duration, a fault or an operation."""
+"""Resolves the value of `--until` to a time in a stored run. The user gives a duration, a fault or an operation."""
 
 from __future__ import annotations
 
@@ -12,8 +12,8 @@ from splitbrain.harness.config.durations import parse_duration
 from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.record import divergence, files
 
-FAULT, OPERATION = "fault:", "op:"
-NAMES_MAX = 20
+FAULT, OPERATION = "fault:", "op:"  # prefixes of the value
+NAMES_MAX = 20  # faults that an error message lists
 
 
 def time_of(text: str, run_dir: Path) -> float:

@@ -1,10 +1,10 @@
 """The events of a run's nodes as one stream, whatever their source: `nodes/events.jsonl`.
 
-    started, killed, exited    the life of a process; `exited` has its `incarnation` and its `excuse`
-    leader, follower, ...      from the simulator, from a log, or with `is_polled` from an adapter's `leads`
-    still-leader               the next poll confirmed that claim
-    digest                     a node reported its data at this `position`
-    panic                      a line of its log matches the system's patterns
+    started, killed, exited    of a process; `exited` has its `incarnation`, and an `excuse` if a fault explains it
+    leader, follower, ...      a change of role: from the simulator, a log, or (`is_polled`) a poll of the node's status
+    still-leader               the next poll confirmed that the node leads
+    digest                     a node reported a digest of its data at this `position` of the replicated log
+    panic                      a line of the node's output matches the system's patterns for panics
 
 A system that logs events adds its own, such as `candidate` and `snapshot`.
 """
@@ -84,7 +84,9 @@ def leaderships(events: Iterable[NodeEvent]) -> list[Leadership]:
 
 
 def has_election(first_leaders: Mapping[str, int | None], events: Iterable[NodeEvent]) -> bool:
-    """Return whether a node led that is not among the first leaders, or one of those led a higher term than it had.
+    """Return whether an election took place: a new node led, or an initial leader led a higher term.
+
+    `first_leaders` maps each node that led before the load began to its term.
 
     >>> [has_election({"n1": 3}, [NodeEvent(1, "n1", "leader", {"term": term})]) for term in (3, 4)]
     [False, True]
@@ -99,10 +101,12 @@ def has_election(first_leaders: Mapping[str, int | None], events: Iterable[NodeE
 
 def of_simulation(events: Sequence[ClusterEvent]) -> Iterator[NodeEvent]:
     """Convert what simulated nodes reported. The clock restarts when the cluster is ready; earlier events get 0."""
-    ready = next((n for n in range(len(events) - 1, 0, -1) if events[n].at_ms < events[n - 1].at_ms), 0)
+    first_after_ready = next(
+        (n for n in range(len(events) - 1, 0, -1) if events[n].at_ms < events[n - 1].at_ms), 0
+    )
     for n, event in enumerate(events):
         fields = {name: value for name, value in event.details.items() if type(value) in (int, str, bool)}
-        yield NodeEvent(event.at_ms / 1000 if n >= ready else 0.0, event.node, event.kind, fields)
+        yield NodeEvent(event.at_ms / 1000 if n >= first_after_ready else 0.0, event.node, event.kind, fields)
 
 
 def merge(*sources: Iterable[NodeEvent]) -> list[NodeEvent]:

@@ -23,9 +23,9 @@ from splitbrain.harness.record.log_limit import GAP
 #: For each node, ascending pairs of a number of lines and the millisecond at which its log had that many.
 LogTimes = dict[str, list[tuple[int, float]]]
 
-TIMES_BYTES_MAX = 64 << 20
-LINE_BYTES_MAX = 64 << 10
-LINE_CHARS = 400
+TIMES_BYTES_MAX = 64 << 20  # of `log-times.json`
+LINE_BYTES_MAX = 64 << 10  # read at a time
+LINE_CHARS = 400  # kept of each line
 AFTER_WEIGHT = 3  # causes precede an event, so a later line counts as this many times more distant
 _COLOURS = re.compile(r"\x1b\[[0-9;]*m")
 
@@ -55,6 +55,7 @@ def read(run_dir: Path) -> Iterator[LogLine]:
 
 
 def _lines(log: Path, node: str, steps: Sequence[tuple[int, float]]) -> Iterator[LogLine]:
+    """Yield the lines of one log. Each has the time of the first entry of `steps` (see `LogTimes`) that includes it."""
     number, step = 1, 0
     with open_lines(log) as file:
         while raw := file.readline(LINE_BYTES_MAX):
@@ -62,6 +63,7 @@ def _lines(log: Path, node: str, steps: Sequence[tuple[int, float]]) -> Iterator
                 step += 1
             if text := _COLOURS.sub("", raw.decode(errors="replace")).rstrip():
                 yield LogLine(steps[step][1] / 1000, node, number, text[:LINE_CHARS])
+            # A log that was shortened has markers that give the original number of the next line.
             number = int(gap[1]) if (gap := GAP.fullmatch(raw)) else number + raw.endswith(b"\n")
 
 

@@ -1,8 +1,11 @@
-"""A plan as real nodes performed it, for a replay that aims at the same situation.
+"""Adjusts a plan to what really happened on real nodes, so that a replay comes close to the same situation.
 
-On real nodes faults come later than planned, some not at all, and whichever node leads at that moment is a matter of
-chance. So a replay takes the times at which faults were really injected, and the node that led then
-(`FaultEvent.leader`). Of a run that stopped at a violation, it takes only the part before the stop.
+On real nodes, some faults are injected late or not at all, and which node leads at a given time varies between runs.
+So a replay uses the times at which faults were really injected, and the node that led then (`FaultEvent.leader`). If
+the run stopped at a violation, the replay covers only the part before the stop.
+
+A failpoint injects a fault when a node passes a site, which is a point in its execution (`nemesis.sites`). Each such
+injection is stored as a "pinned" event that repeats just that injection, and the replay uses these events.
 """
 
 from __future__ import annotations
@@ -47,7 +50,7 @@ def read_performance(run_dir: Path) -> Performance:
 
 
 def performed(plan: Plan, run_dir: Path) -> Plan:
-    """Return the plan for a replay of a stored run; the simulator performs a plan as it is."""
+    """Return the plan for a replay of a stored run. A simulated run follows its plan exactly, and needs no change."""
     if plan.config.cluster_kind.is_simulated:
         return plan
     try:
@@ -55,7 +58,7 @@ def performed(plan: Plan, run_dir: Path) -> Plan:
     except ConfigError:  # the run was killed
         return replace(plan, is_replay=True)
     records = {record.id: record for record in results.fault_events}
-    has_roles = not results.facts.get("is_leaderless")
+    has_leader = not results.facts.get("is_leaderless")
     performance = read_performance(run_dir)
     stopped_ms = performance.stopped_ms
     if stopped_ms is not None:
@@ -63,10 +66,11 @@ def performed(plan: Plan, run_dir: Path) -> Plan:
         begun = plan.ops[: max(performance.positions.values(), default=-1) + 1]
         stopped_ms = max([stopped_ms, *(op.at_us // 1000 + 1 for op in begun[-1:])])
         plan = _prefix(plan, stopped_ms)
-    faults = _pinned_faults(records.values(), stopped_ms, has_roles=has_roles)
+    faults = _pinned_faults(records.values(), stopped_ms, has_leader=has_leader)
     for event in plan.faults:
         record = records.get(event.id, StoredFault(id=event.id, kind=""))
-        if event.is_at_site or record.is_late or (stopped_ms is not None and not record.requested_ms):
+        is_after_stop = stopped_ms is not None and not record.requested_ms
+        if event.is_at_site or record.is_late or is_after_stop:
             continue
         start_ms, stop_ms = record.requested_ms or (event.start_ms, event.stop_ms)
         stop_ms = min(stop_ms, stopped_ms or stop_ms)
@@ -75,19 +79,19 @@ def performed(plan: Plan, run_dir: Path) -> Plan:
                 event,
                 start_ms=start_ms,
                 stop_ms=max(stop_ms, start_ms + 1),
-                leader=record.leader if has_roles else None,
+                leader=record.leader if has_leader else None,
             )
         )
     return replace(plan, faults=tuple(sorted(faults, key=lambda event: event.start_ms)), is_replay=True)
 
 
 def _pinned_faults(
-    records: Iterable[StoredFault], stopped_ms: int | None, *, has_roles: bool
+    records: Iterable[StoredFault], stopped_ms: int | None, *, has_leader: bool
 ) -> list[FaultEvent]:
     """Return an event for each fault that was injected at a site."""
     try:
         events = msgspec.convert(
-            [one.pinned for one in records if one.pinned is not msgspec.UNSET], list[FaultEvent]
+            [record.pinned for record in records if record.pinned is not msgspec.UNSET], list[FaultEvent]
         )
     except msgspec.ValidationError as error:
         raise ConfigError(f"the results have a damaged fault: {error}; replay the run's plan.json") from None
@@ -95,7 +99,7 @@ def _pinned_faults(
         replace(
             event,
             stop_ms=max(event.start_ms + 1, min(event.stop_ms, stopped_ms or event.stop_ms)),
-            leader=event.leader if has_roles else None,
+            leader=event.leader if has_leader else None,
         )
         for event in events
     ]

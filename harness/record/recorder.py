@@ -1,10 +1,11 @@
-"""The recorder: every line of the history, on disk as it happens.
+"""The recorder, which writes each event of the history to disk as it happens.
 
-Rules of this module
-    1. A line is written with one system call before `record` returns, so a killed run loses at most the line that
-       was being written, and an invocation is on record before it is sent.
-    2. The bytes depend on the operations alone: same operations, same file, same digest.
-    3. No two lines have one time: to a checker such lines are concurrent, and here it is known which was first.
+Invariants
+    1. A line is written with one system call before `record` returns. So a killed run loses at most the line that
+       was being written, and an invocation is recorded before its request is sent.
+    2. The file depends only on the operations: the same operations give the same bytes and the same digest.
+    3. Times strictly increase. A checker would treat events with equal times as concurrent, although their order
+       is known.
 """
 
 from __future__ import annotations
@@ -25,16 +26,16 @@ class Recorder:
     """Writes a history file and keeps the operations for the check.
 
     Attributes:
-        ops: all lines so far.
-        outcomes: how often each (f, type) of a client's completion was seen.
-        unanswered_ns: since when operations have been under way or have failed, and none was answered; None while none
-            was asked for.
-        online: what checks the history while it is recorded, if anything does.
+        ops: all events so far.
+        outcomes: the number of client completions for each (f, type).
+        unanswered_ns: the start of the current wait for an answer; None if no client is waiting. An answer is a success
+            or a "mismatch", that is, a condition (as of a `cas`) that did not hold. Other failures do not end the wait.
+        online: the checker that examines the history while it is recorded, if there is one.
     """
 
     online: Online | None = None
     unanswered_ns: int | None = None
-    _under_way = 0
+    _in_flight = 0
 
     def __init__(
         self,
@@ -68,9 +69,9 @@ class Recorder:
         node: str | None = None,
         revision: int | None = None,
     ) -> Op:
-        """Append a line with the next index and the time of now."""
+        """Append an event with the next index and the current time."""
         time_ns = self._now_ns()
-        if self.ops and time_ns <= self.ops[-1].time_ns:  # by the simulator's clock much happens at once
+        if self.ops and time_ns <= self.ops[-1].time_ns:  # on virtual time, many events are simultaneous
             time_ns = self.ops[-1].time_ns + 1
         op = Op(len(self.ops), time_ns, process, type_, f, key, value, error, node, revision)
         self.append(op)
@@ -81,21 +82,21 @@ class Recorder:
         self.ops.append(op)
         if isinstance(op.process, int):
             if op.type == "invoke":
-                self._under_way += 1
+                self._in_flight += 1
                 if self.unanswered_ns is None:
                     self.unanswered_ns = op.time_ns
             else:
-                self._under_way -= 1
+                self._in_flight -= 1
                 self.outcomes[op.f, op.type] += 1
                 if op.type == "ok" or op.error == "mismatch":
-                    self.unanswered_ns = op.time_ns if self._under_way else None
+                    self.unanswered_ns = op.time_ns if self._in_flight else None
         self._save(op)
         if self.online is not None:
             self.online.add(op)
 
     @property
     def is_violated(self) -> bool:
-        """Whether the history is known to be wrong already."""
+        """Whether the online checker has already found a violation."""
         return self.online is not None and self.online.evidence is not None
 
     def _save(self, op: Op) -> None:
@@ -111,7 +112,7 @@ class Recorder:
             ) from None
 
     def count(self, type_: str) -> int:
-        """How many client operations ended so."""
+        """Return how many client operations completed with this type: `ok`, `fail` or `info`."""
         return sum(n for (_, t), n in self.outcomes.items() if t == type_)
 
     @property
@@ -134,7 +135,7 @@ class MemoryRecorder(Recorder):
         self._now_ns = now_ns
 
     def _save(self, op: Op) -> None:
-        """Nothing."""
+        """Write nothing."""
 
     def close(self) -> None:
-        """Nothing."""
+        """Do nothing, since there is no file."""

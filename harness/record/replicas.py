@@ -1,12 +1,15 @@
-"""What the nodes of a run told of their state, compared where two of them told it at one position.
+"""Compares the data of replicas, using the digests that nodes report during a run.
 
-Rules of this module
-    1. Only equal positions are compared: a node that is behind holds something else, and rightly so.
+A position is a point in the system's replicated history, such as a log index. A digest is one hash of a node's data,
+or a hash for each named part of it.
+
+Rules
+    1. Only digests at the same position are compared: a node that lags behind rightly holds other data.
     2. A node must also agree with its own earlier reports, such as those from before a restart.
-    3. The first difference is told; what follows from it says nothing new.
-    4. At most `POSITIONS_MAX` positions are remembered, the newest ones.
-    5. Where the system tells what nodes hold, and no position could be compared, nobody knows whether replicas differ.
-       Servers that cannot tell at all, as those of earlier versions, were never to be compared.
+    3. Only the first difference is reported, because later ones usually follow from it.
+    4. Only the newest `POSITIONS_MAX` positions are remembered.
+    5. If the system supports digests but no position could be compared, the result is unknown. If its servers do not
+       support them, as in older versions, no comparison is expected.
 
 >>> replicas = Replicas()
 >>> replicas.take("n1", {"entry 7": {"key x": "a1", "clock": "0"}}, 0)
@@ -29,7 +32,7 @@ POSITIONS_MAX = 100
 
 
 class Difference(NamedTuple):
-    """The nodes whose data differs from that of the largest group, and the names of the parts that differ."""
+    """A disagreement at one position: `nodes` differ from the largest group, `others`, in the named `parts`."""
 
     nodes: tuple[str, ...]
     others: tuple[str, ...]
@@ -39,60 +42,62 @@ class Difference(NamedTuple):
 
 
 class Replicas:
-    """See the module.
+    """The digests that nodes have reported, and the first difference between them.
 
     Attributes:
-        compared: at how many positions two nodes or more told what they hold.
-        trouble: why a node did not tell, the last time that one did not.
+        compared: the number of positions for which at least two reports were compared.
+        last_error: the most recent error in getting a digest from a node.
     """
 
     def __init__(self) -> None:
         self.compared = 0
-        self.trouble = ""
-        self._held: dict[str, dict[str, Digest]] = {}  # by position, then by node
-        self._last: dict[str, str] = {}  # the position at which a node was last
-        # The position, the digests there, and when that was seen.
-        self._broken: tuple[str, dict[str, Digest], int] | None = None
+        self.last_error = ""
+        self._digests: dict[str, dict[str, Digest]] = {}  # by position, then by node
+        self._latest_position: dict[str, str] = {}  # the latest position of each node
+        # The first difference: its position, the digests by node, and when it was detected.
+        self._first_difference: tuple[str, dict[str, Digest], int] | None = None
 
     def take(self, node: str, digests: Digests, at_ns: int) -> None:
-        """What a node has told; the first position is that of now."""
-        self._last[node] = next(iter(digests))
+        """Record and compare a node's digests by position. The first entry is the node's current position."""
+        self._latest_position[node] = next(iter(digests))
         for position, digest in digests.items():
-            there = self._held.setdefault(position, {})
-            if node in there:
-                if self.is_broken or there[node] == digest:
+            by_node = self._digests.setdefault(position, {})
+            if node in by_node:
+                if self.is_broken or by_node[node] == digest:
                     continue
-                there[f"{node} (earlier)"] = there[node]
-            # Most are alike, and may be long: those are kept once.
-            there[node] = next((other for other in there.values() if other == digest), digest)
-            self.compared += len(there) == 2
-            if self._broken is None and any(other != digest for other in there.values()):
-                self._broken = position, there, at_ns
-        for old in list(self._held)[:-POSITIONS_MAX]:
-            del self._held[old]
+                by_node[f"{node} (earlier)"] = by_node[node]
+            # Digests may be large, and most are equal, so equal ones share one object.
+            by_node[node] = next((other for other in by_node.values() if other == digest), digest)
+            self.compared += len(by_node) == 2
+            if self._first_difference is None and any(other != digest for other in by_node.values()):
+                self._first_difference = position, by_node, at_ns
+        for old in list(self._digests)[:-POSITIONS_MAX]:
+            del self._digests[old]
 
     @property
     def is_broken(self) -> bool:
         """Whether two nodes held different states at one position."""
-        return self._broken is not None
+        return self._first_difference is not None
 
     @property
     def is_unknown(self) -> bool:
-        """Whether replicas were to be compared, and never were."""
-        return not self.compared and bool(self._held or self.trouble)
+        """Whether a comparison was expected, but none took place."""
+        return not self.compared and bool(self._digests or self.last_error)
 
     @property
     def difference(self) -> Difference | None:
         """The first difference, if there is one."""
-        return None if self._broken is None else _difference(*self._broken)
+        return None if self._first_difference is None else _difference(*self._first_difference)
 
     @property
     def lines(self) -> tuple[str, ...]:
         """Why nothing was compared; empty if something was."""
         if self.compared:
             return ()
-        if self._held:
-            last = ", ".join(f"{node} at {position}" for node, position in sorted(self._last.items()))
+        if self._digests:
+            last = ", ".join(
+                f"{node} at {position}" for node, position in sorted(self._latest_position.items())
+            )
             return (
                 (
                     "replicas were not compared: no two nodes reported their state at the same position; the last "
@@ -100,28 +105,32 @@ class Replicas:
                 ),
             )
         return (
-            f"replicas were not compared: no node reported its state{self.trouble and f' ({self.trouble})'}",
+            f"replicas were not compared: no node reported its state{self.last_error and f' ({self.last_error})'}",
         )
 
 
-def _difference(position: str, there: Mapping[str, Digest], at_ns: int) -> Difference:
+def _difference(position: str, by_node: Mapping[str, Digest], at_ns: int) -> Difference:
     groups: list[tuple[Digest, list[str]]] = []
-    for node, digest in sorted(there.items()):
-        alike = next((nodes for other, nodes in groups if other == digest), None)
-        if alike is None:
+    for node, digest in sorted(by_node.items()):
+        group_nodes = next((nodes for other, nodes in groups if other == digest), None)
+        if group_nodes is None:
             groups.append((digest, [node]))
         else:
-            alike.append(node)
+            group_nodes.append(node)
     groups.sort(key=lambda group: -len(group[1]))
-    (most, agreed), *others = groups
-    alone = [node for _, nodes in others for node in nodes]
+    (majority_digest, majority), *others = groups
+    dissenters = [node for _, nodes in others for node in nodes]
     return Difference(
-        tuple(alone), tuple(agreed), position, at_ns / 1e9, tuple(_differing(most, others[0][0]))
+        tuple(dissenters),
+        tuple(majority),
+        position,
+        at_ns / 1e9,
+        tuple(_differing_parts(majority_digest, others[0][0])),
     )
 
 
-def _differing(one: Digest, other: Digest) -> list[str]:
-    """The names of what differs, if the system tells digests by name."""
+def _differing_parts(one: Digest, other: Digest) -> list[str]:
+    """Return the names of the parts that differ; none if the digests are single hashes."""
     if isinstance(one, str) or isinstance(other, str):
         return []
     return [name for name in sorted({*one, *other}) if one.get(name) != other.get(name)]

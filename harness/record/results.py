@@ -81,12 +81,12 @@ class StoredFault(FaultResult, frozen=True, kw_only=True):
     requested_ms: tuple[int, int] | None = None
     leader: str | None = None
     trigger: str | None = None
-    set_off: int | UnsetType = UNSET
-    pinned: dict[str, Any] | UnsetType = UNSET
+    set_off: int | UnsetType = UNSET  # how often the trigger fired; unset for a fault without a trigger
+    pinned: dict[str, Any] | UnsetType = UNSET  # for a failpoint: the event that repeats just this injection
 
     @property
     def is_armed(self) -> bool:
-        """Whether it only waited for its trigger; each injection then has an entry of its own."""
+        """Whether the entry stands for a fault that waits for a trigger. Each of its injections has its own entry."""
         return self.set_off is not UNSET
 
 
@@ -117,7 +117,11 @@ class StoredCheck(msgspec.Struct, frozen=True):
     def violations(self) -> list[InvariantViolation]:
         """Return the findings that are violated invariants."""
         code = InvariantViolation.__struct_config__.tag
-        return [msgspec.convert(one, InvariantViolation) for one in self.findings if one.get("code") == code]
+        return [
+            msgspec.convert(finding, InvariantViolation)
+            for finding in self.findings
+            if finding.get("code") == code
+        ]
 
 
 class Results(msgspec.Struct, kw_only=True, dict=True):
@@ -126,7 +130,7 @@ class Results(msgspec.Struct, kw_only=True, dict=True):
     Attributes:
         signature: None if an early release stored the run; see `harness.verdict.stored`.
         details: the field `checks`, with all figures of each check.
-        wrong_s: unset if an early release stored the run.
+        wrong_s: the time of the earliest failure; None if there is none, and unset if an early release stored the run.
         failures: those of all checks, with that of the signature first; unset up to release 0.4.0.
     """
 

@@ -1,12 +1,12 @@
-"""Run directories: everything needed to look at a run again.
+"""Creates and writes run directories. The store is the directory that holds them.
 
 STORE/20260102T030405-raft-register-seed7/
-    plan.json       what was to happen            (written before the run)
-    version.json    the version of splitbrain     (likewise)
+    plan.json       operations and faults to run  (written before the run)
+    version.json    the version of splitbrain     (written before the run)
     history.jsonl   what happened                 (written while it happens)
     log.jsonl       the system's committed log    (with --with-log, after the run)
     performed.json  which planned operations ran  (on real nodes, after the run)
-    log-times.json  when the nodes logged each line (likewise)
+    log-times.json  when nodes logged each line   (on real nodes, after the run)
     results.json    the verdict and all figures   (written after the check)
     report.txt      the same, for people
     plot.svg        latencies, rates and faults over time
@@ -16,10 +16,10 @@ STORE/20260102T030405-raft-register-seed7/
     bisect.json     when the failure became inevitable (after `splitbrain bisect`)
     faults.json     the faults of a scenario, for --fault-plan
     messages.jsonl  all messages, of nodes that speak Maelstrom's protocol
-    nodes/          what the nodes said that they did (events.jsonl), and on real clusters their logs and data
+    nodes/          the nodes' events (events.jsonl), and on real clusters their logs and data
 STORE/latest        a link to the newest run
 
-Old runs are compressed (`harness.archive`): `history.jsonl.gz` then stands where `history.jsonl` did.
+Old runs are compressed (`harness.archive`): `history.jsonl.gz` then replaces `history.jsonl`.
 """
 
 from __future__ import annotations
@@ -61,14 +61,14 @@ __all__ = [
     "link_newest", "require", "save", "save_events", "save_log", "seal", "under_way", "unwritable",
 ]  # fmt: skip
 
-SAME_SECOND_MAX = 1000
+SAME_SECOND_MAX = 1000  # runs with the same name that can start within one second
 
 
 def require(store: Path) -> None:
-    """Make the directory of runs, before hours are spent on what could not be kept.
+    """Create the store now, so that a long campaign does not end with results that cannot be saved.
 
     Raises:
-        SetupError: it cannot be made.
+        SetupError: the directory cannot be created.
     """
     try:
         store.mkdir(parents=True, exist_ok=True)
@@ -77,7 +77,7 @@ def require(store: Path) -> None:
 
 
 def unwritable(store: Path, error: OSError) -> SetupError:
-    """What to say of a directory of runs that refused to be written to."""
+    """Return the error for a store that cannot be written."""
     return SetupError(f"store {store}: cannot be written ({error.strerror}); choose another with --store DIR")
 
 
@@ -123,24 +123,24 @@ def _mkdir_unused(store: Path, name: str) -> Path:
 
 
 def _link_latest(store: Path, run_dir: Path) -> None:
-    """Point STORE/latest at the run; a file system without links goes without."""
+    """Atomically point STORE/latest at the run; do nothing if the file system has no symbolic links."""
     link = store / "latest"
-    beside = store / f".latest-{os.getpid()}"
+    temporary_link = store / f".latest-{os.getpid()}"
     with contextlib.suppress(OSError):
-        beside.unlink(missing_ok=True)
-        beside.symlink_to(run_dir.name)
-        beside.replace(link)
+        temporary_link.unlink(missing_ok=True)
+        temporary_link.symlink_to(run_dir.name)
+        temporary_link.replace(link)
 
 
 def link_newest(store: Path, name: str | None) -> None:
-    """Point STORE/latest at that run where the one that it named is gone."""
+    """Point STORE/latest at the run with this name, if the link is missing or dangling."""
     link = store / "latest"
     if name is not None and not link.exists():
         _link_latest(store, store / name)
 
 
 def discard(run_dir: Path) -> None:
-    """Remove a run that is of no interest, and the link to it."""
+    """Remove a run directory, and STORE/latest if it pointed there."""
     shutil.rmtree(run_dir, ignore_errors=True)
     link = run_dir.parent / "latest"
     with contextlib.suppress(OSError):

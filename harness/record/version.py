@@ -74,9 +74,9 @@ def checkout_commit(folder: Path) -> str | None:
     """Return the commit of the git checkout that holds the folder, with `-dirty` if tracked files differ; else None."""
     command = ["git", "describe", "--always", "--dirty", "--abbrev=40", "--exclude=*"]
     try:
-        done = subprocess.run(  # noqa: S603
+        process = subprocess.run(  # noqa: S603
             command, cwd=folder, capture_output=True, text=True, check=True, timeout=GIT_TIMEOUT_S
         )
     except (OSError, subprocess.SubprocessError):  # no git, no checkout, or one that belongs to another user
         return os.environ.get("GITHUB_SHA") or os.environ.get("CI_COMMIT_SHA")
-    return done.stdout.strip()
+    return process.stdout.strip()

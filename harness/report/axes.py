@@ -19,7 +19,7 @@ FAULT_NAMES = frozenset(map(name_of, FAULT_TYPES))
 
 
 class Band(NamedTuple):
-    """When a fault was in force."""
+    """The interval in which a fault was active, drawn as a shaded band."""
 
     kind: str
     start_s: float
@@ -37,8 +37,8 @@ def bands_of(faults: Iterable[StoredFault], end_s: float) -> list[Band]:
     """Return a band for each injected fault; one that was never healed lasts to the end."""
     return [
         Band(
-            (fault.kind in FAULT_NAMES and kind_in(fault.id))
-            or fault.kind,  # in old results only the id has the kind
+            # In old results, `kind` is only the fault's type, and the id holds the kind.
+            (fault.kind in FAULT_NAMES and kind_in(fault.id)) or fault.kind,
             fault.start_s,
             end_s if fault.stop_s is None else fault.stop_s,
             f"{fault.text} ({fault.proof})",
@@ -75,7 +75,7 @@ class TimeAxis(NamedTuple):
 
 
 class LatencyAxis(NamedTuple):
-    """A logarithmic axis between two powers of ten, in milliseconds."""
+    """A logarithmic axis from `10**low` to `10**high` milliseconds."""
 
     low: int
     high: int
@@ -97,13 +97,13 @@ class LatencyAxis(NamedTuple):
 
 
 def round_step(step: float) -> float:
-    """The next larger of 1, 2 and 5 times a power of ten.
+    """Round up to 1, 2 or 5 times a power of ten.
 
     >>> round_step(6.3), round_step(0.3), round_step(12)
     (10.0, 0.5, 20.0)
     """
     unit = 10.0 ** math.floor(math.log10(step))
-    return next(unit * times for times in (1, 2, 5, 10) if unit * times >= step)
+    return next(unit * factor for factor in (1, 2, 5, 10) if unit * factor >= step)
 
 
 def label(x: float, y: float, text: str, *, weight: str = "normal", anchor: str = "start") -> str:

@@ -1,11 +1,10 @@
-"""A run as one picture: how long each operation took, how many ended in which way, and which faults were in force.
+"""Draws a run as one SVG image: the latency of each operation, completions per second, and the active faults.
 
-Rules of this module
-    1. What comes out is text, the same for the same run: an SVG file that needs no script, font or other file.
-    2. The times of a fault are shaded in the colour of its kind (`nemesis.plan.kinds.FaultKind.shade`); a kind has a
-       row of its own above, so that faults that overlap can be told apart.
-    3. Of more operations than `POINTS_MAX` every so manyth is drawn, and the picture says so; counts are of all.
-    4. An operation whose outcome nobody knows is drawn where it was given up, or at the top if it never was.
+The image is deterministic, and needs no script, font or other file. Each fault is shaded in the colour of its kind.
+Each kind also has a row of its own above the charts, so that overlapping faults can be told apart.
+
+Above `POINTS_MAX` operations only every n-th is drawn, and the image says so; the counts still include all. An
+indeterminate operation is drawn with the latency at which its client gave up, or at the top if it never completed.
 """
 
 from __future__ import annotations
@@ -32,24 +31,26 @@ from splitbrain.harness.report.axes import (
 from splitbrain.harness.verdict.effect import NEVER_NS, Span, spans_of
 
 POINTS_MAX = 20_000
+#: The colour and the legend of each outcome.
 OUTCOMES: Mapping[str, tuple[str, str]] = {
     "ok": (OK_COLOUR, "ok"),
     "info": (INFO_COLOUR, "unknown"),
     "fail": (FAIL_COLOUR, "failed"),
 }
-WIDTH, LEFT, RIGHT = 1180.0, 170.0, 20.0
+WIDTH, LEFT, RIGHT = 1180.0, 170.0, 20.0  # in pixels: the image, and its margins
+#: The heights of a fault's row, of the title, and of the space between the charts.
 ROW, TITLE, GAP = 15.0, 34.0, 34.0
 LATENCY_HEIGHT, RATE_HEIGHT = 260.0, 120.0
-MS_FLOOR = 0.1
+MS_FLOOR = 0.1  # the latency axis starts no lower
 NS_PER_S, NS_PER_MS = 1e9, 1e6
 
 
 def draw(title: str, spans: Sequence[Span], events: Sequence[StoredFault]) -> str:
-    """The picture."""
+    """Return the SVG image of these operations (`spans`) and faults (`events`)."""
     ends = [span.completed_ns for span in spans if span.completed_ns < NEVER_NS]
     last_ns = max([*ends, *(span.invoked_ns for span in spans)], default=0)
-    known = [at_s for event in events for at_s in (event.start_s, event.stop_s) if at_s is not None]
-    end_s = max([last_ns / NS_PER_S, *known, 0.001])
+    fault_times_s = [at_s for event in events for at_s in (event.start_s, event.stop_s) if at_s is not None]
+    end_s = max([last_ns / NS_PER_S, *fault_times_s, 0.001])
     return "\n".join(_Picture(title, spans, bands_of(events, end_s), end_s).parts()) + "\n"
 
 
@@ -62,22 +63,22 @@ class _Picture:
         self.kinds = list(dict.fromkeys(band.kind for band in bands))
         self.rows_top = TITLE + 8
         self.latency_top = self.rows_top + ROW * len(self.kinds) + 14
-        self.latency_floor = self.latency_top + LATENCY_HEIGHT
-        self.rate_top = self.latency_floor + GAP
-        self.rate_floor = self.rate_top + RATE_HEIGHT
-        took_ms = [
+        self.latency_bottom = self.latency_top + LATENCY_HEIGHT
+        self.rate_top = self.latency_bottom + GAP
+        self.rate_bottom = self.rate_top + RATE_HEIGHT
+        latency_ms = [
             (span.completed_ns - span.invoked_ns) / NS_PER_MS
             for span in spans
             if span.completed_ns < NEVER_NS
         ]
         self.time = TimeAxis(LEFT, WIDTH - RIGHT, end_s)
-        self.latency = LatencyAxis.covering([max(MS_FLOOR, ms) for ms in took_ms])
+        self.latency = LatencyAxis.covering([max(MS_FLOOR, ms) for ms in latency_ms])
 
-    def y_of_ms(self, took_ms: float) -> float:
-        return self.latency_floor - LATENCY_HEIGHT * self.latency.share(took_ms)
+    def y_of_ms(self, latency_ms: float) -> float:
+        return self.latency_bottom - LATENCY_HEIGHT * self.latency.share(latency_ms)
 
     def parts(self) -> Iterator[str]:
-        height = self.rate_floor + 44
+        height = self.rate_bottom + 44
         yield (
             f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH:.0f} {height:.0f}" width="{WIDTH:.0f}" '
             f'height="{height:.0f}" font-family="sans-serif" font-size="11" role="img">'
@@ -108,18 +109,18 @@ class _Picture:
             yield _line(LEFT, y, WIDTH - RIGHT, y)
             yield label(LEFT - 8, y + 4, tick, anchor="end")
         for x, tick in self.time.ticks():
-            yield _line(x, self.latency_top, x, self.latency_floor)
-            yield _line(x, self.rate_top, x, self.rate_floor)
-            yield label(x, self.rate_floor + 14, tick, anchor="middle")
+            yield _line(x, self.latency_top, x, self.latency_bottom)
+            yield _line(x, self.rate_top, x, self.rate_bottom)
+            yield label(x, self.rate_bottom + 14, tick, anchor="middle")
         yield label(12, self.latency_top + 12, "latency")
         yield label(12, self.rate_top + 12, "completions per second")
 
     def _points(self) -> Iterator[str]:
-        every = -(-len(self.spans) // POINTS_MAX) or 1
+        stride = -(-len(self.spans) // POINTS_MAX) or 1
         for outcome, (colour, _) in OUTCOMES.items():
             dots = [
                 f"M{self.time.x(span.invoked_ns / NS_PER_S):.1f},{self._y_of(span):.1f}h0"
-                for span in self.spans[::every]
+                for span in self.spans[::stride]
                 if span.outcome == outcome
             ]
             if dots:
@@ -127,8 +128,8 @@ class _Picture:
                     f'<path class="{outcome}" d="{"".join(dots)}" stroke="{colour}" stroke-width="2.6" '
                     'stroke-linecap="round" stroke-opacity="0.75" fill="none"/>'
                 )
-        if every > 1:
-            yield label(WIDTH - RIGHT, 20, f"one operation in {every} is drawn", anchor="end")
+        if stride > 1:
+            yield label(WIDTH - RIGHT, 20, f"one operation in {stride} is drawn", anchor="end")
 
     def _y_of(self, span: Span) -> float:
         if span.completed_ns >= NEVER_NS:
@@ -136,24 +137,24 @@ class _Picture:
         return self.y_of_ms((span.completed_ns - span.invoked_ns) / NS_PER_MS)
 
     def _rates(self) -> Iterator[str]:
-        slots = max(1, math.ceil(self.end_s))
-        counts = {outcome: [0] * slots for outcome in OUTCOMES}
+        seconds = max(1, math.ceil(self.end_s))
+        counts = {outcome: [0] * seconds for outcome in OUTCOMES}
         for span in self.spans:
             if span.completed_ns < NEVER_NS:
-                counts[span.outcome][min(slots - 1, int(span.completed_ns / NS_PER_S))] += 1
-        most = max(1, *(max(numbers) for numbers in counts.values()))
-        yield label(LEFT - 8, self.rate_top + 4, f"{most}", anchor="end")
-        yield label(LEFT - 8, self.rate_floor + 4, "0", anchor="end")
-        for outcome, numbers in counts.items():
-            places = " ".join(
-                f"{self.time.x(min(self.end_s, second + 0.5)):.1f},{self.rate_floor - RATE_HEIGHT * number / most:.1f}"
-                for second, number in enumerate(numbers)
+                counts[span.outcome][min(seconds - 1, int(span.completed_ns / NS_PER_S))] += 1
+        peak = max(1, *(max(per_second) for per_second in counts.values()))
+        yield label(LEFT - 8, self.rate_top + 4, f"{peak}", anchor="end")
+        yield label(LEFT - 8, self.rate_bottom + 4, "0", anchor="end")
+        for outcome, per_second in counts.items():
+            points = " ".join(
+                f"{self.time.x(min(self.end_s, second + 0.5)):.1f},{self.rate_bottom - RATE_HEIGHT * count / peak:.1f}"
+                for second, count in enumerate(per_second)
             )
             colour = OUTCOMES[outcome][0]
-            yield f'<polyline points="{places}" fill="none" stroke="{colour}" stroke-width="1.6"/>'
+            yield f'<polyline points="{points}" fill="none" stroke="{colour}" stroke-width="1.6"/>'
 
     def _legend(self) -> Iterator[str]:
-        x, y = LEFT, self.rate_floor + 34
+        x, y = LEFT, self.rate_bottom + 34
         for outcome, (colour, name) in OUTCOMES.items():
             count = sum(span.outcome == outcome for span in self.spans)
             yield f'<circle cx="{x + 4:.0f}" cy="{y - 4:.0f}" r="4" fill="{colour}"/>'
@@ -183,7 +184,7 @@ def save(run_dir: Path, result: Results, file: Path) -> None:
 
 
 def of_run(history: Path, result: Results) -> str:
-    """The picture of a stored run."""
+    """Return the SVG image of a stored run."""
     bug = f", bug {result.bug}" if result.bug else ""
     title = (
         f"{result.system} on {result.cluster}, workload {result.workload}, seed {result.seed}{bug}: "

@@ -12,11 +12,11 @@ from splitbrain.harness.verdict import report
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.signature import by_relevance
 
-LINES_MAX = 14
-CHECK_LINES_MAX = 7  # of a check that names no operation, whose own lines are the evidence
-REMARKS_MAX = 3
-EXACTNESS_LINES_MAX = 5
-TABLE_ROWS_MIN = 4
+LINES_MAX = 14  # of the short summary
+CHECK_LINES_MAX = 7  # shown of a check that names no operation, so that its own lines are the only evidence
+REMARKS_MAX = 3  # lines about other checks
+EXACTNESS_LINES_MAX = 5  # about whether a second run had the same history
+TABLE_ROWS_MIN = 4  # of the events from cause to symptom
 LINE_CHARS = 300
 
 
@@ -26,7 +26,7 @@ def full(execution: Execution) -> list[str]:
     checks = sorted(execution.checks, key=lambda check: check.valid != "invalid")
     return [
         *(line for check in checks for line in report.lines_in_run(check, results.verdict)),
-        *report.proofs(results),
+        *report.confirmed_fault_lines(results),
         *report.coverage(results, execution.checks),
     ]
 
@@ -37,14 +37,17 @@ def short(execution: Execution, failure: Failure, lines_max: int = LINES_MAX) ->
     lines = report.check_lines(deciding)
     head = [lines[0], f"  {failure.reason}"] if failure.operations and lines else lines[:CHECK_LINES_MAX]
     facts = execution.results.facts
-    repeats = [*report.exactness(facts)[:EXACTNESS_LINES_MAX], *filter(None, [facts.get("date_advice")])]
-    room = lines_max - len(head) - len(repeats) - 1  # the table has a header
-    remarks = _remarks(execution, deciding)[: max(1, min(REMARKS_MAX, room - TABLE_ROWS_MIN))]
-    table = excerpt.read(execution.run_dir, failure, max(TABLE_ROWS_MIN, room - len(remarks)))
+    repeatability = [
+        *report.exactness(facts)[:EXACTNESS_LINES_MAX],
+        *filter(None, [facts.get("date_advice")]),
+    ]
+    free_lines = lines_max - len(head) - len(repeatability) - 1  # the table has a header
+    remarks = _remarks(execution, deciding)[: max(1, min(REMARKS_MAX, free_lines - TABLE_ROWS_MIN))]
+    table = excerpt.read(execution.run_dir, failure, max(TABLE_ROWS_MIN, free_lines - len(remarks)))
     is_empty = len(table.events) == 1 and not failure.operations
     return [
         disarmed(truncate(one_line(part), LINE_CHARS))
-        for part in (*head, *([] if is_empty else table.lines()), *remarks, *repeats)
+        for part in (*head, *([] if is_empty else table.lines()), *remarks, *repeatability)
     ]
 
 

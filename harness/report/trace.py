@@ -33,11 +33,11 @@ from splitbrain.harness.run.progress import QuietProgress
 from splitbrain.harness.verdict import judge, report
 
 SECONDS_MAX = 20.0  # for the second run
-AFTER_NS = 2_000_000  # the run continues so long after the failure
+AFTER_NS = 2_000_000  # how long the second run continues after the failure
 
 
-class _UpTo(MemoryRecorder):
-    """Ends the run at the first event after `until_ns`, or after so many real seconds."""
+class _StoppingRecorder(MemoryRecorder):
+    """A recorder that calls `end` at the first event after `until_ns`, or after `seconds` of real time."""
 
     def __init__(
         self, now_ns: Callable[[], int], until_ns: int, seconds: float, end: Callable[[], None]
@@ -53,7 +53,7 @@ class _UpTo(MemoryRecorder):
             self._end()
 
     def is_prefix_of(self, history: Path) -> bool:
-        """Whether the operations up to that time are the recorded ones."""
+        """Whether the events up to `until_ns` equal those of the stored history."""
         ops = [op for op in self.ops if op.time_ns <= self.until_ns]
         with open_lines(history) as lines:
             next(iter(lines), None)  # the header
@@ -77,7 +77,7 @@ def trace(plan: Plan, history: Path, wrong_s: float | None, seconds: float = SEC
         until_ns = int(wrong_s * 1e9) + AFTER_NS if wrong_s is not None else 1 << 62
         observer = ClusterObserver(nodes=False)
         observer.attach(cluster)
-        recorder = _UpTo(cluster.now_ns, until_ns, seconds, cluster.interrupt)
+        recorder = _StoppingRecorder(cluster.now_ns, until_ns, seconds, cluster.interrupt)
         runner.run(plan, cluster, components, recorder, QuietProgress())
         if wrong_s is None:
             recorder.until_ns = cluster.violated_ns() or until_ns
@@ -131,12 +131,14 @@ def save_again(run_dir: Path, plan: Plan, result: Results) -> None:
     failure = next(filter(None, (check.failure for check in checks)), None)
     if failure is None and result.wrong_s:
         failure = next(iter(node_failures(result, ops)), None)
-    found = _messages(run_dir, plan, failure) if failure else trace(plan, run_dir / files.HISTORY, None)
-    found.failure = failure
-    found.checks = {check.name: report.stored_check(check) for check in checks}
-    _write(run_dir, found)
+    result_trace = (
+        _messages(run_dir, plan, failure) if failure else trace(plan, run_dir / files.HISTORY, None)
+    )
+    result_trace.failure = failure
+    result_trace.checks = {check.name: report.stored_check(check) for check in checks}
+    _write(run_dir, result_trace)
 
 
-def _write(run_dir: Path, found: Trace) -> None:
-    if found != Trace():
-        store.save(run_dir, files.TRACE, msgspec.json.encode(found) + b"\n")
+def _write(run_dir: Path, result_trace: Trace) -> None:
+    if result_trace != Trace():
+        store.save(run_dir, files.TRACE, msgspec.json.encode(result_trace) + b"\n")

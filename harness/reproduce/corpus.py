@@ -33,7 +33,7 @@ from splitbrain.harness.errors import ConfigError, SetupError
 from splitbrain.harness.plan import Plan
 from splitbrain.harness.record import links
 from splitbrain.harness.record.failure import is_same_anomaly
-from splitbrain.harness.record.files import FAILURE, ORIGINAL, PLAN, STORY, write_whole
+from splitbrain.harness.record.files import FAILURE, ORIGINAL, PLAN, STORY, write_atomically
 from splitbrain.harness.reproduce.evidence import Evidence
 from splitbrain.harness.subjects.base import Result
 from splitbrain.harness.verdict.signature import Signature
@@ -234,7 +234,7 @@ def update(saved: Saved, plan: Plan, story: str = "") -> Saved:
                 if len(directory.resolve().parts) > 3
                 else story
             )
-            write_whole(directory / STORY, text.encode("utf-8", "replace"))
+            write_atomically(directory / STORY, text.encode("utf-8", "replace"))
         else:
             (directory / STORY).unlink(missing_ok=True)
     return mark(saved._replace(plan=plan, original=saved.original or saved.plan), saved.failure)
@@ -243,7 +243,7 @@ def update(saved: Saved, plan: Plan, story: str = "") -> Saved:
 def mark(saved: Saved, failure: FailureRecord) -> Saved:
     """Replace `failure.json`."""
     with _writing(saved.directory, is_failing=failure.is_failing):
-        write_whole(
+        write_atomically(
             saved.directory / FAILURE, msgspec.json.format(msgspec.json.encode(failure), indent=2) + b"\n"
         )
         (saved.directory / STILL_FAILS).unlink(missing_ok=True)
@@ -254,7 +254,7 @@ def _write_plan(file: Path, plan: Plan) -> None:
     # Reset the paths that belong to one machine and its user; a nightly run takes them from the suite.
     defaults = {name: row.default for name, row in SETTINGS.items() if row.owner == "machine" and row.path}
     config = replace(plan.config, **defaults)
-    write_whole(file, plans.encode_for(replace(plan, config=config), file.parent))
+    write_atomically(file, plans.encode_for(replace(plan, config=config), file.parent))
 
 
 @contextlib.contextmanager

@@ -1,11 +1,11 @@
 """Subjects: the things under test, behind one interface.
 
-    base           `Subject`, and what goes in and out: `Task` and `Result`
+    base           the interface `Subject`, with its input `Task` and its output `Result`
     cluster        a workload on a cluster of any kind, Maelstrom's included
     scenario       an asyncio program in the simulator
     cluster_test   an async test that drives a cluster
-    shrinking      the search and the timeline for a cluster's failure
-    settings       flags over file over decorator over defaults
+    shrinking      shrinks a cluster's failure, and builds its timeline
+    settings       resolves settings: flags override the file, then the test's decorator, then the defaults
 
 A `Config` describes any of them, and a `Plan` any of their runs. So run directories, sweeps, nightly suites and the
 regression corpus are the same for all.
@@ -19,7 +19,7 @@ import msgspec
 
 from splitbrain.harness.config import Config
 from splitbrain.harness.errors import DisagreementError
-from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Subject, Task, failed
+from splitbrain.harness.subjects.base import DISAGREEMENT, Result, Subject, Task, error_result
 
 
 def subject_of(config: Config) -> Subject:
@@ -44,7 +44,7 @@ def run_task(task: Task) -> Result:
         result = subject_of(task.config).run(task)
     except DisagreementError as error:
         result = Result(task.seed, "unknown", DISAGREEMENT, evidence=(str(error),), run_dir=error.run_dir)
-    except Exception as error:  # noqa: BLE001 - a seed never ends a campaign
-        result = failed(task, f"{type(error).__name__}: {error}")
+    except Exception as error:  # noqa: BLE001 - an error in one seed must not end the campaign
+        result = error_result(task, f"{type(error).__name__}: {error}")
     wall_s = round(time.monotonic() - started_s, 3)
     return msgspec.structs.replace(result, wall_seconds=wall_s, suite=task.suite)

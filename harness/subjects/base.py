@@ -1,4 +1,8 @@
-"""The interface to a thing under test. `Task` and `Result` are plain data: they cross process boundaries."""
+"""`Subject`, the interface to a thing under test: a cluster with a workload, a scenario, or a test on a cluster.
+
+A campaign runs many seeds. It sends a `Task` for each to a worker process and receives a `Result`, so both are plain
+data. A signature identifies a kind of failure (`harness.verdict.signature`).
+"""
 
 from __future__ import annotations
 
@@ -26,10 +30,10 @@ if TYPE_CHECKING:
     from splitbrain.harness.shrink.driver import Shrunk, Step
 
 SHRINK_S, SHRINK_MAELSTROM_S, SHRINK_REAL_S = 60.0, 300.0, 900.0  # the default budgets of `Subject.shrink`
-EVIDENCE_LINES = {"invalid": 23, "unknown": 3}  # of each check
-#: The signature of a seed on which the graph checker contradicted a fast checker.
+EVIDENCE_LINES = {"invalid": 23, "unknown": 3}  # how many lines of a check a `Result` keeps, by its verdict
+#: The signature of a seed on which a second, confirming checker contradicted the first.
 DISAGREEMENT = "internal error: the checkers disagree"
-#: How the signature of such a run begins.
+#: The prefix of the signature of a run in which a node crashed.
 CRASH_SIGNATURE = "harness: crash: "
 
 
@@ -39,11 +43,11 @@ class Task(msgspec.Struct, frozen=True):
     Attributes:
         config: the configuration, except for the seed.
         swarm: the seed draws its own mix of faults and rates.
-        keep: a failure gets a run directory.
+        keep: store a failure in a run directory.
         plan: run this plan instead of drawing one.
-        suite: a label that is copied to the result.
-        stated: the settings that the user set; the seed draws the others (`harness.plan.search`). None runs the
-            configuration as it is.
+        suite: the name of the nightly suite, which is copied to the result.
+        stated: the names of the settings that the user set explicitly; the seed randomizes the others
+            (`harness.plan.search`). With None, the configuration is run as it is.
         monitors_invariants: without the monitor a run is a third faster, and only the history can show a failure.
         cpu_limit_s: CPU time after which a simulated run is interrupted.
         checks_determinism: a scenario that passes is run twice, and is unknown if the runs differ.
@@ -68,12 +72,13 @@ class Result(msgspec.Struct, frozen=True):
         signature: see `harness.verdict.signature`; empty if the run is valid.
         evidence: the first lines of the checks that are not valid, the deciding one first.
         run_dir: where the failure is stored, if it is.
-        faults: how many were injected.
-        recovered_ms: with liveness, how long the healed majority took to answer all its clients.
-        features: the states that were reached (`harness.subjects.coverage`); in a file, only the new ones.
-        new_features: how many of them no earlier seed had reached.
+        faults: how many faults were injected.
+        recovered_ms: in a liveness test, how long the healed majority took to answer all its clients.
+        features: hashes of the cluster states that the run covered (`harness.subjects.coverage`). The results file
+            lists only those that are new.
+        new_features: how many of these states no earlier seed had covered.
         effects: for each kind of fault in the configuration, "" if it took effect, else why it did not.
-        broken: the names of the invalid checks, and `CRASH`.
+        broken: the names of the invalid checks, plus `CRASH` if a node crashed.
         checks: the verdict of each check; empty if all are valid.
         answered: how many operations succeeded.
         properties: for each `splitbrain.sometimes` that the program reached, whether it ever held.
@@ -121,8 +126,8 @@ class Result(msgspec.Struct, frozen=True):
     @property
     def is_thin(self) -> bool:
         """Whether the run is unknown only because it tested too little: an operation never succeeded, or an outage."""
-        failed = {name for name, valid in self.checks.items() if valid != "valid"}
-        return bool(failed) and failed <= {"stats", "availability"}
+        not_valid = {name for name, valid in self.checks.items() if valid != "valid"}
+        return bool(not_valid) and not_valid <= {"stats", "availability"}
 
     @property
     def reason(self) -> str:
@@ -131,10 +136,10 @@ class Result(msgspec.Struct, frozen=True):
 
 
 class StoredRun(NamedTuple):
-    """The run directory of a failure to shrink. A search on real nodes needs one.
+    """A stored failure to shrink, with the options of the search. Shrinking on real nodes requires one.
 
     Attributes:
-        store: where the result is stored.
+        store: the directory in which the shrunk run is stored.
         tries: how often a candidate may be run on real nodes.
         report: called after each attempt.
     """
@@ -149,7 +154,8 @@ class Reduction(NamedTuple):
     """A shrunk plan with the timeline of its run.
 
     Attributes:
-        search: the figures of the search. It has no cases if real nodes did not fail again.
+        story: the timeline, as text.
+        search: the statistics of the search. Its `cases` are empty if real nodes did not fail again.
         execution: on real nodes, the stored run in which the plan failed.
     """
 
@@ -239,8 +245,8 @@ def reason_in(evidence: Sequence[str]) -> str:
     return lines[0].strip() if lines else ""
 
 
-def failed(task: Task, why: str) -> Result:
+def error_result(task: Task, message: str) -> Result:
     """Return the result of a task that raised an exception, or whose worker died."""
-    why = mask(why)
-    name = Signature("crashed", normalize(why), short(task.config.system))
-    return Result(task.seed, "unknown", str(name), evidence=(why,), suite=task.suite)
+    message = mask(message)
+    crash_signature = Signature("crashed", normalize(message), short(task.config.system))
+    return Result(task.seed, "unknown", str(crash_signature), evidence=(message,), suite=task.suite)

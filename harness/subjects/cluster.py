@@ -1,7 +1,8 @@
 """A workload on a cluster, as a `Subject`.
 
-A deterministic run is made in memory, and a failure is stored by running its plan again. A run on real nodes happens
-once: it is stored as it goes, and removed if it is valid.
+How a seed is run depends on `Config.repeatability`. A simulated run ("exact") is made in memory, and only a failure is
+stored, by running its plan again. Any other run is stored as it goes, and removed if it is valid. Real programs on
+virtual time ("checked") should be deterministic, and a failure is run a second time to verify that.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ class ClusterSubject:
     """A system, a workload and faults, on any kind of cluster; satisfies `Subject`.
 
     Args:
-        generator: decides during a stored run what clients do, instead of the plan's operations.
+        generator: chooses the clients' operations during a stored run, in place of the plan's operations.
         original_sha256: the digest of the history that is being replayed, if any.
     """
 
@@ -60,7 +61,7 @@ class ClusterSubject:
 
     def validate(self, plan: Plan) -> None:
         """Reject a plan that this cluster or machine cannot perform."""
-        online_check(plan)
+        online_check(plan)  # raises if the plan asks for an online check that is impossible
         clusters.check(plan)
 
     def run(self, task: Task) -> Result:
@@ -103,15 +104,13 @@ class ClusterSubject:
             execution = self._record(plan, store.create(Path(directory), plan), QuietProgress())
             if execution.results.interrupted:  # the run has consumed the signal
                 raise KeyboardInterrupt
-            return Rerun(
-                execution.results.failures or (), history_bytes(execution.run_dir).partition(b"\n")[2]
-            )
+            _header, _, events = history_bytes(execution.run_dir).partition(b"\n")
+            return Rerun(execution.results.failures or (), events)
 
     def check_exactness(self, plan: Plan, execution: Execution, progress: Progress) -> Execution:
-        """Run a failure of traced programs again, and store whether it repeated. A generator runs only once."""
-        is_real_time = (
-            execution.results.facts.get("clock") == "real"
-        )  # this machine cannot trace Maelstrom nodes
+        """Run a failure on virtual time again, and store whether it repeated. A generator can run only once."""
+        # Maelstrom nodes fall back on real time if this machine cannot trace them.
+        is_real_time = execution.results.facts.get("clock") == "real"
         if plan.config.repeatability != "checked" or is_real_time or self._generator is not None:
             return execution
         if execution.results.interrupted or not summarize(execution).is_failure:
@@ -121,7 +120,8 @@ class ClusterSubject:
         def run_again(run_dir: Path) -> Execution:
             if isinstance(progress, Announcer):
                 progress.announce("the run has failed; running it again, to check that it replays exactly")
-            return copy.copy(self)._record(plan, run_dir, progress)  # noqa: SLF001 - keeps this run's state
+            # The copy keeps the second run from overwriting what a subclass remembers of the first.
+            return copy.copy(self)._record(plan, run_dir, progress)  # noqa: SLF001
 
         return exactness.check(execution, run_again, self._original_sha256)
 
@@ -142,7 +142,7 @@ class ClusterSubject:
 
 
 def config_of(task: Task) -> Config:
-    """Return the configuration of a task's seed, with the settings that the seed draws."""
+    """Return the configuration of a task's seed, in which the seed has randomized the settings that it may."""
     config = for_campaign(task.config)
     if task.stated is not None and not config.cluster_kind.is_simulated:
         return profiled(config, task.seed, task.stated)
@@ -153,17 +153,17 @@ def config_of(task: Task) -> Config:
 
 def summarize(execution: Execution) -> Result:
     """Reduce a stored run to its result."""
-    figures = execution.results
+    results = execution.results
     return replace(
         _result_of(execution.plan, execution.checks),
         run_dir=str(execution.run_dir),
-        ops=figures.ops,
-        answered=figures.ok,
-        faults=figures.faults,
-        sim_seconds=figures.sim_seconds,
-        properties=figures.facts.get("sometimes", {}),
-        server_version=figures.facts.get("server_version"),
-        programs={} if figures.valid is True else figures.facts.get("programs") or {},
+        ops=results.ops,
+        answered=results.ok,
+        faults=results.faults,
+        sim_seconds=results.sim_seconds,
+        properties=results.facts.get("sometimes", {}),
+        server_version=results.facts.get("server_version"),
+        programs={} if results.valid is True else results.facts.get("programs") or {},
     )
 
 
@@ -206,7 +206,7 @@ def _run_simulated(plan: Plan, task: Task) -> Result:
 
 
 def _store_failure(plan: Plan, verdict: Valid) -> tuple[str | None, tuple[str, ...]]:
-    """Return the run directory of a failure, and what went wrong in storing it; it is a failure either way."""
+    """Run a failing plan again to store it. Return its run directory, if any, and the problems in storing it."""
     with UNINTERRUPTED:
         run_dir = None
         try:

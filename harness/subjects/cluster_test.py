@@ -34,7 +34,7 @@ from splitbrain.harness.systems.contract import Refused
 from splitbrain.harness.verdict.checks import Check
 
 TEST_CHECK = "test"
-TEST_LIMIT_FACTOR = 20.0  # how much longer than the faults a test may take
+TEST_LIMIT_FACTOR = 20.0  # a test times out after this many times the run's time limit
 
 Test = Callable[["Running"], Coroutine[Any, Any, Any]]
 
@@ -43,8 +43,8 @@ class Running:
     """The argument `sim` of a test on a cluster.
 
     Attributes:
-        world: the cluster: `kill`, `start`, `pause` and `resume` a node by its name.
-        nodes: their names.
+        world: the cluster, which can `kill`, `start`, `pause` and `resume` a node by its name.
+        nodes: the names of the nodes.
     """
 
     def __init__(self, plan: Plan, cluster: Cluster, ask: Ask) -> None:
@@ -54,23 +54,23 @@ class Running:
         self._streams = Streams(plan.seed)
 
     async def ask(self, f: str, key: Any = None, value: Any = None) -> Any:
-        """Perform an operation of the workload, as ``ask("write", "x", 1)``, and return what was answered.
+        """Perform an operation of the workload, as ``ask("write", "x", 1)``, and return its result.
 
         Any number may be in flight at once. A `cas` whose condition does not hold returns False.
 
         Raises:
-            Refused: it certainly did not happen.
-            TimeoutError: it may or may not have happened.
+            Refused: the operation certainly did not take effect.
+            TimeoutError: the operation may or may not have taken effect.
         """
-        outcome, told = await self._ask(f, key, value)
+        outcome, result = await self._ask(f, key, value)
         if outcome == "ok":
-            return told
+            return result
         if outcome == "mismatch":
             return False
-        raise (TimeoutError if outcome == "info" else Refused)(f"{f} of {key}: {told}")
+        raise (TimeoutError if outcome == "info" else Refused)(f"{f} of {key}: {result}")
 
     def stream(self, name: str) -> random.Random:
-        """A random stream of this seed for the test's own choices."""
+        """Return a random number generator for the test's own choices, determined by the seed and the name."""
         return self._streams.stream(f"test/{name}")
 
     async def eventually(self, condition: Callable[[], Any], *, within: float, every: float = 0.1) -> Any:
@@ -79,7 +79,7 @@ class Running:
 
 
 class _Conductor:
-    """Satisfies `harness.run.by_test.Conductor`."""
+    """Runs the user's test in place of the workload's clients; satisfies `harness.run.by_test.Conductor`."""
 
     def __init__(self, plan: Plan, test: Test) -> None:
         self.error: BaseException | None = None
@@ -87,14 +87,14 @@ class _Conductor:
         self._test = test
 
     async def conduct(self, cluster: Cluster, ask: Ask) -> None:
-        """Run the test; what it raises is kept, because the run goes on to its end."""
+        """Run the test. Its exception is saved and not raised, because the run must still heal and be checked."""
         limit_s = self._plan.config.time_limit_s * TEST_LIMIT_FACTOR
         try:
             async with asyncio.timeout(limit_s) as limit:
                 await self._test(Running(self._plan, cluster, ask))
         except (KeyboardInterrupt, asyncio.CancelledError, GeneratorExit):
             raise
-        except BaseException as error:  # noqa: BLE001 - whatever it raises is its outcome, `pytest.skip` too
+        except BaseException as error:  # noqa: BLE001 - any exception is the test's outcome, even `pytest.skip`
             self.error = (
                 TimeoutError(f"the test took longer than {limit_s:g} s") if limit.expired() else error
             )
@@ -105,7 +105,7 @@ class _Conductor:
 
 
 class ClusterTestSubject(ClusterSubject):
-    """A cluster whose operations a test makes.
+    """A cluster on which a user's test performs the operations.
 
     Attributes:
         error: what the test raised in the most recent run.

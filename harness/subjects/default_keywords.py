@@ -1,7 +1,8 @@
-"""Keywords of a program's `Config` that only repeat a default.
+"""Handles calls such as `Config(nodes=5)`, in which a keyword only repeats the default value.
 
-Up to 0.3.0 they were fitted to the system like any default; since 0.4.0 they count as set. So that programs for both
-work, such a keyword holds unless the system cannot be tested with it. Then it is fitted, with a warning.
+Settings that the user did not set are fitted to the system under test (`harness.subjects.fitting`). Up to release
+0.3.0, a keyword with the default value was fitted too; since 0.4.0 it counts as set explicitly. To keep programs for
+both working, such a keyword is respected unless the system cannot be tested with it. Then it is fitted, with a warning.
 """
 
 from __future__ import annotations
@@ -17,35 +18,42 @@ from splitbrain.harness.subjects.fitting import fitted
 
 
 def with_workable_keywords(config: Config, explicit: Collection[str], *, is_draft: bool = False) -> Resolved:
-    """Fit the explicit settings that repeat a default with which this system cannot be tested."""
+    """Return the configuration, and the names in `explicit` except those that repeat a default unfit for the system.
+
+    The caller fits the settings that are no longer listed. For `is_draft`, see `fitted`.
+    """
     changed = changed_settings(config)
     repeated = {"nodes", "faults", "time_limit_s", "liveness_bound_s"}.intersection(explicit) - changed.keys()
     if not repeated:
         return Resolved(config, tuple(explicit))
-    fit = fitted(config, changed, is_draft=is_draft)
-    timing = timing_of(fit)
+    fitted_config = fitted(config, changed, is_draft=is_draft)
+    timing = timing_of(fitted_config)
     is_unworkable = {
-        "nodes": fit.nodes != config.nodes,
-        "faults": fit.faults != config.faults,
+        "nodes": fitted_config.nodes != config.nodes,
+        "faults": fitted_config.faults != config.faults,
+        # The run must hold one fault with its recovery (a slot), and the liveness bound one recovery.
         "time_limit_s": timing is not None and timing.slot_ms > 1000 * config.time_limit_s,
         "liveness_bound_s": timing is not None and timing.recovery_ms > 1000 * config.liveness_bound_s,
     }
     dropped = {
-        name for name in repeated if is_unworkable[name] and getattr(fit, name) != getattr(config, name)
+        name
+        for name in repeated
+        if is_unworkable[name] and getattr(fitted_config, name) != getattr(config, name)
     }
     for name in sorted(dropped):
         warnings.warn(
             f"Config({name}={getattr(config, name)!r}) repeats a default that does not suit this system, so "
-            f"{getattr(fit, name)!r} is used; leave the keyword out",
+            f"{getattr(fitted_config, name)!r} is used; leave the keyword out",
             DeprecationWarning,
             stacklevel=3,
         )
-    # A short run may miss one of the default faults, which is only a note unless `require_effect` is set.
+    # Explicit faults must each take effect, but a short run may miss one of the default faults. So default faults never
+    # count as explicit, and a missed one is only a note unless `require_effect` is set.
     dropped |= repeated & {"faults"}
     config = replace(
         config,
-        failover_s=fit.failover_s,
-        restart_s=fit.restart_s,
-        assume_fixed_primary=fit.assume_fixed_primary,
+        failover_s=fitted_config.failover_s,
+        restart_s=fitted_config.restart_s,
+        assume_fixed_primary=fitted_config.assume_fixed_primary,
     )
     return Resolved(config, tuple(name for name in explicit if name not in dropped))

@@ -1,4 +1,8 @@
-"""Checks that a failure on a virtual cluster repeats, by running its plan a second time."""
+"""Checks that a failure on a virtual cluster repeats, by running its plan a second time.
+
+A virtual cluster runs real programs on virtual time, so it should be deterministic. A run is "exact" if the second run
+has the same history and the same failure signature.
+"""
 
 from __future__ import annotations
 
@@ -18,13 +22,17 @@ from splitbrain.harness.verdict import report
 def check(
     first: Execution, run_again: Callable[[Path], Execution], original_sha256: str | None = None
 ) -> Execution:
-    """Store in a run's results whether it is exact. A replay with the history of its original needs no second run."""
-    lines = [] if first.results.history_sha256 == original_sha256 else _differences(first, run_again)
-    if lines is None:
+    """Record in the results of the run `first` whether it is exact, and return the updated run.
+
+    If `first` is a replay, `original_sha256` is the digest of the original history. If they match, no run is needed.
+    """
+    differences = [] if first.results.history_sha256 == original_sha256 else _differences(first, run_again)
+    if differences is None:
         results = replace(first.results, interrupted=True)
     else:
         results = replace(
-            first.results, facts=first.results.facts | {"is_exact": not lines, "divergence": lines}
+            first.results,
+            facts=first.results.facts | {"is_exact": not differences, "divergence": differences},
         )
     text = report.text(results, first.checks)
     store.seal(first.run_dir, results, text)

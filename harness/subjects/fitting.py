@@ -4,7 +4,11 @@ The defaults suit the reference Raft. For any other system, `fitted` takes the f
 user, from the adapter, or from a measurement, and derives the pauses between faults, the timeouts and the length of a
 run from them. The result is an ordinary configuration: plans store it, and `command_of` repeats it.
 
-Measured times are rounded up to coarse steps and remembered for a day, so that a seed draws the same plan again.
+Measured times are rounded up to coarse steps and cached for a day, so that a seed draws the same plan again.
+
+A disruptive fault is one that the system must recover from, such as a partition. A slot is the time for one such fault
+and the recovery after it (`nemesis.plan.timing`). An application is a deployment of different services that depend on
+each other, as opposed to one replicated database. `stated` names the settings that the user set explicitly.
 """
 
 from __future__ import annotations
@@ -38,16 +42,17 @@ from splitbrain.nemesis.plan.timing import Timing, is_disruptive
 
 Log = Callable[[str], object]
 
-SLOTS_MIN = 6  # episodes in a run, of all disruptive kinds together
-LEASED_KEY_SLOTS = 4  # episodes for which a key with a lease stays in use
+SLOTS_MIN = 6  # in a run, for all disruptive kinds of fault together
+LEASED_KEY_SLOTS = 4  # for how many slots a key with a lease stays in use
 TIME_LIMIT_S_MAX = 600
 OP_TIMEOUT_MS_MAX = 5_000
-LIVENESS_RECOVERIES = 4
-STEPS = (1.0, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0)  # in each power of ten
+LIVENESS_RECOVERIES = 4  # the liveness bound, as a multiple of the recovery time
+#: Measured times are rounded up to one of these, times a power of ten.
+STEPS = (1.0, 1.5, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0)
 STEP_S_MIN = 0.5
-CALIBRATION_OPS = 100
-APPLICATION_RATE_HZ = 20.0
-FIXED_LENGTHS = 3  # a run with `fault_length_s` has this many of them for each disruptive kind
+CALIBRATION_OPS = 100  # operations in the plan with which times are measured
+APPLICATION_RATE_HZ = 20.0  # the highest default rate of operations for an application
+FIXED_LENGTHS = 3  # a run lasts at least this many times `fault_length_s` for each disruptive kind
 
 
 def _to_stderr(line: str) -> None:
@@ -86,13 +91,15 @@ def fitted(
     if timing is None or not kinds:
         return config
     catalogue = plans.catalogue_of(config)
-    derived = _derived(config, timing, max(1, sum(is_disruptive(kind(name, catalogue)) for name in kinds)))
+    derived = _derived_settings(
+        config, timing, max(1, sum(is_disruptive(kind(name, catalogue)) for name in kinds))
+    )
     return replace(
         config, **{name: SETTINGS[name].capped(derived[name]) for name in FITTED if name not in stated}
     )
 
 
-def _derived(config: Config, timing: Timing, disruptive_kinds: int) -> dict[str, Any]:
+def _derived_settings(config: Config, timing: Timing, disruptive_kinds: int) -> dict[str, Any]:
     """Return the settings that follow from the times. None is shorter than its default."""
     slot_s = timing.slot_ms / 1000
     longest_s = min(TIME_LIMIT_S_MAX, OPERATIONS_MAX // config.rate_hz)
@@ -113,9 +120,8 @@ def _derived(config: Config, timing: Timing, disruptive_kinds: int) -> dict[str,
         # never catch up.
         derived["op_timeout_ms"] = max(config.op_timeout_ms, OP_TIMEOUT_MS_MAX)
     needed_s = math.ceil(FIXED_LENGTHS * disruptive_kinds * (config.fault_length_s or 0))
-    if (
-        layout := layout_of(config)
-    ).is_application:  # its outages take turns, and leave time for each recovery
+    layout = layout_of(config)
+    if layout.is_application:  # its services fail one after the other, and each needs time to recover
         needed_s = max(needed_s, math.ceil(len(set(layout.roles.values())) * timing.role_ms / 1000))
         derived["fault_interval_s"] = config.fault_interval_s
     return derived | {"time_limit_s": max(derived["time_limit_s"], min(longest_s, needed_s))}
@@ -171,8 +177,8 @@ def _with_applicable_faults(config: Config, stated: Collection[str], log: Log) -
 def _with_declared_times(config: Config, adapter: System) -> Config:
     return replace(
         config,
-        failover_s=_first_of(config.failover_s, 0.0 if config.nodes == 1 else adapter.failover_s),
-        restart_s=_first_of(config.restart_s, adapter.restart_s),
+        failover_s=_given_or(config.failover_s, 0.0 if config.nodes == 1 else adapter.failover_s),
+        restart_s=_given_or(config.restart_s, adapter.restart_s),
     )
 
 
@@ -196,18 +202,18 @@ def _with_measured_times(config: Config, system: Driver, adapter: System, log: L
             *map(_rounded_up_ms, calibration.measure(plan, resolve(plan.config), adapter, log, present))
         )
 
-    timing = measurement_cache.get_or_measure(_identity(plan, system), measure, Timing)
+    timing = measurement_cache.get_or_measure(_cache_key(plan, system), measure, Timing)
     if config.failover_s is None and not timing.failover_ms:
         log(f"warning: {FIXED_PRIMARY_NOTE}")
         config = replace(config, assume_fixed_primary=True)
     return replace(
         config,
-        failover_s=_first_of(config.failover_s, timing.failover_ms / 1000),
-        restart_s=_first_of(config.restart_s, timing.restart_ms / 1000),
+        failover_s=_given_or(config.failover_s, timing.failover_ms / 1000),
+        restart_s=_given_or(config.restart_s, timing.restart_ms / 1000),
     )
 
 
-def _first_of(given: float | None, otherwise: float | None) -> float | None:
+def _given_or(given: float | None, otherwise: float | None) -> float | None:
     return given if given is not None else otherwise
 
 
@@ -224,7 +230,7 @@ def _rounded_up_ms(time_ms: float) -> float:
     return next(step * power for step in STEPS if step * power >= time_ms)
 
 
-def _identity(plan: plans.Plan, system: Driver) -> str:
+def _cache_key(plan: plans.Plan, system: Driver) -> str:
     """Describe everything on which the times depend: the settings, the adapter's code and the programs."""
     config = plan.config
     files = [

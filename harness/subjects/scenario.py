@@ -1,9 +1,10 @@
-"""An asyncio program in the simulator, as a `Subject`.
+"""A scenario, that is, a user's asyncio program in the simulator, as a `Subject`.
 
-The nodes of a scenario are known only once it runs, so its faults are drawn during the run. A plan without nodes stands
-for "draw them from the seed"; a stored plan lists the nodes and the faults.
+The nodes of a scenario are known only once it runs, so its faults are drawn during the run. A plan without nodes means
+"draw the faults from the seed"; a stored plan lists the nodes and the faults. A search runs one seed in many event
+orders, by delaying a few events each time; these are its `late` events.
 
-A campaign that passes imports neither plans nor the store, which would double the start-up time of a test.
+`scenario_store` is imported only when it is needed, because it would double the start-up time of a passing test.
 """
 
 from __future__ import annotations
@@ -52,11 +53,11 @@ class ScenarioSubject:
 
     Attributes:
         watch: variables whose values appear in the timeline of a failure.
-        shows_output: what the programs print is not captured.
-        is_debugged: no seed is run twice to check its determinism, since a breakpoint would stop both runs.
-        warning: set if the seed does not control everything, although two runs have the same result.
+        shows_output: let the program's output through instead of capturing it.
+        is_debugged: skip the determinism check, whose second run would hit each breakpoint again.
+        warning: set if two runs of a seed had the same history, but took different steps.
         on_order: called with the number of event orders that a search has run.
-        last: the most recent run of `run`, with the exception that a `Result` cannot hold.
+        last: the full result of the latest call of `run`, including the exception, which a `Result` cannot hold.
     """
 
     def __init__(self, function: Scenario) -> None:
@@ -80,73 +81,75 @@ class ScenarioSubject:
         return task.plan if task.plan is not None else plan_of(task.config, task.seed)
 
     def validate(self, plan: Plan) -> None:
-        """Reject a plan whose argument is missing; the simulator needs nothing else of the machine."""
+        """Reject a plan that refers to a secret which this machine lacks; the simulator requires nothing else."""
         require_variables(plan.config)
 
     def run(self, task: Task) -> Result:
         """Run and check one seed; if `Task.keep` is set, store a failure."""
         config = task.plan.config if task.plan is not None else for_campaign(task.config)
-        ran = self.simulate(config, task.seed, _events_of(task.plan), is_quiet=not self.shows_output)
-        if task.checks_determinism and ran.valid == "valid" and not self.is_debugged:
-            ran = self._with_determinism_check(config, ran)
-        self.last = ran
+        outcome = self.simulate(config, task.seed, _planned_faults(task.plan), is_quiet=not self.shows_output)
+        if task.checks_determinism and outcome.valid == "valid" and not self.is_debugged:
+            outcome = self._with_determinism_check(config, outcome)
+        self.last = outcome
         result = replace(
-            result_of(ran.seed, ran.checks, config.system),
-            ops=sum(op.type == "invoke" for op in ran.ops),
-            answered=sum(op.type == "ok" for op in ran.ops),
-            faults=ran.faults,
-            sim_seconds=ran.sim_seconds,
-            effects=effects_of(fault_kinds(config), ran.checks),
+            result_of(outcome.seed, outcome.checks, config.system),
+            ops=sum(op.type == "invoke" for op in outcome.ops),
+            answered=sum(op.type == "ok" for op in outcome.ops),
+            faults=outcome.faults,
+            sim_seconds=outcome.sim_seconds,
+            effects=effects_of(fault_kinds(config), outcome.checks),
             exercise=Exercise(excused_exits=excused)
-            if (excused := count_excused(ran.record.exits).total())
+            if (excused := count_excused(outcome.record.exits).total())
             else None,
-            properties=dict(ran.reached),
-            command=command_of(config, ran.seed) if ran.valid != "valid" and task.plan is None else "",
+            properties=dict(outcome.reached),
+            command=command_of(config, outcome.seed)
+            if outcome.valid != "valid" and task.plan is None
+            else "",
         )
         if not (result.is_failure and task.keep):
             return result
         try:
-            return replace(result, run_dir=str(self.store(config, self.explain(config, ran))))
+            return replace(result, run_dir=str(self.store(config, self.explain(config, outcome))))
         except SetupError as error:
             return replace(result, evidence=(*result.evidence, f"the run is not stored: {error}"))
 
-    def _with_determinism_check(self, config: Config, ran: ScenarioResult) -> ScenarioResult:
-        if ran.orders > 1:  # a search has repeated it
-            return ran
-        again = self.simulate(config, ran.seed)
-        if (divergence := difference(ran, again)) is not None:
+    def _with_determinism_check(self, config: Config, first: ScenarioResult) -> ScenarioResult:
+        if first.orders > 1:  # a search over event orders has already repeated the seed
+            return first
+        second = self.simulate(config, first.seed)
+        if (divergence := difference(first, second)) is not None:
             message = f"{divergence}; {NONDETERMINISTIC}"
             check = Check("determinism", "unknown", (message,), {"cause": "two runs of one seed differ"})
-            return ran.with_checks((*ran.checks, check))
-        if ran.trace != again.trace:
-            self.warning = f"two runs of seed {ran.seed} have the same history but took different steps"
-        return ran
+            return first.with_checks((*first.checks, check))
+        if first.trace != second.trace:
+            self.warning = f"two runs of seed {first.seed} have the same history but took different steps"
+        return first
 
     def execute(self, plan: Plan, run_dir: Path, progress: Progress) -> Execution:  # noqa: ARG002 - too quick to show
         """Run and check a plan, and fill its run directory."""
         from splitbrain.harness.subjects.scenario_store import write  # noqa: PLC0415 - see the module
 
-        ran = self.simulate(plan.config, plan.seed, _events_of(plan))
-        return write(plan.config, self.explain(plan.config, ran), run_dir)
+        outcome = self.simulate(plan.config, plan.seed, _planned_faults(plan))
+        return write(plan.config, self.explain(plan.config, outcome), run_dir)
 
     def rerun(self, plan: Plan) -> Rerun:
         """Run and check a plan, and store nothing."""
         runner = ScenarioRunner(self.function, plan.config)
-        ran = runner.run(plan.seed, _events_of(plan), ScenarioObserver(), reseed=plan.reseed)
-        return Rerun.of(ran.checks, ran.ops, ran.record)
+        outcome = runner.run(plan.seed, _planned_faults(plan), ScenarioObserver(), reseed=plan.reseed)
+        return Rerun.of(outcome.checks, outcome.ops, outcome.record)
 
     def timeline(self, plan: Plan) -> str:
         """Run a plan, and describe what happens."""
-        return self.explain(plan.config, self.simulate(plan.config, plan.seed, _events_of(plan))).text()
+        return self.explain(plan.config, self.simulate(plan.config, plan.seed, _planned_faults(plan))).text()
 
     def shrink(self, plan: Plan, seconds: float | None, stored: StoredRun | None = None) -> Reduction | None:  # noqa: ARG002 - too quick to report
         """Find the fewest and shortest faults with which the seed fails in the same way."""
         from splitbrain.harness.subjects.scenario_store import plan_of  # noqa: PLC0415 - see the module
 
-        ran = self.simulate(plan.config, plan.seed, _events_of(plan))
-        if ran.valid != "invalid":
+        outcome = self.simulate(plan.config, plan.seed, _planned_faults(plan))
+        if outcome.valid != "invalid":
             return None
-        failure = self.explain(plan.config, ran, shrink_s=seconds or SHRINK_S)
+        failure = self.explain(plan.config, outcome, shrink_s=seconds or SHRINK_S)
         if failure.search is None:
             return None
         return Reduction(plan_of(plan.config, plan.seed, failure.ran), failure.text(), failure.search)
@@ -161,7 +164,7 @@ class ScenarioSubject:
         return runner.run(seed, events, ScenarioObserver() if is_quiet else None)
 
     def explain(self, config: Config, ran: ScenarioResult, *, shrink_s: float = 0.0) -> ExplainedRun:
-        """Shrink the faults of a run for so much CPU time, and record its timeline."""
+        """Shrink the faults of a run for up to `shrink_s` of CPU time, and record its timeline."""
         return explain(ScenarioRunner(self.function, config), ran, watch=self.watch, shrink_s=shrink_s)
 
     def store(self, config: Config, failure: ExplainedRun) -> Path:
@@ -176,5 +179,6 @@ class ScenarioSubject:
             return create(config, failure).run_dir
 
 
-def _events_of(plan: Plan | None) -> FaultPlan | None:
+def _planned_faults(plan: Plan | None) -> FaultPlan | None:
+    """Return the faults that a plan lists, or None if they are to be drawn from the seed."""
     return plan.faults if plan is not None and (plan.nodes or plan.faults) else None

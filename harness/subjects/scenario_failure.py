@@ -1,4 +1,7 @@
-"""The explanation of a failing seed: shrink its faults, then run it once more to record the timeline."""
+"""Explains a failing seed of a scenario: shrinks its faults, then runs it once more to record the timeline.
+
+The `events` of a run are its faults. Its `late` events are those that a search over event orders has delayed.
+"""
 
 from __future__ import annotations
 
@@ -20,25 +23,25 @@ from splitbrain.harness.shrink.driver import Shrunk
 from splitbrain.harness.shrink.scenario import FaultShrinker
 from splitbrain.harness.sim.world import TEST
 
-ROWS_MAX = 40
+ROWS_MAX = 40  # of the timeline
 SHRINK_S = 10.0
-OTHER_SEEDS = 3
+OTHER_SEEDS = 3  # tried to find out whether a failure without faults depends on the seed
 
 
 @dataclass(frozen=True, slots=True)
 class ExplainedRun:
-    """An explained run.
+    """A failing run with its explanation.
 
     Attributes:
         ran: the smallest run that was found.
-        place: the user's source lines that led to the error, with their values.
+        source_lines: the user's source lines that led to the error, with their values.
         story: the timeline.
         note: what shrinking achieved, that the seed matters, or that the program is nondeterministic.
         search: the figures of shrinking; None if the run cannot be repeated.
     """
 
     ran: ScenarioResult
-    place: tuple[str, ...]
+    source_lines: tuple[str, ...]
     story: tuple[str, ...]
     note: str
     search: Shrunk[FaultPlan, ScenarioResult] | None = None
@@ -51,7 +54,10 @@ class ExplainedRun:
                 1, f'in this timeline, "{TEST}" is the host that runs the scenario and its clients'
             )
         notes = [f"note: {note}" for note in self.ran.notes]
-        return [*self.ran.lines, *map(mask, (*self.place, *timeline, *filter(None, [self.note]), *notes))]
+        return [
+            *self.ran.lines,
+            *map(mask, (*self.source_lines, *timeline, *filter(None, [self.note]), *notes)),
+        ]
 
     def text(self) -> str:
         """Return `lines` as the content of a file."""
@@ -71,7 +77,7 @@ def explain(
     """
     if any(check.name in ("search", "determinism") for check in failed.checks):  # no single run shows these
         return ExplainedRun(failed, (), (), "")
-    runner = _with(runner, late=failed.late, require_effect=runner.config.require_effect)
+    runner = _with_settings(runner, late=failed.late, require_effect=runner.config.require_effect)
 
     def rerun(events: FaultPlan, watcher: ScenarioObserver | None = None) -> ScenarioResult:
         return replace(runner.run(failed.seed, events, watcher or ScenarioObserver()), orders=failed.orders)
@@ -83,31 +89,36 @@ def explain(
     search, smallest = shrinker.shrink(), shrinker.best_run
     if search.is_interrupted:
         raise KeyboardInterrupt
-    wanted = failure_location(smallest).watched
-    wanted = wanted._replace(everywhere=[*watch, *wanted.everywhere])
-    watcher = ScenarioObserver(wanted)
-    watched = rerun(smallest.events, watcher)
+    # Record the variables of the failing source lines, and those that the user asked for.
+    watch_list = failure_location(smallest).watched
+    watch_list = watch_list._replace(everywhere=[*watch, *watch_list.everywhere])
+    watcher = ScenarioObserver(watch_list)
+    observed_run = rerun(smallest.events, watcher)
     diverges_at = None
-    if watched.valid != "valid" and watcher.recorder is not None:
-        # The runs to compare with may have no faults, and must still be able to pass.
-        on_time = _with(runner, late=(), require_effect=False).run if failed.late else None
-        other = _with(runner, late=failed.late, require_effect=False).run
-        diverges_at = first_divergence(watcher.recorder.changes, watched, wanted, other, on_time)
-    before, after = len(failed.events), len(smallest.events)
-    verb = "is" if after == 1 else "are"
+    if observed_run.valid != "valid" and watcher.recorder is not None:
+        # Find the first value that differs from passing runs. Those may have no faults, so no effect is required.
+        run_without_delays = (
+            _with_settings(runner, late=(), require_effect=False).run if failed.late else None
+        )
+        run_other_seed = _with_settings(runner, late=failed.late, require_effect=False).run
+        diverges_at = first_divergence(
+            watcher.recorder.changes, observed_run, watch_list, run_other_seed, run_without_delays
+        )
+    faults_before, faults_after = len(failed.events), len(smallest.events)
+    verb = "is" if faults_after == 1 else "are"
     note = (
-        f"shrinking showed that {after} of the {before} faults {verb} enough for this failure"
-        if before > after
+        f"shrinking showed that {faults_after} of the {faults_before} faults {verb} enough for this failure"
+        if faults_before > faults_after
         else ""
     )
-    if watched.valid == "invalid" and not runner.config.faults and not failed.events and not failed.late:
+    if observed_run.valid == "invalid" and not runner.config.faults and not failed.events and not failed.late:
         note = _timing_note(runner, failed.seed)
-    timeline = render(events_of(watched, watcher, diverges_at), ROWS_MAX)
-    return ExplainedRun(watched, failure_location(watched).lines, tuple(timeline), note, search)
+    timeline = render(events_of(observed_run, watcher, diverges_at), ROWS_MAX)
+    return ExplainedRun(observed_run, failure_location(observed_run).lines, tuple(timeline), note, search)
 
 
 def _timing_note(runner: ScenarioRunner, seed: int) -> str:
-    """For a failure without faults: say so if the schedule matters, since one run on a real loop may hide it."""
+    """For a failure without faults: return a note if another seed passes, since the failure then depends on timing."""
     for other in range(seed + 1, seed + 1 + OTHER_SEEDS):
         if runner.run(other, (), ScenarioObserver()).valid == "valid":
             return (
@@ -117,7 +128,10 @@ def _timing_note(runner: ScenarioRunner, seed: int) -> str:
     return ""
 
 
-def _with(runner: ScenarioRunner, *, late: tuple[int, ...], require_effect: bool | None) -> ScenarioRunner:
+def _with_settings(
+    runner: ScenarioRunner, *, late: tuple[int, ...], require_effect: bool | None
+) -> ScenarioRunner:
+    """Return a copy of the runner with these two settings."""
     settings = msgspec.structs.replace(runner.settings, late=late)
     config = msgspec.structs.replace(runner.config, scenario=settings, require_effect=require_effect)
     return replace(runner, config=config)

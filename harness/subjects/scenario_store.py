@@ -1,4 +1,4 @@
-"""The plan and the run directory of a scenario's run, in the formats of a cluster's run."""
+"""Stores the run of a scenario (an asyncio program in the simulator) in the same formats as the run of a cluster."""
 
 from __future__ import annotations
 
@@ -20,13 +20,17 @@ from splitbrain.harness.sim.messages.disk import DiskParams
 from splitbrain.harness.subjects.scenario_failure import ExplainedRun
 from splitbrain.nemesis.plan import schedule
 
-DIGEST_CHARS = 8
+DIGEST_CHARS = 8  # of the digest in a run directory's name
 
 
 def plan_of(config: Config, seed: int, ran: ScenarioResult | None = None) -> Plan:
-    """Return the plan of a seed; with `ran`, one that lists the nodes, faults and late events of that run."""
+    """Return the plan of a seed. Given the finished run `ran`, return a plan that repeats that run.
+
+    That plan lists the run's nodes, its faults, and the events that a search over event orders delayed (`late`).
+    """
     config = replace(for_campaign(config), seed=seed)
     if ran is not None and config.scenario is not None:
+        # An invalid run is repeated from its delayed events alone, without the search that found them.
         search = config.scenario.search if ran.valid != "invalid" else None
         config = replace(
             config, scenario=replace(config.scenario, late=ran.late, search=search, fault_plan=None)
@@ -63,6 +67,7 @@ def write(config: Config, failure: ExplainedRun, run_dir: Path) -> Execution:
         store.save(run_dir, files.STORY, failure.text())
         if ran.events:
             store.save(run_dir, files.FAULTS, schedule.encode(ran.events))
+        # The clock is never read, because the operations have their times already.
         recorder = Recorder(run_dir / files.HISTORY, model=ran.model or "", now_ns=int)
         try:
             for op in ran.ops:

@@ -14,7 +14,7 @@ from splitbrain.harness.config.flags import command_of
 from splitbrain.harness.config.resolve import FIXED_BY_TEST, Resolved, resolve
 from splitbrain.harness.errors import ConfigError
 
-SCENARIO_SEEDS = 20  # of a function without a decorator
+SCENARIO_SEEDS = 20  # the default number of seeds for a function without a decorator
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +48,7 @@ def load_test(test: str) -> Declaration:
     if not isinstance(declaration, Declaration):
         return Declaration(function, SCENARIO_SEEDS, {})
     parameters = inspect.signature(function).parameters.values()
-    if fixtures := [one.name for one in parameters if one.default is one.empty]:
+    if fixtures := [parameter.name for parameter in parameters if parameter.default is parameter.empty]:
         raise ConfigError(
             f"scenario {test}: it takes {', '.join(fixtures)} from pytest; run it with pytest, and repeat a seed with "
             "--splitbrain-seed N"
@@ -92,12 +92,16 @@ def _check_names(resolved: Resolved) -> Resolved:
 
 
 def rerun_command(config: Config, seed: int, fault_plan: Path | None = None) -> str:
-    """Return the command that repeats a seed of any subject; it overrides the decorator of a test on a cluster."""
+    """Return the command that repeats a seed of any subject.
+
+    A pinned setting is spelled out even if it has its usual default, since a test's decorator or an application's own
+    default would otherwise replace it.
+    """
     pinned: tuple[str, ...] = ()
     if config.scenario is not None and config.scenario.on_cluster:
         pinned = ("system", "cluster", "nodes", *FIXED_BY_TEST, *load_test(config.scenario.test).settings)
     elif config.scenario is None:
         from splitbrain.harness.plan.model import layout_of  # noqa: PLC0415 - slow to load
 
-        pinned = ("rate_hz",) if layout_of(config).is_application else ()  # it has another default
+        pinned = ("rate_hz",) if layout_of(config).is_application else ()
     return command_of(config, seed, pinned=pinned, fault_plan=fault_plan)

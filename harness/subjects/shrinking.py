@@ -1,4 +1,8 @@
-"""Shrinks the failure of a cluster's run with the search that fits its nodes, and builds its timeline."""
+"""Shrinks the failure of a cluster's run with the search that suits its nodes, and builds its timeline.
+
+Simulated nodes are deterministic, so each candidate plan runs once, in memory. Real nodes need a stored run to start
+from, and may need several tries for each candidate. Traced nodes are real programs on virtual time (a virtual cluster).
+"""
 
 from __future__ import annotations
 
@@ -37,12 +41,13 @@ from splitbrain.harness.subjects.base import (
 )
 from splitbrain.harness.verdict import judge, report
 
-#: Maelstrom nodes on real time have timers, and count as real nodes, if their run took this fraction of simulated time.
+#: Maelstrom nodes that cannot be traced run on real time. If their run took more than this fraction of its simulated
+#: time, they are assumed to wait for timers, and are shrunk like real nodes.
 REAL_TIME_SHARE = 0.5
 
 
 def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduction | None:
-    """Shrink a plan; without a stored run, only on virtual time."""
+    """Shrink a plan. Without a stored run this works only for simulated or traced nodes; otherwise return None."""
     if stored is None and plan.config.cluster_kind.is_traced:
         return _in_temporary_store(plan, seconds)
     if stored is None:
@@ -50,7 +55,7 @@ def shrink(plan: Plan, seconds: float | None, stored: StoredRun | None) -> Reduc
     results = find_results(stored.run_dir)
     has_real_timers = (
         plan.config.system.startswith(MAELSTROM)
-        and isinstance(tracer_of(plan), str)
+        and isinstance(tracer_of(plan), str)  # a string is the reason why the nodes cannot be traced
         and results is not None
         and results.wall_seconds > REAL_TIME_SHARE * results.sim_seconds
     )
@@ -76,6 +81,7 @@ def timeline(plan: Plan, wanted: Failure | None = None) -> str:
     failures = sorted(
         (*proved, *run.violations), key=lambda failure: not (wanted and failure.is_like(wanted))
     )
+    # A broken invariant is explained by the nodes' Raft logs, so run again and record those.
     if wanted is None and failures and failures[0].what.startswith(INVARIANT):
         return timeline(plan, failures[0])
     evidence = [line for check in checks if check.valid == "invalid" for line in check.lines]
@@ -88,7 +94,9 @@ def timeline(plan: Plan, wanted: Failure | None = None) -> str:
 def stored_timeline(execution: Execution, wanted: Failure | None = None) -> str:
     """Return the timeline of a stored run's first failure, or of one like `wanted`, with the nodes' logs."""
     run_dir, plan = execution.run_dir, execution.plan
-    failure = min(execution.results.failures or (), key=lambda one: not (wanted and one.is_like(wanted)))
+    failure = min(
+        execution.results.failures or (), key=lambda candidate: not (wanted and candidate.is_like(wanted))
+    )
     evidence = [line for check in execution.checks if check.shows_bug for line in report.check_lines(check)]
     moments_ns = [event.time_ns for event in excerpt.read(run_dir, failure).events]
     events = [
@@ -130,7 +138,7 @@ def _on_real_nodes(plan: Plan, seconds: float | None, stored: StoredRun, origina
     story = stored_timeline(run.execution, run.violation)
     execution = run.execution
     if plan.config.cluster_kind.is_traced and not shrunk.is_interrupted:
-        execution = exactness.check(execution, lambda other: execute(shrunk.case, other, QuietProgress()))
+        execution = exactness.check(execution, lambda run_dir: execute(shrunk.case, run_dir, QuietProgress()))
     return Reduction(shrunk.case, story, shrunk, execution)
 
 

@@ -1,4 +1,7 @@
-"""One run of any subject, for `splitbrain.run`; the commands `run` and `replay` add a display."""
+"""Plans and performs a single run, as opposed to a campaign of many seeds.
+
+`run` is `splitbrain.run`. The commands `run` and `replay` use the same steps, and add a progress display.
+"""
 
 from __future__ import annotations
 
@@ -28,14 +31,16 @@ from splitbrain.harness.subjects.fitting import adapted, fitted
 
 
 def draw(config: Config, stated: Collection[str] = (), fault_plan: Path | None = None) -> Plan:
-    """Draw the plan of a run that stands alone; `stated` are the settings that the user set."""
+    """Draw the plan of a single run, with defaults that fit its system (`harness.subjects.fitting`).
+
+    `stated` names the settings that the user set explicitly. `fault_plan` is a file with the faults to inject.
+    """
     if fault_plan is not None and config.require_effect is None:
         config = replace(config, require_effect=True)
     if fault_plan is not None and config.scenario is not None and config.is_scenario:
-        config, fault_plan = (
-            replace(config, scenario=replace(config.scenario, fault_plan=str(fault_plan.absolute()))),
-            None,
-        )
+        # A scenario reads the file itself, once its nodes are known.
+        config = replace(config, scenario=replace(config.scenario, fault_plan=str(fault_plan.absolute())))
+        fault_plan = None
     config = for_single_run(config, stated)
     config = fitted(config, stated) if fault_plan is None else adapted(replace(config, faults=()), stated)
     config = with_failover_decided(config)
@@ -58,7 +63,7 @@ def draw_plan(config: Config, seed: int | None = None) -> Plan:
 
 
 def prepare(plan: Plan) -> Plan:
-    """Validate a plan for a run that stands alone, and decide which of its faults must take effect."""
+    """Validate the plan of a single run, and decide which of its faults must take effect."""
     subject_of(plan.config).validate(plan)
     return replace(plan, config=for_single_run(plan.config, has_fault_plan=bool(plan.faults)))
 

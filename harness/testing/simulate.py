@@ -268,7 +268,7 @@ def _run_scenario(scenario: Any, config: Config, seeds: int) -> BaseException | 
     if test_error is None or (
         failure.ran.crashed_at_us is not None and not isinstance(test_error, Exception)
     ):
-        test_error = _make_error("\n".join([*failure.ran.lines, *failure.place]))
+        test_error = _make_error("\n".join([*failure.ran.lines, *failure.source_lines]))
     return _attach_report(test_error, result.seed, lines)
 
 

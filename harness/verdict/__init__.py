@@ -1,1 +1,1 @@
-"""What is made of a record: verdicts, results, report and plot."""
+"""Checks a recorded run, and derives its verdict, its failure signature and its text report."""

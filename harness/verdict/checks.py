@@ -11,7 +11,7 @@ from splitbrain.harness.record.failure import Failure
 
 
 class Finding(Protocol):
-    """What a check found: a struct whose tag `code` and whose fields are stored in `results.json`, and never change."""
+    """One thing that a check found, as a struct. Its tag `code` and its fields are stored, and must stay stable."""
 
     def lines(self) -> tuple[str, ...]:
         """Describe the finding. The wording may change."""
@@ -52,7 +52,7 @@ class Check:
 
     @property
     def is_disagreement(self) -> bool:
-        """Whether the graph checker contradicted a fast checker, which is an internal error."""
+        """Whether a second, confirming checker contradicted the first, which is an internal error."""
         return bool(self.details.get("confirmation", {}).get("is_disagreement"))
 
 

@@ -50,7 +50,10 @@ def _chunks(items: Sequence[T], parts: int) -> Iterator[list[T]]:
 
 
 def _without_chunks(chunks: Sequence[list[T]], test: Callable[[list[T]], bool]) -> tuple[list[T], int]:
-    """Try to remove each chunk, the last first since late steps matter less often; return the rest and the count."""
+    """Try to remove each chunk; return the remaining items and the number of chunks removed.
+
+    The last chunk is tried first, since the late steps of a run are less often needed for its failure.
+    """
     kept = list(chunks)
     removed = 0
     for index in reversed(range(len(chunks))):

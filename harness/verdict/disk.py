@@ -1,4 +1,9 @@
-"""The check `disk`: whether the disk backend could follow the nodes' syncs, and what its faults have discarded."""
+"""The check `disk`: whether the disk backend could follow the nodes' syncs, and what its faults have discarded.
+
+The disk backend simulates a power loss by discarding what a node has not synced. It is an `LD_PRELOAD` shim, a FUSE
+file system, or the tracer of a virtual cluster. If a node syncs by a call that the backend cannot see, synced data may
+be discarded too, so the verdict is unknown.
+"""
 
 from __future__ import annotations
 
@@ -24,14 +29,14 @@ def check_disk(record: RunRecord, *, has_failed: bool) -> tuple[Check, ...]:
         return ()
     details = {"losses": msgspec.to_builtins(losses)}
     lines = _describe(losses) if has_failed else ()
-    blind = next((loss for loss in losses if loss.unseen), None)
-    if blind is None:
+    unreliable_loss = next((loss for loss in losses if loss.unseen), None)
+    if unreliable_loss is None:
         return (Check("disk", "valid", lines or limits, details),)
     is_virtual = record.facts.get("disk_backend") == "tracer"
     cause = f"the {'virtual cluster' if is_virtual else 'disk shim'} cannot see how a node syncs"
     remedy = f"{'--cluster local ' * is_virtual}--disk-backend fuse"
     advice = "use --spare for this node" if "services" in record.facts else f"such programs need {remedy}"
-    line = f"{cause}: {blind.node} uses {blind.unseen[0]}; {advice}"
+    line = f"{cause}: {unreliable_loss.node} uses {unreliable_loss.unseen[0]}; {advice}"
     return (Check("disk", "unknown", (line, *lines), details | {"cause": cause}),)
 
 

@@ -1,9 +1,8 @@
-"""Whether the faults of a run did anything: which operations they overlapped, and what proved that they were in force.
+"""Decides whether the faults of a run had an effect.
 
-Rules of this module
-    1. An operation overlaps a fault if it was not over when the fault began, and had begun when it ended.
-    2. A kind of fault had an effect if one of its faults overlapped an operation and was proved. Where some kind had
-       none the run says so; with `require_effect` it is then ``unknown``.
+An operation overlaps a fault if it was in flight at some time while the fault was active. A fault is "proved" if a
+probe observed that it was active. A kind of fault had an effect if one of its faults overlapped an operation and was
+proved. The report names each kind without an effect; with `require_effect`, the verdict is then ``unknown``.
 """
 
 from __future__ import annotations
@@ -21,17 +20,17 @@ from splitbrain.harness.record.facts import FaultRecord
 from splitbrain.harness.record.results import StoredFault
 from splitbrain.harness.verdict.findings import FaultWithoutEffect, Reason
 
-NEVER_NS = 2**63
-INDEXES_MAX = 1_000
+NEVER_NS = 2**63  # the end time of an operation that never completed, or of a fault that was never healed
+INDEXES_MAX = 1_000  # of overlapping operations that are stored for one fault
 
 
 class Span(NamedTuple):
-    """One operation of a client: where it stands in the history, and when it was."""
+    """One operation of a client, from its invocation to its completion."""
 
-    place: int
+    invoke_index: int  # the index of the invocation in the history
     invoked_ns: int
-    completed_ns: int  # NEVER_NS: not in this run
-    outcome: str
+    completed_ns: int  # NEVER_NS if the operation never completed
+    outcome: str  # "ok", "fail" or "info"
     error: str | None = None
 
     @property
@@ -41,7 +40,7 @@ class Span(NamedTuple):
 
 
 class Overlap(NamedTuple):
-    """Operations that overlapped a fault: how many, by outcome, and where they stand, the first ones."""
+    """The operations that overlapped a fault: their number, also by outcome, and the first `INDEXES_MAX` indexes."""
 
     total: int
     by_outcome: dict[str, int]
@@ -49,12 +48,18 @@ class Overlap(NamedTuple):
 
 
 def spans_of(ops: Sequence[Op]) -> list[Span]:
-    """All operations of clients, in the order of their completion; those without one last."""
+    """Return the operations of all clients in order of completion; those that never completed come last."""
     return [
-        Span(called, ops[called].time_ns, NEVER_NS, "info")
-        if ended is None
-        else Span(called, ops[called].time_ns, ops[ended].time_ns, ops[ended].type, ops[ended].error)
-        for called, ended in paired_places(History(ops))
+        Span(invocation, ops[invocation].time_ns, NEVER_NS, "info")
+        if completion is None
+        else Span(
+            invocation,
+            ops[invocation].time_ns,
+            ops[completion].time_ns,
+            ops[completion].type,
+            ops[completion].error,
+        )
+        for invocation, completion in paired_places(History(ops))
     ]
 
 
@@ -71,27 +76,29 @@ class Overlaps:
         self._open_ended = [span for span in self._by_start if span.completed_ns == NEVER_NS]
 
     def count(self, fault: FaultRecord) -> int:
-        """How many."""
+        """Return the number of operations that overlapped a fault."""
         if fault.started_ns is None:
             return 0
         stop_ns = NEVER_NS if fault.stopped_ns is None else fault.stopped_ns
         return bisect_right(self._starts, stop_ns) - bisect_left(self._ends, fault.started_ns)
 
     def of(self, fault: FaultRecord) -> Overlap:
-        """Which."""
+        """Return the operations that overlapped a fault."""
         if fault.started_ns is None:
             return Overlap(0, {}, ())
         start_ns = fault.started_ns
         stop_ns = NEVER_NS if fault.stopped_ns is None else fault.stopped_ns
+        # No completed operation lasts longer than `_longest_ns`, so one that began before `first` can overlap the
+        # fault only if it never completed.
         first = bisect_left(self._starts, start_ns - self._longest_ns)
         last = bisect_right(self._starts, stop_ns)
-        found = [span for span in self._by_start[first:last] if span.completed_ns >= start_ns]
-        found += [span for span in self._open_ended if span.invoked_ns < start_ns - self._longest_ns]
+        overlapping = [span for span in self._by_start[first:last] if span.completed_ns >= start_ns]
+        overlapping += [span for span in self._open_ended if span.invoked_ns < start_ns - self._longest_ns]
         by_outcome: dict[str, int] = {}
-        for span in found:
+        for span in overlapping:
             by_outcome[span.outcome] = by_outcome.get(span.outcome, 0) + 1
-        indexes = tuple(sorted(span.place for span in found)[:INDEXES_MAX])
-        return Overlap(len(found), dict(sorted(by_outcome.items())), indexes)
+        indexes = tuple(sorted(span.invoke_index for span in overlapping)[:INDEXES_MAX])
+        return Overlap(len(overlapping), dict(sorted(by_outcome.items())), indexes)
 
 
 def without_effect(
@@ -108,17 +115,17 @@ def without_effect(
     """
     missing: dict[str, FaultWithoutEffect] = {}
     for kind in kinds:
-        mine = [fault for fault in faults if fault.kind == kind]
+        of_kind = [fault for fault in faults if fault.kind == kind]
         if is_test_driven:
-            mine = [replace(fault, stopped_ns=None) for fault in mine]
-        injected = [fault for fault in mine if fault.started_ns is not None]
+            of_kind = [replace(fault, stopped_ns=None) for fault in of_kind]
+        injected = [fault for fault in of_kind if fault.started_ns is not None]
         overlapped = [fault for fault in injected if overlaps is None or overlaps.count(fault)]
         if is_test_driven and not overlapped:
             missing[kind] = FaultWithoutEffect(kind, "no-request" if injected else "test-ended")
-        elif not mine:
+        elif not of_kind:
             missing[kind] = FaultWithoutEffect(kind, "not-planned")
         elif not injected:
-            missing[kind] = FaultWithoutEffect(kind, _why_not_injected(mine))
+            missing[kind] = FaultWithoutEffect(kind, _why_not_injected(of_kind))
         elif not overlapped:
             missing[kind] = FaultWithoutEffect(kind, "no-overlap")
         elif all(fault.evidence.verdict != "proved" for fault in overlapped):
@@ -134,7 +141,7 @@ def _why_not_injected(faults: Sequence[FaultRecord]) -> Reason:
 
 
 def stored_fault(fault: FaultRecord, overlaps: Overlaps) -> StoredFault:
-    """What became of a fault, for the results."""
+    """Return the entry of a fault in `results.json`."""
     overlap = overlaps.of(fault)
     trigger = fault.event.when
     return StoredFault(

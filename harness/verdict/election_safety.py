@@ -1,7 +1,8 @@
 """Election safety (Raft, figure 3): a term has at most one leader, whatever clients saw of it.
 
-A server may read its role and its term at different moments when it is polled. So a polled claim counts only if the
-next poll confirmed it, and not if the node went on to lead a higher term within `TERM_LAG_S`.
+The leaders of real nodes are often found by polling their status. A server may read its role and its term at different
+moments, and so report a new role with an old term. Therefore a polled claim to lead counts only if the next poll
+confirmed it ("still-leader"), and not if the node went on to lead a higher term within `TERM_LAG_S`.
 """
 
 from __future__ import annotations
@@ -32,14 +33,14 @@ def violation_times_s(events: Iterable[NodeEvent]) -> list[float]:
 def violations(events: Iterable[NodeEvent]) -> list[InvariantViolation] | None:
     """Report the first term that had several leaders, if there is one; None if no leader reported a term."""
     leaders = _leaders_by_term(events)
-    shared = sorted(term for term, by_node in leaders.items() if len(by_node) > 1)
-    if not shared:
+    contested_terms = sorted(term for term, by_node in leaders.items() if len(by_node) > 1)
+    if not contested_terms:
         return [] if leaders else None
-    periods = leaders[shared[0]].values()
+    periods = leaders[contested_terms[0]].values()
     shown = ", ".join(f"{period.node} from {max(0, period.start_s):.3f} s" for period in periods)
-    message = f"term {shared[0]} had {len(periods)} leaders: {shown}"
-    if len(shared) > 1:
-        message += f"; so had {len(shared) - 1} other terms"
+    message = f"term {contested_terms[0]} had {len(periods)} leaders: {shown}"
+    if len(contested_terms) > 1:
+        message += f"; so had {len(contested_terms) - 1} other terms"
     if any(period.is_polled for period in periods):
         message += "; if the system allows that, set has_unique_terms = False in its adapter"
     return [InvariantViolation("Election Safety", message)]

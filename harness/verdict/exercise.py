@@ -5,9 +5,9 @@ over, the code that a partition test is about has not run. The figures of severa
 nightly run is judged as a whole.
 
 >>> run = Exercise(leader_hits=12, leader_changes=0)
->>> run.gap()[:74]
+>>> run.failover_gap()[:74]
 'no failover was tested: the leader was isolated, paused or killed 12 times'
->>> (run + Exercise(leader_changes=1)).gap()
+>>> (run + Exercise(leader_changes=1)).failover_gap()
 ''
 """
 
@@ -22,7 +22,8 @@ from splitbrain.harness.verdict.checks import Check
 from splitbrain.nemesis.sites import SITES_MAX
 
 CHECK = "exercised"
-#: Faults of unknown fit may all be shorter than a failover by chance; this many are not.
+#: If the failover time is unknown, a few faults may all happen to be too short for one. So a missing failover is
+#: reported only after this many faults on the leader.
 LEADER_HITS_MIN = 10
 NODES_SHOWN = 9
 FIXED_PRIMARY_NOTE = (
@@ -46,8 +47,8 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
         outage_s: the part of it in outages of two seconds or more.
         excused_exits: how often a node exited by itself because of a fault.
         has_unexpected_election: the leader or its term changed, although the primary was assumed to be fixed.
-        sites: those that nodes reached in a run with failpoints, each with the number of faults injected there.
-        services: those of a deployment, each with the number of faults that hit it or met its traffic.
+        sites: each failpoint site (`nemesis.sites`) that a node passed, with the number of faults injected there.
+        services: each service of a deployment, with the number of faults that affected it or its traffic.
     """
 
     failover_s: float | None = None
@@ -93,8 +94,8 @@ class Exercise(msgspec.Struct, frozen=True, omit_defaults=True):
             longest_outage_s=max(self.longest_outage_s, other.longest_outage_s),
         )
 
-    def gap(self) -> str:
-        """Return why the faults missed their point, or ""."""
+    def failover_gap(self) -> str:
+        """Return a message if the faults should have caused a failover but tested none; else ""."""
         if self.has_unexpected_election:
             return (
                 "the system holds elections, but no node took over from a paused leader when its failover time was "

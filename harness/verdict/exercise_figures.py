@@ -1,4 +1,4 @@
-"""Computes the `Exercise` of a run from its history and its record."""
+"""Computes a run's `Exercise`: the figures of what it tested, such as leader changes, restarts and contention."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ def exercise_of(ops: Sequence[Op], config: Config, record: RunRecord, availabili
     )
     concurrent, contending = _pairs(ops, load_ns)
     return Exercise(
-        # A user's test may end in the middle of any fault, however well that fits.
+        # A user's test may end during any fault, so even a fault that is long enough need not cause a failover.
         failover_s=None if record.is_test_driven and config.failover_s else config.failover_s,
         leader_changes=None if record.facts.get("is_leaderless") else record.leader_changes,
         leader_hits=sum(fault.hit_leader for fault in record.faults),
@@ -51,8 +51,8 @@ def _faults_by_service(record: RunRecord) -> dict[str, int]:
 
 def untested(figures: Exercise, config: Config, record: RunRecord) -> Iterator[str]:
     """Yield a line on each part of leadership that a run did not test."""
-    if gap := figures.gap():
-        yield gap
+    if failover_gap := figures.failover_gap():
+        yield failover_gap
     elif config.failover_s == 0 and config.assume_fixed_primary:
         yield FIXED_PRIMARY_NOTE
     elif config.failover_s == 0 and figures.leader_changes:
@@ -78,11 +78,13 @@ def _pairs(ops: Sequence[Op], load_ns: int) -> tuple[int, int]:
             break
         if op.type == "invoke":
             keys = keys_of(op.f, op.key, op.value) or {""}  # without a key there is one object
-            users = [by_key.setdefault(key, set()) for key in keys]
+            processes_by_key = [by_key.setdefault(key, set()) for key in keys]
             concurrent += len(in_flight)
-            contending += len(users[0] if len(users) == 1 else set().union(*users))
+            contending += len(
+                processes_by_key[0] if len(processes_by_key) == 1 else set().union(*processes_by_key)
+            )
             in_flight[op.process] = keys
-            for processes in users:
+            for processes in processes_by_key:
                 processes.add(op.process)
         else:
             for key in in_flight.pop(op.process, ()):

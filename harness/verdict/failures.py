@@ -16,7 +16,8 @@ from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.linearizable import checker_failure, judge_run, model_failures
 from splitbrain.harness.verdict.signature import anomaly_of, by_relevance
 
-# Bounds of the search for each key: for each of thousands of attempts, and for a history that is checked once.
+# How many states ("configurations") the linearizability search may visit for each key. The first limit is for the
+# thousands of candidates of a shrinker, the second for a stored history that is checked once.
 CONFIGURATIONS_MAX, STORED_CONFIGURATIONS_MAX = 3_000, 2_000_000
 #: The checks that fail at `RunRecord.violated_ns`. Others without a location fail at the end of the run.
 _TIMED_CHECKS = ("invariants", "logs", "replicas")
@@ -35,21 +36,26 @@ def failures_of(checks: Sequence[Check], ops: Sequence[Op], record: RunRecord) -
 def _outside_history(check: Check, ops: Sequence[Op], record: RunRecord) -> Iterator[Failure]:
     """Yield the failures of a check that names no operation."""
     time_ns, what = ops[-1].time_ns if ops else record.end_ns, check.name
-    if check.name == "harness":
-        time_ns, what = next((one.at_ns for one in record.exits if one.excuse is None), time_ns), CRASH
+    if (
+        check.name == "harness"
+    ):  # it shows a bug only if a node crashed, that is, exited without a fault as excuse
+        crash_times_ns = (node_exit.at_ns for node_exit in record.exits if node_exit.excuse is None)
+        time_ns, what = next(crash_times_ns, time_ns), CRASH
     elif check.name in _TIMED_CHECKS and record.violated_ns is not None:
         time_ns = record.violated_ns
     index = bisect_right(ops, time_ns, key=lambda op: op.time_ns)
     failure = Failure(None, index, time_ns, what, anomaly_of(check), check.name)
     invariants = [finding for finding in check.findings if isinstance(finding, InvariantViolation)]
-    for one in invariants:
-        yield replace(failure, what=INVARIANT + one.invariant, anomaly=one.anomaly(), reason=one.headline())
+    for broken in invariants:
+        yield replace(
+            failure, what=INVARIANT + broken.invariant, anomaly=broken.anomaly(), reason=broken.headline()
+        )
     if not invariants:
         yield replace(failure, reason=next(iter(check.lines), ""))
 
 
 def _with_cause(failure: Failure, faults: Sequence[FaultRecord]) -> Failure:
-    """Extend the interval back to the last fault before it, unless a fault overlaps its operations."""
+    """Take the last fault before the failure as its cause, unless a fault overlaps the operations that prove it."""
     earlier = [
         (fault.started_ns, failure.time_ns if fault.stopped_ns is None else fault.stopped_ns)
         for fault in faults
@@ -63,7 +69,7 @@ def _with_cause(failure: Failure, faults: Sequence[FaultRecord]) -> Failure:
 def violations_of(
     ops: Sequence[Op], config: Config, *, configurations: int = CONFIGURATIONS_MAX
 ) -> tuple[Failure, ...]:
-    """Return the failures of the model, then those of each checker: the first is that of the run's signature."""
+    """Return the failures of the model, then those of each checker. The first one gives the run's signature."""
     components = resolve(config)
     failures: list[Failure] = []
     if components.model is not None:

@@ -1,6 +1,7 @@
 """What the checks of a run find, as values; each satisfies `harness.verdict.checks.Finding`.
 
-Some results of `anomaly` read like sentences, because releases cut signatures from messages. They are identifiers now.
+`anomaly` returns a finding's part of the failure signature (`harness.verdict.signature`). Some of these strings read
+like messages, because early releases derived signatures from messages. They are identifiers, and must not be reworded.
 """
 
 from __future__ import annotations
@@ -17,9 +18,8 @@ from splitbrain.harness.verdict.signature import normalize
 from splitbrain.nemesis.node_exits import NodeExit
 
 PARTS_SHOWN = 5
-_EXCEPTION_DETAIL = re.compile(
-    r" \(.*\)(?=['\"]\)$)"
-)  # ends an exception's message, and varies with the data
+#: Parenthesized details at the end of an exception's message. They vary with the data, so signatures omit them.
+_EXCEPTION_DETAIL = re.compile(r" \(.*\)(?=['\"]\)$)")
 
 Reason = Literal[
     "not-planned", "not-triggered", "too-late", "not-injected", "no-overlap", "unconfirmed", "no-request", "test-ended",
@@ -60,7 +60,7 @@ class NodeCrashed(_Finding, frozen=True, tag="node-crashed"):
     def of(cls, ended: NodeExit) -> NodeCrashed:
         """Create the finding for an exit that has no excuse."""
         error = ended.error or ended.message
-        if not ended.function:  # lines of output are joined by either separator
+        if not ended.function:  # keep the last line of output; lines are separated by a newline or by " / "
             error = error.strip().rpartition("\n")[2].rpartition(" / ")[2].strip()
         return cls(ended.node, ended.incarnation, ended.message, error, ended.function)
 

@@ -1,26 +1,27 @@
-"""Verdicts of a run: what its workload asks for, and whether the run can bear a verdict at all.
+"""Runs all checks of a run: those of its workload, and those that decide whether the run tested enough.
 
-    linearizable   the history fits the workload's model, where it has one
-    ...            the workload's checkers, each under its own name (`checkers.judge.catalogue`), and `revisions` where
-                   the system numbers all changes and tells clients
+    linearizable   the history fits the workload's model, if it has one
+    ...            the workload's checkers, each under its own name (`checkers.judge.catalogue`); and `revisions`, if
+                   the system gives each change a revision number
     invariants     no term had two leaders; in the simulator, all invariants of the protocol held after each event
-    replicas       nodes at one position of the system's history held the same, where the system tells what they hold
+    replicas       nodes at the same log position held the same data, if the system reports digests of its data
     logs           no line of a node's output matches the system's patterns for panics and failed assertions
     recovery       after the last heal, real nodes were ready again, and reads and a write succeeded
     stopped        the violation at which the load was stopped is confirmed by another check
-    stats          every kind of operation succeeded at least once (else nothing was tested)
-    availability   the system answered for enough of the run (`verdict.availability`), else hardly anything was tested
+    stats          every kind of operation succeeded at least once
+    availability   the system answered for enough of the run (`verdict.availability`)
     exercised      faults that hit the leader caused a failover; its details are the figures of `verdict.exercise`
-    liveness       where it was asked for: a healed majority made progress in time, see `harness.plan.liveness`
-    online         the same, as far as it was seen while the history was recorded (`--online`)
+    liveness       a healed majority made progress in time, if that was requested (`harness.plan.liveness`)
+    online         the history was linearizable, as checked while it was recorded (`--online`)
     linearizable-with-log
                    the history fits the model and the system's own log (`--with-log`, `checkers.linear.commit_log`)
-    harness        the harness did all it was asked to: faults injected and healed, final reads made, no node died by
-                   itself, not interrupted
+    harness        faults were injected and healed, the final reads were made, no node crashed, and the run was not
+                   interrupted
     disk           the disk backend saw how the nodes sync; after a failure, it lists what was discarded
     faults         every kind of fault had an effect; unknown otherwise, if `config.requirements` requires it
 
-Merged as invalid > unknown > valid. A checker that crashes is ``unknown``, and says with what.
+The run's verdict is the worst of these: invalid, else unknown, else valid. A checker that raises gives ``unknown``.
+A function that returns a tuple of checks returns an empty one if its check does not apply to the run.
 """
 
 from __future__ import annotations
@@ -77,11 +78,11 @@ def check_run(
     *,
     confirm: ConfirmationScope = "counterexample",
 ) -> tuple[Check, ...]:
-    """Run all checks of a run; `confirm` is what the graph checker decides a second time."""
+    """Run all checks of a run. `confirm` selects which keys a second, independent checker decides again."""
     config = components.config
     spans = effect.spans_of(ops)
     checks = [
-        *(of_workload := check_workload(ops, components, confirm=confirm)),
+        *(workload_checks := check_workload(ops, components, confirm=confirm)),
         *check_invariants(record),
         *check_replicas(record),
         *check_node_logs(record),
@@ -90,10 +91,10 @@ def check_run(
         check_harness(record),
         *check_online(recorder, config),
         *check_log(ops, components, record, confirm=confirm),
-        available := check_availability(spans, config, record, ops),
-        check_exercise(ops, config, record, availability.Availability(**available.details)),
+        availability_check := check_availability(spans, config, record, ops),
+        check_exercise(ops, config, record, availability.Availability(**availability_check.details)),
     ]
-    if record.assumed_settle_s and merged(of_workload) == "invalid":
+    if record.assumed_settle_s and merged(workload_checks) == "invalid":
         note = f"delayed effects were given {record.assumed_settle_s:g} s; if they may take longer, raise --settle"
         checks.append(Check("settling", "valid", (note,)))
     if broken := record.facts.get("failed_assertions"):
@@ -103,7 +104,7 @@ def check_run(
         checks.append(check_effect(spans, config, record))
     if record.liveness is not None:
         checks.append(check_liveness(record.liveness))
-    return tuple(checks) if record.early_stop is None else _of_stopped_run(checks, record.early_stop)
+    return tuple(checks) if record.early_stop is None else _adjust_for_early_stop(checks, record.early_stop)
 
 
 def check_beside_workload(ops: Sequence[Op], components: Components, record: RunRecord) -> tuple[Check, ...]:
@@ -116,15 +117,18 @@ def check_beside_workload(ops: Sequence[Op], components: Components, record: Run
     )
 
 
-def _of_stopped_run(checks: Sequence[Check], stop: EarlyStop) -> tuple[Check, ...]:
+def _adjust_for_early_stop(checks: Sequence[Check], stop: EarlyStop) -> tuple[Check, ...]:
     """Add the check `stopped`. A run that found a violation has tested enough, however little of its plan ran."""
     stopped = f"the load was stopped after {stop.at_ms / 1000:.1f} s"
     if merged(checks) != "invalid":
         line = f"{stopped} ({stop.violation}), but the final checks did not confirm that; rerun with --keep-going"
         return (Check("stopped", "unknown", (line,)), *checks)
-    coverage = ("availability", "faults", exercise.CHECK)
+    coverage_checks = ("availability", "faults", exercise.CHECK)
     return (
-        *(Check(one.name, "valid", (), one.details) if one.name in coverage else one for one in checks),
+        *(
+            Check(check.name, "valid", (), check.details) if check.name in coverage_checks else check
+            for check in checks
+        ),
         Check("stopped", "valid", (f"{stopped} because of a violation; --keep-going runs the whole plan",)),
     )
 
@@ -140,8 +144,9 @@ def check_workload(
     for call in components.checkers:
         is_requested = call.name in components.requested
         if not is_requested and all(op.revision is None for op in ops):
-            continue  # as where every read found nothing
+            continue  # the unrequested check `revisions` has nothing to examine
         check = check_with(ops, call, confirm=confirm)
+        # An unrequested check is explained only if it has a problem, and no earlier check found a violation.
         is_shown = is_requested or (check.valid != "valid" and merged(checks) != "invalid")
         checks.append(check if is_shown else replace(check, lines=()))
     return tuple(checks)
@@ -151,7 +156,7 @@ def check_with(ops: Sequence[Op], call: CheckerCall, *, confirm: ConfirmationSco
     """Check the history with one checker, built in or user-defined."""
     try:
         verdict, _ = judge_run(ops, call, confirm=confirm)
-    except Exception as error:  # noqa: BLE001 - whatever a checker dies of, the answer is unknown
+    except Exception as error:  # noqa: BLE001 - any exception in a checker makes the verdict unknown
         return crashed(call.name, error)
     if is_own(call.name) and verdict.reason and not verdict.proof:
         verdict = replace(verdict, proof=find_proof(ops, call, verdict.reason))
@@ -164,7 +169,7 @@ def _check_of(ops: Sequence[Op], name: str, verdict: Verdict) -> Check:
 
 
 def log_of(record: RunRecord) -> tuple[LoggedRequest, ...] | str:
-    """Every request that needed an entry of the log, with its place there; or why that is not known."""
+    """Return each request with its place in the system's committed log; or a message why the log is missing."""
     if isinstance(record.log, str):
         return record.log
     places = ((op, client, seq, record.log.get((client, seq))) for op, client, seq in record.requests)
@@ -174,7 +179,7 @@ def log_of(record: RunRecord) -> tuple[LoggedRequest, ...] | str:
 def check_log(
     ops: Sequence[Op], components: Components, record: RunRecord, *, confirm: ConfirmationScope = "none"
 ) -> tuple[Check, ...]:
-    """Is the history linearizable if the system's log is believed? Nothing where that was not asked for."""
+    """For `--with-log`: check that the history is linearizable in the order of the system's committed log."""
     model = components.model
     if not components.config.with_log or model is None:
         return ()
@@ -183,13 +188,13 @@ def check_log(
         return (Check.of(CHECKER, "unknown", [IncompleteLog(log)]),)
     try:
         verdict, _ = judge_run(ops, model, confirm=confirm, log=log)
-    except Exception as error:  # noqa: BLE001 - whatever a checker dies of, the answer is unknown
+    except Exception as error:  # noqa: BLE001 - any exception in a checker makes the verdict unknown
         return (crashed(CHECKER, error),)
     return (_check_of(ops, CHECKER, verdict),)
 
 
 def check_online(recorder: Recorder, config: Config) -> tuple[Check, ...]:
-    """What was known of the history while it was recorded; nothing where nobody looked."""
+    """Return the verdict of the checker that ran while the history was recorded, if there was one."""
     if recorder.online is None:
         return ()
     verdict = replace(recorder.online.verdict(), checker="online")
@@ -203,7 +208,7 @@ def check_online(recorder: Recorder, config: Config) -> tuple[Check, ...]:
 
 
 def check_invariants(record: RunRecord) -> tuple[Check, ...]:
-    """Did the nodes keep the invariants of their protocol? Nothing where nobody could look."""
+    """Check that the nodes kept the invariants of their protocol, if those were monitored."""
     if record.violations is None:
         return ()
     check = Check.of("invariants", "invalid" if record.violations else "valid", record.violations)
@@ -212,7 +217,7 @@ def check_invariants(record: RunRecord) -> tuple[Check, ...]:
 
 
 def check_replicas(record: RunRecord) -> tuple[Check, ...]:
-    """Did nodes at one position hold the same? Nothing where the system does not tell what they hold."""
+    """Check that nodes at the same position held the same data, if the system reports digests."""
     replicas = record.replicas
     if replicas is None:
         return ()
@@ -223,7 +228,7 @@ def check_replicas(record: RunRecord) -> tuple[Check, ...]:
 
 
 def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
-    """Did a node log a panic? The first is shown with the lines after it. Nothing for a system without patterns."""
+    """Check that no node logged a panic, if the system has patterns for them. The first panic is quoted in full."""
     matches = record.log_matches
     if matches is None or isinstance(matches, str):
         return () if matches is None else (Check("logs", "unknown", (matches,)),)
@@ -253,42 +258,42 @@ def check_node_logs(record: RunRecord) -> tuple[Check, ...]:
 def check_availability(
     spans: Sequence[Span], config: Config, record: RunRecord, ops: Sequence[Op] = ()
 ) -> Check:
-    """Did the system answer for enough of the run to have been tested? Real nodes must answer reads and writes."""
+    """Check that the system answered for enough of the run. Real nodes must answer both reads and writes."""
     load_ns = min(record.end_ns, int(config.time_limit_s * 1e9))
-    found = availability.measure(spans, record.faults, load_ns)
+    figures = availability.measure(spans, record.faults, load_ns)
     outages = availability.outages_of(spans, load_ns)
-    lines = tuple(availability.too_little(found, outages, record.faults, load_ns))
+    lines = tuple(availability.explain_excessive_outages(figures, outages, record.faults, load_ns))
     notes: tuple[str, ...] = ()
     if ops and not config.cluster_kind.is_simulated:
         by_kind = {}
-        for kind, own in availability.reads_and_writes(spans, ops, load_ns).items():
-            by_kind[kind] = availability.measure(own, record.faults, load_ns)
-            outages = availability.outages_of(own, load_ns)
+        for kind, kind_spans in availability.reads_and_writes(spans, ops, load_ns).items():
+            by_kind[kind] = availability.measure(kind_spans, record.faults, load_ns)
+            outages = availability.outages_of(kind_spans, load_ns)
             lines = lines or tuple(
-                availability.too_little(by_kind[kind], outages, record.faults, load_ns, kind)
+                availability.explain_excessive_outages(by_kind[kind], outages, record.faults, load_ns, kind)
             )
-        found = msgspec.structs.replace(found, by_kind=by_kind)
+        figures = msgspec.structs.replace(figures, by_kind=by_kind)
         notes = availability.unstarted_load(sum(span.invoked_ns < load_ns for span in spans), record.skipped)
     return Check(
-        "availability", "unknown" if lines else "valid", (*lines, *notes), msgspec.to_builtins(found)
+        "availability", "unknown" if lines else "valid", (*lines, *notes), msgspec.to_builtins(figures)
     )
 
 
 def check_exercise(
     ops: Sequence[Op], config: Config, record: RunRecord, available: availability.Availability
 ) -> Check:
-    """Did the faults that hit the leader cause a failover? A seed of a campaign only notes it if they did not."""
+    """Check that faults on the leader caused a failover. In one seed of a campaign, a missing one is only a note."""
     figures = exercise_of(ops, config, record, available)
-    gap = figures.gap()
-    valid: Valid = "unknown" if gap and Requirements.of_run(config).failover else "valid"
+    failover_gap = figures.failover_gap()
+    valid: Valid = "unknown" if failover_gap and Requirements.of_run(config).failover else "valid"
     return Check(
         exercise.CHECK, valid, tuple(untested(figures, config, record)), msgspec.to_builtins(figures)
     )
 
 
 def check_effect(spans: Sequence[Span], config: Config, record: RunRecord) -> Check:
-    """Did every kind of fault do something while operations were in flight?"""
-    kinds = fault_kinds(config) or _kinds_by_hand(record)
+    """Check that every kind of fault took effect while operations were in flight."""
+    kinds = fault_kinds(config) or _kinds_in_record(record)
     missing = effect.without_effect(
         kinds, record.faults, effect.Overlaps(spans), is_test_driven=record.is_test_driven
     )
@@ -297,13 +302,13 @@ def check_effect(spans: Sequence[Span], config: Config, record: RunRecord) -> Ch
     return check_faults(missing, is_required=Requirements.of_run(config).each_fault)
 
 
-def _kinds_by_hand(record: RunRecord) -> list[str]:
-    """Of a plan whose faults nobody has drawn: those that it has."""
+def _kinds_in_record(record: RunRecord) -> list[str]:
+    """Return the kinds of the run's faults, for a hand-written plan whose configuration names none."""
     return list(dict.fromkeys(fault.kind for fault in record.faults))
 
 
 def check_liveness(record: LivenessRecord) -> Check:
-    """Did a healthy majority answer in time?"""
+    """Check that the healthy majority (`plan.core`) answered its clients in time."""
     if not record.stuck:
         return Check("liveness", "valid", (), liveness.details(record))
     plan = record.plan

@@ -1,4 +1,9 @@
-"""The checks of a run's history, by the judge that `splitbrain check` uses."""
+"""Checks a run's history against a model or a checker, and locates the `Failure` in an invalid history.
+
+The verdict comes from `checkers.judge`, as for `splitbrain check`. A verdict's `figure` is the drawing of its
+counterexample, with a box for each operation. `configurations` limits the states that the linearizability search
+visits, and `confirm` selects which keys a second, independent checker decides again.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +33,7 @@ from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.verdict.checks import Check
 from splitbrain.harness.verdict.signature import anomaly_of
 
-CLASSIFIED_KEYS_MAX = 100
+CLASSIFIED_KEYS_MAX = 100  # failing or undecided keys that are searched for an anomaly
 
 
 def details(verdict: Verdict) -> dict[str, Any]:
@@ -41,7 +46,7 @@ def details(verdict: Verdict) -> dict[str, Any]:
 
 
 def crashed(name: str, error: Exception) -> Check:
-    """Return the check for a checker that raised; call it in the handler."""
+    """Return the check for a checker that raised. Call this inside the `except` block, which has the traceback."""
     trace = traceback.format_exc(limit=-3).splitlines()
     return Check(name, "unknown", (f"the checker crashed: {error!r}", *trace))
 
@@ -90,7 +95,7 @@ def check_model(
         if of_user:
             raise
         return crashed("linearizable", error)
-    except Exception as error:  # noqa: BLE001 - whatever a checker dies of, the answer is unknown
+    except Exception as error:  # noqa: BLE001 - any exception in a checker makes the verdict unknown
         return crashed("linearizable", error)
     if verdict.cause == NOTHING_ANSWERED:  # the check `stats` explains that, with the remedy
         return Check("linearizable", verdict.valid, (), details(verdict))
@@ -147,15 +152,15 @@ def model_failures(
         anomalies = classify_counterexample(verdict, history, model, load_end_ns)
     failures = tuple(
         Failure(
-            None if one.key is None else ops[one.index].key,
-            one.index,
-            ops[one.index].time_ns,
+            None if anomaly.key is None else ops[anomaly.index].key,
+            anomaly.index,
+            ops[anomaly.index].time_ns,
             model.name,
-            one.name,
+            anomaly.name,
             "linearizable",
         )
-        for one in anomalies
-        if one.name == anomalies[0].name
+        for anomaly in anomalies
+        if anomaly.name == anomalies[0].name
     )
     return failures, anomalies
 
@@ -163,32 +168,39 @@ def model_failures(
 def _with_evidence_for(
     failure: Failure, verdict: Verdict, ops: Sequence[Op], model: Model, confirm: ConfirmationScope
 ) -> Verdict:
-    """Return the verdict with a counterexample for this failure; the judge's may be a later one, or of another key."""
+    """Return the verdict with a counterexample for this failure.
+
+    The verdict's own counterexample may show a later violation, or another key. In that case the operations on the
+    failure's key that began before the failure are checked again.
+    """
     boxes = verdict.figure.boxes if verdict.figure else ()
     if _invocation(ops, failure.index) in (box.index for box in boxes):
         return verdict
-    places = sorted(
-        place
+    indexes = sorted(
+        index
         for start, end in paired_places(History.of(ops))
         if start < failure.index and (failure.key is None or ops[start].key == ops[failure.index].key)
-        for place in (start, end)
-        if place is not None
+        for index in (start, end)
+        if index is not None
     )
-    part, _ = judge_run(
-        [ops[place] for place in places], model, confirm="none" if confirm == "none" else "counterexample"
+    prefix_verdict, _ = judge_run(
+        [ops[index] for index in indexes], model, confirm="none" if confirm == "none" else "counterexample"
     )
-    if part.valid != "invalid":
-        return part if part.has_disagreement else verdict
-    return replace(verdict, evidence=part.evidence, figure=part.figure)
+    if prefix_verdict.valid != "invalid":
+        return prefix_verdict if prefix_verdict.has_disagreement else verdict
+    return replace(verdict, evidence=prefix_verdict.evidence, figure=prefix_verdict.figure)
 
 
 def checker_failure(ops: Sequence[Op], name: str, verdict: Verdict) -> Failure:
     """Return the failure that an invalid verdict shows. If it names no operation, it is at the end of the history."""
     boxes = verdict.figure.boxes if verdict.figure else ()
-    named = (*verdict.proof,) or (*(box.index for box in boxes),) or verdict.at[:1]
-    operations = sorted({_invocation(ops, index) for index in named if 0 <= index < len(ops)})
-    ends = [ops[_completion(ops, index)] for index in operations]
-    symptom = max(ends, key=lambda op: (op.index in verdict.at, op.type != "info", op.index), default=ops[-1])
+    cited_indexes = (*verdict.proof,) or (*(box.index for box in boxes),) or verdict.at[:1]
+    operations = sorted({_invocation(ops, index) for index in cited_indexes if 0 <= index < len(ops)})
+    completions = [ops[_completion(ops, index)] for index in operations]
+    # The symptom is a completion: preferably one that the verdict points at, then a definite one, then the latest.
+    symptom = max(
+        completions, key=lambda op: (op.index in verdict.at, op.type != "info", op.index), default=ops[-1]
+    )
     reasons = (
         verdict.reason,
         verdict.figure.summary if verdict.figure else "",
@@ -196,7 +208,7 @@ def checker_failure(ops: Sequence[Op], name: str, verdict: Verdict) -> Failure:
         verdict.cause,
     )
     return Failure(
-        key=symptom.key if ends else None,
+        key=symptom.key if completions else None,
         index=symptom.index,
         time_ns=symptom.time_ns,
         what=name,

@@ -10,24 +10,25 @@ REMEDY = "if the system only needs more time, raise ready_timeout_s in its adapt
 
 
 def check_recovery(record: RunRecord) -> tuple[Check, ...]:
-    """Judge the recovery. A crashed node or a failed heal explains a failure, and the check `harness` reports those."""
+    """Check the recovery. If it failed after a crash or a failed heal, return no check: `harness` reports the cause."""
     recovery = record.recovery
     if recovery is None:
         return ()
-    # Without a majority that has its data, the other nodes may be right to wait.
+    # A damaged node has lost synced data, and may refuse to start. If half of the nodes or more are damaged, the others
+    # may be right to wait too.
     has_majority = 2 * len(recovery.damaged) < len(record.nodes)
     unready = {
         node: why for node, why in recovery.unready.items() if has_majority and node not in recovery.damaged
     }
-    late = f"{recovery.timeout_s:g} s after all faults were healed"
+    deadline_text = f"{recovery.timeout_s:g} s after all faults were healed"
     if unready:
-        anomaly, lines = "node not ready", [f"{late}: {why}" for why in unready.values()]
+        anomaly, lines = "node not ready", [f"{deadline_text}: {why}" for why in unready.values()]
     elif recovery.read_error is not None:
         anomaly, lines = "reads fail", [f"after all faults were healed, the {recovery.read_error}"]
     elif recovery.write_error is not None:
         anomaly, lines = (
             "writes fail",
-            [f"{late}, no write had succeeded (last error: {recovery.write_error})"],
+            [f"{deadline_text}, no write had succeeded (last error: {recovery.write_error})"],
         )
     else:
         return (Check(CHECK, "valid"),)

@@ -1,4 +1,4 @@
-"""Results as a value, and the report as text: the verdict first, then the evidence, then the figures."""
+"""Builds a run's `Results` (results.json) and its text report (report.txt): the verdict, the evidence, the figures."""
 
 from __future__ import annotations
 
@@ -33,6 +33,7 @@ from splitbrain.nemesis.plan.descriptions import (
 )
 
 FAULTS_LISTED = 60
+#: How the report names each backend that injects latency.
 _SHAPERS = {"netem": "tc netem", "nfqueue": "NFQUEUE (this kernel has no netem)"}
 
 #: What a check requires, if its name does not say.
@@ -128,6 +129,7 @@ def check_lines(check: Check) -> list[str]:
     >>> check_lines(Check("faults", "valid", ("fault loss had no effect",)))
     ['note: fault loss had no effect']
     """
+    # Escape the text, so that neither a terminal nor a CI runner interprets it.
     lines = [disarmed(one_message(line)) for line in explanation(check)]
     if not lines or lines[0].startswith(f"{check.valid}: "):
         return lines
@@ -151,7 +153,7 @@ def lines_in_run(check: Check, verdict: Valid) -> list[str]:
     return lines
 
 
-def proofs(result: Results) -> list[str]:
+def confirmed_fault_lines(result: Results) -> list[str]:
     """For a real cluster: how many faults of each kind a probe proved, and what injects network faults."""
     backend = result.facts.get("network_backend")
     injected = [event for event in result.fault_events if event.start_s is not None and not event.is_armed]
@@ -163,7 +165,7 @@ def proofs(result: Results) -> list[str]:
         "faults confirmed by a probe: "
         + ", ".join(f"{kind} {proved[kind]} of {total[kind]}" for kind in sorted(total))
     ]
-    if backend["blocked"] and backend["shapes"]:
+    if backend["blocked"] and backend["shapes"]:  # the backends for partitions and for latency
         lines.append(
             f"  partitions are injected with {backend['blocked']}, latency with {_SHAPERS[backend['shapes']]}"
         )
@@ -190,7 +192,7 @@ def coverage(result: Results, checks: Sequence[Check]) -> list[str]:
         jobs and f"finished as one-shot jobs: {jobs}",
         restarts and f"restarts by a restart policy: {restarts}",
         figures and figures.summary(),
-        *node_time(result.facts),
+        *node_clock_lines(result.facts),
         *exactness(result.facts),
         result.valid is not True and result.facts.get("date_advice"),
     ]
@@ -198,7 +200,7 @@ def coverage(result: Results, checks: Sequence[Check]) -> list[str]:
 
 
 def exactness(facts: dict[str, Any]) -> list[str]:
-    """For a failure on a virtual cluster: return lines on whether it repeated."""
+    """For a failure on a virtual cluster: return lines on whether a second run had the same history."""
     if "is_exact" not in facts:
         return []
     if facts["is_exact"]:
@@ -209,7 +211,7 @@ def exactness(facts: dict[str, Any]) -> list[str]:
     ]
 
 
-def node_time(facts: dict[str, Any]) -> list[str]:
+def node_clock_lines(facts: dict[str, Any]) -> list[str]:
     """For Maelstrom nodes: return lines on their clock, and on what the seed controlled."""
     if facts.get("clock") == "real":
         lines = [
@@ -246,7 +248,10 @@ def node_time(facts: dict[str, Any]) -> list[str]:
 def explanation(check: Check) -> list[str]:
     """Return the lines of a check, with the events that preceded a violated invariant."""
     steps = [
-        f"  {step}" for one in check.findings if isinstance(one, InvariantViolation) for step in one.preceding
+        f"  {step}"
+        for finding in check.findings
+        if isinstance(finding, InvariantViolation)
+        for step in finding.preceding
     ]
     return [*check.lines[:1], *["preceding events:"] * bool(steps), *steps, *check.lines[1:]]
 
@@ -283,25 +288,25 @@ def _figures(result: Results) -> list[str]:
     ]
     width = max([8, *map(len, result.by_f)])
     lines += [
-        f"  {f:<{width}} {n['ok']:>7} ok {n['fail']:>7} fail {n['info']:>7} info"
-        for f, n in result.by_f.items()
+        f"  {f:<{width}} {counts['ok']:>7} ok {counts['fail']:>7} fail {counts['info']:>7} info"
+        for f, counts in result.by_f.items()
     ]
     if result.skipped:
         lines.append(f"generated operations that had not started when the run ended: {result.skipped}")
     if result.latency_ms:
         latencies = "  ".join(f"{name} {value:g}" for name, value in result.latency_ms.items())
         lines.append(f"latency of successful operations, in ms: {latencies}")
-    if shown := result.availability:
-        recovery_s = shown["recovery_s"]
-        availability = f"availability: {shown['share_ok']:.1%} of operations got a response"
-        if outage_s := round(shown["longest_outage_s"], 2):
+    if measured := result.availability:
+        recovery_s = measured["recovery_s"]
+        availability = f"availability: {measured['share_ok']:.1%} of operations got a response"
+        if outage_s := round(measured["longest_outage_s"], 2):
             availability += (
-                f"; the longest outage lasted {outage_s:.2f} s, starting at {shown['outage_from_s']:.2f} s"
+                f"; the longest outage lasted {outage_s:.2f} s, starting at {measured['outage_from_s']:.2f} s"
             )
         lines.append(availability)
         lines += [
-            f"  {kind}s: {own['share_ok']:.1%} succeeded; the longest outage lasted {own['longest_outage_s']:.2f} s"
-            for kind, own in shown.get("by_kind", {}).items()
+            f"  {kind}s: {part['share_ok']:.1%} succeeded; the longest outage lasted {part['longest_outage_s']:.2f} s"
+            for kind, part in measured.get("by_kind", {}).items()
         ]
         if recovery_s is not None:
             lines.append(
@@ -319,11 +324,13 @@ def _fault_lines(events: Sequence[StoredFault]) -> list[str]:
     if not events:
         return ["faults: none"]
     lines = ["faults:"]
-    set_off: Counter[tuple[str, str | None]] = Counter()
+    trigger_counts: Counter[tuple[str, str | None]] = Counter()
     for event in events:
         if event.is_armed:
-            set_off[event.kind, event.trigger] += event.set_off or 0
-    lines += [f"  {describe_trigger(kind, trigger, count)}" for (kind, trigger), count in set_off.items()]
+            trigger_counts[event.kind, event.trigger] += event.set_off or 0
+    lines += [
+        f"  {describe_trigger(kind, trigger, count)}" for (kind, trigger), count in trigger_counts.items()
+    ]
     events = [event for event in events if not event.is_armed]
     for event in events[:FAULTS_LISTED]:
         if event.start_s is None:

@@ -1,4 +1,4 @@
-"""The checks that every run has, on a cluster or in a scenario: whether it tested anything, and as it was planned."""
+"""The checks that runs on a cluster and scenarios share: whether the run tested anything, and went as planned."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PROBLEMS_SHOWN = 10
 
 
 def check_operations(ops: Sequence[Op]) -> Check:
-    """Did every kind of operation succeed at least once?"""
+    """Check that every kind of operation succeeded at least once."""
     verdict = check_stats(History.of(ops))
     if verdict.cause is None:
         return Check("stats", verdict.valid)
@@ -39,7 +39,10 @@ def check_properties(broken: Mapping[str, str]) -> Check:
 
 
 def check_harness(record: RunRecord) -> Check:
-    """Did the harness do all that it was asked to?"""
+    """Check that the run went as planned: no problem in the harness, no interrupt, and no crashed node.
+
+    A crash makes the check unknown, unless the node crashed while restarting, which makes it invalid.
+    """
     problems = [*dict.fromkeys(record.problems)][:PROBLEMS_SHOWN]
     if omitted := len(record.problems) - len(problems):
         problems.append(f"and {counted(omitted, 'more such problem')}")
@@ -47,10 +50,10 @@ def check_harness(record: RunRecord) -> Check:
         problems.insert(
             0, f"interrupted at {record.end_ns / 1e9:.1f} s; what was recorded up to there was checked"
         )
-    crashes = tuple(NodeCrashed.of(one) for one in record.exits if one.excuse is None and problems)[
-        :PROBLEMS_SHOWN
-    ]
+    # An exit is a crash if no fault excuses it.
+    unexcused = [node_exit for node_exit in record.exits if node_exit.excuse is None]
+    crashes = tuple(map(NodeCrashed.of, unexcused[:PROBLEMS_SHOWN])) if problems else ()
     details = {"anomaly": crashes[0].anomaly()} if crashes else {}
-    if crashes and (first := next(one for one in record.exits if one.excuse is None)).is_failed_restart:
+    if crashes and (first := unexcused[0]).is_failed_restart:
         return Check("harness", "invalid", (f"{first.node} could not restart", *problems), details, crashes)
     return Check("harness", "unknown" if problems else "valid", tuple(problems), details, crashes)

@@ -101,7 +101,10 @@ def describe_and_quote(text: str, *, is_brief: bool = False) -> str:
 
 
 def by_relevance(checks: Sequence[Check]) -> list[Check]:
-    """Return the checks that are not valid: the invalid ones, then a crash, which causes other unknowns, then those."""
+    """Return the checks that are not valid: invalid ones first, then a node's crash, then the other unknown ones.
+
+    A crash ranks higher because it often causes the other checks to be unknown.
+    """
     failing = [check for check in checks if check.valid != "valid"]
     return sorted(failing, key=lambda check: (check.valid != "invalid", not check.shows_bug))
 

@@ -18,7 +18,10 @@ from splitbrain.harness.verdict.signature import normalize, signature
 
 
 def signature_of(run_dir: Path) -> str:
-    """Return the run's signature. The violation of an older run is classified from its history; no user code runs.
+    """Return the failure signature of a stored run (`harness.verdict.signature`).
+
+    If the run has none, it is derived from the stored checks, and a violation of linearizability is classified by
+    checking the history again. No user-defined code is run.
 
     Raises:
         ConfigError: the results are missing or damaged.

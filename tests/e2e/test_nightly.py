@@ -15,7 +15,7 @@ from splitbrain.harness.nightly import night as nights
 from splitbrain.harness.nightly import recheck, reports, settings
 from splitbrain.harness.nightly.findings import GIVEN_UP_AFTER, Finding, Night, SuiteCampaign
 from splitbrain.harness.nightly.settings import Suite
-from splitbrain.harness.record.files import taken
+from splitbrain.harness.record.files import try_lock
 from splitbrain.harness.reproduce import corpus, evidence, trials
 from splitbrain.harness.subjects import run_task
 from splitbrain.harness.subjects.base import Result, Task, result_of
@@ -234,7 +234,7 @@ def test_an_interrupted_night_keeps_what_it_found(tmp_path):
 def test_two_nights_at_once_in_one_folder(cli, night, tmp_path):
     (tmp_path / "nightly").mkdir()
     (tmp_path / "splitbrain.toml").write_text(SETTINGS.format(runs=1, more=""))
-    with taken(tmp_path / "nightly"):
+    with try_lock(tmp_path / "nightly"):
         result = cli("nightly", tmp_path / "splitbrain.toml")
         assert result.returncode == 255
     assert "in use by another nightly run" in result.stderr

@@ -59,7 +59,7 @@ class ReplicaWatch:
         reported = []
         for node, answer in zip(self._nodes, answers, strict=True):
             if isinstance(answer, str):
-                self.replicas.trouble = f"{node}: {answer}"
+                self.replicas.last_error = f"{node}: {answer}"
             elif answer:
                 self.replicas.take(node, answer, self._now_ns())
                 reported.append(answer)

@@ -333,7 +333,7 @@ def write_page(checked: Checked, file: Path | None) -> Path:
         SetupError: the file cannot be written.
     """
     from splitbrain.harness.report import page  # noqa: PLC0415 - slow to load
-    from splitbrain.harness.report.page.imported import source_of  # noqa: PLC0415
+    from splitbrain.harness.report.page.history_source import source_of  # noqa: PLC0415
 
     path = checked.path
     if file is None:

@@ -1,10 +1,13 @@
-"""A run or a history as one page that works offline: `page_of` makes that of a run, `imported` that of a history.
+"""The report of a run or a history as one HTML page that works offline.
 
-Rules of this module
-    1. The page needs no other file and asks nobody for one: its Content-Security-Policy (`POLICY`) allows only the
-       styles and the script that are in it. A server that shows the page sends the same policy, or none.
-    2. What users wrote is text in it, never markup.
-    3. Making a page runs nothing, neither a system nor code of a user's: it reads files.
+`source` reads a run directory into a `Source`, and `history_source` builds one for a bare history. `document` renders
+a `Source` as HTML.
+
+Invariants
+    1. The page loads nothing: its Content-Security-Policy (`POLICY`) allows only its own inline styles and script.
+       A server that serves the page must send the same policy, or none.
+    2. Text from users is always escaped.
+    3. Making a page only reads files. It starts no system, and runs no user-defined code.
 """
 
 from __future__ import annotations
@@ -20,10 +23,10 @@ __all__ = ["POLICY", "page_of", "save", "write"]
 
 
 def page_of(run_dir: Path) -> str:
-    """The page of a run, as HTML.
+    """Return the page of a run, as HTML.
 
     Args:
-        run_dir: the directory of a run, of any version, compressed or not, also of one that is under way.
+        run_dir: a run directory of any release. It may be compressed, and the run may still be in progress.
 
     Raises:
         ConfigError: the directory holds no run.
@@ -32,7 +35,7 @@ def page_of(run_dir: Path) -> str:
 
 
 def save(run_dir: Path, file: Path | None = None) -> Path:
-    """Put the page of a run into that file, by default in the run's directory; returns the file.
+    """Write the page of a run to `file`, by default in the run's directory, and return the path.
 
     Raises:
         ConfigError: the directory holds no run.

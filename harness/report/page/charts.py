@@ -1,4 +1,7 @@
-"""Latency, rate and availability of a run over time, as pictures that need no script."""
+"""SVG charts of a run's latency, throughput and availability over time.
+
+The data comes as `Slots`: equal intervals of time, each with counts by outcome and a histogram of latencies.
+"""
 
 from __future__ import annotations
 
@@ -17,13 +20,14 @@ from splitbrain.harness.report.axes import (
 )
 from splitbrain.harness.report.page.operations import FAILED, OK, REFUSED, UNKNOWN, Slots, ms_of
 
-WIDTH, LEFT, RIGHT, TOP, HEIGHT, GAP = 1000.0, 62.0, 8.0, 16.0, 96.0, 42.0
+WIDTH, LEFT, RIGHT, TOP = 1000.0, 62.0, 8.0, 16.0  # in pixels: the image, and its margins
+HEIGHT, GAP = 96.0, 42.0  # of one chart, and between two
 COLOURS = {OK: OK_COLOUR, REFUSED: "#7a9cc0", FAILED: FAIL_COLOUR, UNKNOWN: INFO_COLOUR}
 QUANTILES = ((0.5, OK_COLOUR, "median"), (0.99, "#7b3fa0", "99th percentile"))
 
 
 def draw(slots: Slots, bands: Sequence[Band], end_s: float) -> str:
-    """Three charts with one axis; faults are shaded."""
+    """Return one SVG image with the three charts on a common time axis; faults are shaded."""
     return "".join(_Charts(slots, bands, max(end_s, 0.001)).parts())
 
 
@@ -47,25 +51,26 @@ class _Charts:
         """Draw the faults, the title and the axes; `ticks` are evenly spaced labels from the bottom up."""
         yield from (self.time.band(band, top, HEIGHT) for band in self.bands)
         yield label(LEFT, top - 6, title, weight="bold")
-        floor = top + HEIGHT
+        bottom = top + HEIGHT
         for number, tick in enumerate(ticks):
-            y = floor - HEIGHT * number / (len(ticks) - 1)
+            y = bottom - HEIGHT * number / (len(ticks) - 1)
             yield f'<path d="M{LEFT - 3:.0f},{y:.1f}H{WIDTH - RIGHT:.0f}" stroke="#888888" stroke-opacity="0.3"/>'
             yield label(LEFT - 6, y + 4, tick, anchor="end")
-        yield f'<path d="M{LEFT:.0f},{top:.0f}V{floor:.0f}H{WIDTH - RIGHT:.0f}" stroke="#888888" fill="none"/>'
-        yield from (label(x, floor + 13, tick, anchor="middle") for x, tick in self.time.ticks())
+        yield f'<path d="M{LEFT:.0f},{top:.0f}V{bottom:.0f}H{WIDTH - RIGHT:.0f}" stroke="#888888" fill="none"/>'
+        yield from (label(x, bottom + 13, tick, anchor="middle") for x, tick in self.time.ticks())
 
     def _line(self, top: float, colour: str, share: Callable[[int], float | None], title: str) -> str:
-        """A line that is broken where there is nothing to say."""
-        steps, pen = [], "M"
-        for slot in range(len(self.slots.ended)):
+        """Draw a curve. `share` gives the height for a slot, from 0 to 1, or None to leave a gap."""
+        steps, command = [], "M"
+        for slot in range(len(self.slots.outcome_counts)):
             y = share(slot)
             if y is None:
-                pen = "M"
+                command = "M"
                 continue
-            point = f"{pen}{self.time.x((slot + 0.5) * self.width_s):.1f},{top + HEIGHT * (1 - y):.1f}"
-            steps.append(point + "h0" * (pen == "M"))  # one without neighbours is a dot
-            pen = "L"
+            point = f"{command}{self.time.x((slot + 0.5) * self.width_s):.1f},{top + HEIGHT * (1 - y):.1f}"
+            # In an SVG path, M starts a new segment and L continues one. "h0" makes an isolated point visible.
+            steps.append(point + "h0" * (command == "M"))
+            command = "L"
         return (
             f'<path d="{"".join(steps)}" stroke="{colour}" stroke-width="1.6" fill="none" stroke-linecap="round">'
             f"<title>{title}</title></path>"
@@ -74,13 +79,15 @@ class _Charts:
         )
 
     def _latency(self, top: float) -> Iterator[str]:
-        found = {q: [_quantile(one, q) for one in self.slots.took] for q, _, _ in QUANTILES}
-        known = [ms for line in found.values() for ms in line if ms is not None]
-        axis = LatencyAxis.covering(known)
+        curves_ms = {
+            q: [_quantile(histogram, q) for histogram in self.slots.histograms] for q, _, _ in QUANTILES
+        }
+        all_ms = [ms for line in curves_ms.values() for ms in line if ms is not None]
+        axis = LatencyAxis.covering(all_ms)
         ticks = [*axis.ticks().values()]
         yield from self._frame(top, "Latency (log scale): median in blue, 99th percentile in violet", ticks)
         for q, colour, title in QUANTILES:
-            line = found[q]
+            line = curves_ms[q]
 
             def share(slot: int, line: Sequence[float | None] = line) -> float | None:
                 ms = line[slot]
@@ -89,23 +96,23 @@ class _Charts:
             yield self._line(top, colour, share, title)
 
     def _rate(self, top: float) -> Iterator[str]:
-        most = max((sum(counts) for counts in self.slots.ended), default=0) or 1
-        half_hz = round_step(most / self.width_s / 2)
-        most_shown = 2 * half_hz * self.width_s
+        peak_count = max((sum(counts) for counts in self.slots.outcome_counts), default=0) or 1
+        half_hz = round_step(peak_count / self.width_s / 2)
+        axis_count = 2 * half_hz * self.width_s
         yield from self._frame(
             top, "Completed operations per second", ("0", f"{half_hz:g}", f"{2 * half_hz:g}")
         )
-        floor = top + HEIGHT
+        bottom = top + HEIGHT
         width = max(0.6, self.time.x(self.width_s) - LEFT - 0.3)
-        for slot, counts in enumerate(self.slots.ended):
-            y = floor
+        for slot, counts in enumerate(self.slots.outcome_counts):
+            y = bottom
             for outcome in (OK, REFUSED, UNKNOWN, FAILED):
                 if counts[outcome]:
-                    tall = HEIGHT * counts[outcome] / most_shown
-                    y -= tall
+                    height = HEIGHT * counts[outcome] / axis_count
+                    y -= height
                     yield (
                         f'<rect x="{self.time.x(slot * self.width_s):.1f}" y="{y:.1f}" width="{width:.1f}" '
-                        f'height="{tall:.1f}" fill="{COLOURS[outcome]}"/>'
+                        f'height="{height:.1f}" fill="{COLOURS[outcome]}"/>'
                     )
 
     def _availability(self, top: float) -> Iterator[str]:
@@ -114,7 +121,7 @@ class _Charts:
         )
 
         def share(slot: int) -> float | None:
-            counts = self.slots.ended[slot]
+            counts = self.slots.outcome_counts[slot]
             total = sum(counts)
             return (counts[OK] + counts[REFUSED]) / total if total else None
 
@@ -122,9 +129,10 @@ class _Charts:
 
 
 def _quantile(counts: Sequence[int], q: float) -> float | None:
-    left = math.ceil(sum(counts) * q)
+    """Return the quantile `q` of a latency histogram in milliseconds; None if the histogram is empty."""
+    remaining = math.ceil(sum(counts) * q)
     for bucket, count in enumerate(counts):
-        left -= count
-        if count and left <= 0:
+        remaining -= count
+        if count and remaining <= 0:
             return ms_of(bucket)
     return None

@@ -1,4 +1,8 @@
-"""The HTML document of a run or a history; see `harness.report.page`."""
+"""Renders a `Source` as the HTML document of a run or a history; see `harness.report.page`.
+
+Each private function yields one section. `details` describes each operation that a check refers to, by the index of
+its invocation. Multiplying a string by a condition includes it only if the condition holds.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +25,7 @@ from splitbrain.harness.record import files
 from splitbrain.harness.record.events import Kind
 from splitbrain.harness.record.failure import Failure
 from splitbrain.harness.record.results import StoredCheck, StoredFault
-from splitbrain.harness.report.page import charts, lamport, logs, words
+from splitbrain.harness.report.page import charts, evidence, lamport, logs
 from splitbrain.harness.report.page.source import EVENT_US, Source
 from splitbrain.harness.report.page.timeline import payload
 from splitbrain.harness.report.timeline.excerpt import Excerpt
@@ -92,11 +96,11 @@ LEADERS_SHOWN = 12
 
 
 def document(run: Source) -> str:
-    """The whole page."""
+    """Return the whole page."""
     return printable("".join(_parts(run, run.mentioned())))
 
 
-def _parts(run: Source, known: Mapping[int, words.Known]) -> Iterator[str]:
+def _parts(run: Source, details: Mapping[int, evidence.OperationDetails]) -> Iterator[str]:
     title = f"{run.verdict}: {run.title}"
     yield (
         '<!doctype html>\n<html lang="en"><head><meta charset="utf-8">'
@@ -109,19 +113,19 @@ def _parts(run: Source, known: Mapping[int, words.Known]) -> Iterator[str]:
         part
         for name, check in run.checks(valid=False)
         for part in _finding(
-            name, check, run.figures.get(name), known, _leaders(run) * (name == "invariants")
+            name, check, run.figures.get(name), details, _leaders(run) * (name == "invariants")
         )
     )
     if run.failure is not None and run.excerpt is not None and not run.is_changed:
-        yield from (*_cause_to_symptom(run, run.failure, run.excerpt), *_time(run), *findings)
+        yield from (*_cause_to_symptom(run, run.failure, run.excerpt), *_time_axis(run), *findings)
     else:
-        yield from (*findings, *_active_faults(run), *_time(run))
+        yield from (*findings, *_active_faults(run), *_time_axis(run))
     yield from logs.section(run)
     yield from _messages(run)
     yield from _story(run)
     yield from _charts(run)
     yield from _faults(run.faults)
-    yield from _good_checks(run, known)
+    yield from _passed_checks(run, details)
     yield from _commands(run)
     yield f"</main><script>{SCRIPT}</script></body></html>\n"
 
@@ -134,7 +138,7 @@ def _head(run: Source) -> Iterator[str]:
         f'<header class="{run.verdict}"><h1>{escape(run.verdict)}</h1><p class="lead">{lead}</p>'
         f"<p>{escape(run.title)}</p><dl>"
     )
-    for name, value in run.figures_told():
+    for name, value in run.header_statistics():
         yield f"<div><dt>{escape(name)}</dt><dd>{escape(value)}</dd></div>"
     yield "</dl>"
     for note in run.notes:
@@ -166,11 +170,11 @@ def _cause_to_symptom(run: Source, failure: Failure, excerpt: Excerpt) -> Iterat
 
 def _leaders(run: Source) -> str:
     """List the leaders up to the failure, since a broken invariant often goes back to an election."""
-    found = [one for one in run.reigns if run.wrong_us is None or one.start_us <= run.wrong_us]
+    earlier = [period for period in run.reigns if run.failure_us is None or period.start_us <= run.failure_us]
     rows = "".join(
-        f"<tr><td>{escape(one.node)}</td><td>{'' if one.term is None else f'term {one.term}'}</td>"
-        f"<td>{one.start_us / 1e6:.3f} s .. {one.stop_us / 1e6:.3f} s</td></tr>"
-        for one in found[-LEADERS_SHOWN:]
+        f"<tr><td>{escape(period.node)}</td><td>{'' if period.term is None else f'term {period.term}'}</td>"
+        f"<td>{period.start_us / 1e6:.3f} s .. {period.stop_us / 1e6:.3f} s</td></tr>"
+        for period in earlier[-LEADERS_SHOWN:]
     )
     return f"<h3>Leaders before the failure</h3><table>{rows}</table>" * bool(rows)
 
@@ -184,9 +188,9 @@ def _moment(run: Source, at_s: float) -> str:
 
 
 def _active_faults(run: Source) -> Iterator[str]:
-    if run.wrong_us is None:
+    if run.failure_us is None:
         return
-    at_s = run.wrong_us / 1e6
+    at_s = run.failure_us / 1e6
     active = [band for band in run.bands if band.start_s <= at_s <= band.stop_s]
     if active:
         yield f"<section><h2>Faults active at the failure ({_moment(run, at_s)})</h2><ul>"
@@ -199,7 +203,7 @@ def _finding(
     name: str,
     check: StoredCheck,
     figure: drawing.Figure | None,
-    known: Mapping[int, words.Known],
+    details: Mapping[int, evidence.OperationDetails],
     beside: str,
 ) -> Iterator[str]:
     verdict = "violated" if check.valid is False else "inconclusive"
@@ -208,13 +212,14 @@ def _finding(
         yield f'<p class="lead">{escape(figure.summary)}</p>'
     elif name in CHECKERS:
         yield f'<p class="rule">What is checked: {escape(CHECKERS[name].summary)}.</p>'
-    yield f'<div class="pair"><div class="words">{words.to_html(check, figure, known)}</div>'
+    yield f'<div class="pair"><div class="words">{evidence.to_html(check, figure, details)}</div>'
     if figure is not None:
         yield f'<figure class="drawn">{drawing.svg(replace(figure, title="", endings=()))}</figure>'
     yield f'<div class="beside">{beside}</div></div></section>' if beside else "</div></section>"
 
 
-def _time(run: Source) -> Iterator[str]:
+def _time_axis(run: Source) -> Iterator[str]:
+    """Yield the interactive view of operations over time, with the compressed data that `static/page.js` draws."""
     if not run.operations.total:
         return
     data = base64.b64encode(zlib.compress(msgspec.json.encode(payload(run)), 3)).decode()
@@ -234,18 +239,18 @@ def _time(run: Source) -> Iterator[str]:
 
 
 def _messages(run: Source) -> Iterator[str]:
-    """The last ones before the failure, as a table; the time axis has them as a picture."""
+    """Yield the last messages before the failure as a table. The time axis draws them as well."""
     if not run.messages:
         return
     last = run.messages[-MESSAGES_SHOWN:]
     lost = Counter(f"{src} to {dst}" for _, _, src, dst, _, _, is_lost in run.messages if is_lost)
-    since = max(0, run.messages[0][0]) / 1e6
+    since_s = max(0, run.messages[0].sent_us) / 1e6
     if run.has_clients_messages:
         yield from _diagram(run)
-    told = ", ".join(f"{count} from {link}" for link, count in lost.most_common(LINKS_SHOWN)) or "none"
-    title = "Messages" if run.wrong_us is None else "Messages before the failure"
+    lost_text = ", ".join(f"{count} from {link}" for link, count in lost.most_common(LINKS_SHOWN)) or "none"
+    title = "Messages" if run.failure_us is None else "Messages before the failure"
     yield (
-        f"<section><h2>{title}</h2><p>Lost since {since:.3f} s: {told}.</p>"
+        f"<section><h2>{title}</h2><p>Lost since {since_s:.3f} s: {lost_text}.</p>"
         f"<details><summary>The last {len(last)} messages</summary>"
         '<div class="wide"><table><tr><th>sent</th><th>arrived</th><th>from</th><th>to</th><th>message</th></tr>'
     )
@@ -257,10 +262,10 @@ def _messages(run: Source) -> Iterator[str]:
 
 
 def _diagram(run: Source) -> Iterator[str]:
-    """The messages around the failure as a picture, or the first ones."""
-    went_wrong = run.wrong_us is not None
-    shown = run.messages[-lamport.SHOWN_MAX :] if went_wrong else run.messages[: lamport.SHOWN_MAX]
-    part = "last messages before the failure" if went_wrong else "first messages"
+    """Yield the sequence diagram of the last messages before the failure, or of the first ones if there is none."""
+    has_failure = run.failure_us is not None
+    shown = run.messages[-lamport.SHOWN_MAX :] if has_failure else run.messages[: lamport.SHOWN_MAX]
+    part = "last messages before the failure" if has_failure else "first messages"
     yield (
         f"<section><details open><summary><h2>Message sequence diagram</h2></summary><p>The {len(shown)} {part}, "
         'from top to bottom; hover over one to read it.</p><div class="wide tall">'
@@ -274,7 +279,7 @@ def _story(run: Source) -> Iterator[str]:
 
 
 def _charts(run: Source) -> Iterator[str]:
-    if run.operations.slots.ended and run.is_timed:
+    if run.operations.slots.outcome_counts and run.is_timed:
         yield (
             '<section><h2>Latency, throughput and availability</h2><figure class="drawn wide">'
             f"{charts.draw(run.operations.slots, run.bands, run.end_us / 1e6)}</figure>"
@@ -288,7 +293,8 @@ def _faults(faults: Sequence[StoredFault]) -> Iterator[str]:
     if not faults:
         return
     injected = sum(fault.start_s is not None for fault in faults)
-    # An armed fault has no start time. Each time that it is triggered is a separate entry.
+    # A fault that waits for a trigger has no start time, since each injection is a separate entry. It counts as not
+    # injected only if its trigger never fired (`set_off`).
     missed = sum(fault.start_s is None and not fault.set_off for fault in faults)
     skipped = f", {missed} more planned but not injected" if missed else ""
     yield (
@@ -298,23 +304,25 @@ def _faults(faults: Sequence[StoredFault]) -> Iterator[str]:
     )
     for fault in faults:
         start, stop = (f"{at_s:.3f} s" if at_s is not None else "" for at_s in (fault.start_s, fault.stop_s))
-        what = "not injected" if fault.start_s is None else fault.text
+        description = "not injected" if fault.start_s is None else fault.text
         if fault.is_armed:
-            what = describe_trigger(fault.kind, fault.trigger, fault.set_off or 0)
+            description = describe_trigger(fault.kind, fault.trigger, fault.set_off or 0)
         proof = describe_proof(fault.proof, fault.evidence)
-        cells = (start, stop, fault.kind, what, str(fault.overlapped_ops), proof)
+        cells = (start, stop, fault.kind, description, str(fault.overlapped_ops), proof)
         yield "<tr>" + "".join(f"<td>{escape(cell)}</td>" for cell in cells) + "</tr>"
     yield "</table></div></details></section>"
 
 
-def _good_checks(run: Source, known: Mapping[int, words.Known]) -> Iterator[str]:
-    good = list(run.checks(valid=True))
-    if good:
+def _passed_checks(run: Source, details: Mapping[int, evidence.OperationDetails]) -> Iterator[str]:
+    passed = list(run.checks(valid=True))
+    if passed:
         before = " before the history was modified" * run.is_changed
         yield f"<section><h2>Checks that passed{before}</h2><ul>"
-        for name, check in good:
-            said = f'<div class="words">{words.to_html(check, None, known)}</div>' if check.lines else ""
-            yield f"<li>{escape(_title_of(name))}{said}</li>"
+        for name, check in passed:
+            explanation = (
+                f'<div class="words">{evidence.to_html(check, None, details)}</div>' if check.lines else ""
+            )
+            yield f"<li>{escape(_title_of(name))}{explanation}</li>"
         yield "</ul></section>"
 
 
@@ -322,6 +330,6 @@ def _commands(run: Source) -> Iterator[str]:
     if not run.commands:
         return
     yield '<section><h2>Next steps</h2><dl class="commands">'
-    for what, command in run.commands:
-        yield f"<dt>{escape(what)}</dt><dd><code>{escape(shell_command(*command))}</code></dd>"
+    for purpose, command in run.commands:
+        yield f"<dt>{escape(purpose)}</dt><dd><code>{escape(shell_command(*command))}</code></dd>"
     yield "</dl></section>"

@@ -1,7 +1,7 @@
-"""A diagram of messages: who is a line from top to bottom, what is sent an arrow from one to another.
+"""A message sequence (Lamport) diagram: each participant is a vertical line, and each message an arrow between two.
 
-Time goes down by events and not by seconds: each sending and each arrival has a row of its own, so that what caused
-what can be read however fast it went. The body of a message shows when the pointer rests on it.
+Time runs downwards in events, not in seconds. Each send and each arrival has a row of its own, so that the causal order
+stays visible however short the delays were. A message's body is shown as a tooltip.
 """
 
 from __future__ import annotations
@@ -15,86 +15,86 @@ import msgspec
 
 from splitbrain.harness.record.events import Message
 
-ROW, COLUMN, LEFT, TOP = 15, 104, 64, 34
-SHOWN_MAX = 160
-CHARS = 30
-_NOT_SAID = frozenset({"type", "msg_id", "in_reply_to", "text"})
+ROW, COLUMN, LEFT, TOP = 15, 104, 64, 34  # in pixels: a row's height, a column's width, and the margins
+SHOWN_MAX = 160  # messages in a diagram
+LABEL_CHARS = 30
+_UNLABELLED_FIELDS = frozenset({"type", "msg_id", "in_reply_to", "text"})
+_ARRIVAL, _SEND = 0, 1  # at equal times an arrival sorts first, since it may be the cause of the send
 
 
 def draw(messages: Sequence[Message], nodes: Sequence[str]) -> str:
-    """The messages as SVG; nothing where there are none.
+    """Return the diagram as SVG, or "" if there are no messages.
 
     >>> draw([(0, 5, "c1", "n1", "echo", "{}", False)], ["n1"]).count("<line")
     3
     """
     if not messages:
         return ""
-    who = _who(messages, nodes)
-    x = {name: LEFT + COLUMN * (place + 0.5) for place, name in enumerate(who)}
+    participants = _participants(messages, nodes)
+    x = {name: LEFT + COLUMN * (column + 0.5) for column, name in enumerate(participants)}
     rows = _rows(messages)
-    height, width = TOP + ROW * (len(rows) + 1), LEFT + COLUMN * len(who)
+    height, width = TOP + ROW * (len(rows) + 1), LEFT + COLUMN * len(participants)
     parts = []
     parts.append(
         f'<svg class="lamport" viewBox="0 0 {width} {height}" width="{width}" height="{height}" role="img" '
         'aria-label="Messages between clients, nodes and services">'
     )
-    for name in who:
+    for name in participants:
         parts.append(f'<text class="who" x="{x[name]}" y="16">{escape(name)}</text>')
         parts.append(f'<line class="life" x1="{x[name]}" y1="24" x2="{x[name]}" y2="{height - 6}"/>')
-    told_us = None
+    last_label_us = None
     for (at_us, _, _), row in rows.items():
-        if at_us != told_us:
+        if at_us != last_label_us:
             parts.append(f'<text class="at" x="2" y="{TOP + ROW * row + 4}">{at_us / 1e6:.4f}</text>')
-            told_us = at_us
+            last_label_us = at_us
     for number, message in enumerate(messages):
         parts.append(_arrow(message, number, rows, x))
     return "".join([*parts, "</svg>"])
 
 
-def _said(kind: str, text: str) -> str:
-    """The type with what is said, as far as there is room.
+def _label(kind: str, text: str) -> str:
+    """Return the label of an arrow: the message's type and the values of its fields, truncated.
 
-    >>> _said("write", '{"type": "write", "key": 1, "value": 3, "msg_id": 7}')
+    >>> _label("write", '{"type": "write", "key": 1, "value": 3, "msg_id": 7}')
     'write 1 3'
     """
     try:
         body = msgspec.json.decode(text)
-    except msgspec.DecodeError:  # it was cut
+    except msgspec.DecodeError:  # the text was truncated
         body = {}
-    told = [json.dumps(value) for name, value in body.items() if name not in _NOT_SAID]
-    said = " ".join([kind, *told])
-    return said if len(said) <= CHARS else said[: CHARS - 1] + "\N{HORIZONTAL ELLIPSIS}"
+    values = [json.dumps(value) for name, value in body.items() if name not in _UNLABELLED_FIELDS]
+    label = " ".join([kind, *values])
+    return label if len(label) <= LABEL_CHARS else label[: LABEL_CHARS - 1] + "\N{HORIZONTAL ELLIPSIS}"
 
 
-def _who(messages: Sequence[Message], nodes: Sequence[str]) -> list[str]:
-    """Clients, then nodes, then services, as far as they say or hear something."""
-    there = {name for message in messages for name in message[2:4]}
-    clients = sorted((name for name in there if re.fullmatch(r"c\d+", name)), key=lambda name: int(name[1:]))
-    return [*clients, *(node for node in nodes if node in there), *sorted(there - {*clients, *nodes})]
+def _participants(messages: Sequence[Message], nodes: Sequence[str]) -> list[str]:
+    """Return the names that send or receive a message: clients, then nodes, then Maelstrom's services."""
+    names = {name for _, _, src, dst, *_ in messages for name in (src, dst)}
+    clients = sorted((name for name in names if re.fullmatch(r"c\d+", name)), key=lambda name: int(name[1:]))
+    return [*clients, *(node for node in nodes if node in names), *sorted(names - {*clients, *nodes})]
 
 
 def _rows(messages: Sequence[Message]) -> dict[tuple[int, int, int], int]:
-    """A row for each event: its time, 0 for an arrival and 1 for a sending, and the number of the message.
+    """Return the row of each event, by its time, `_ARRIVAL` or `_SEND`, and the number of its message.
 
-    What arrives comes before what is sent at the same moment, since it may be the cause. What takes no time is one
-    event.
+    A message without delay has only a send event.
     """
     events = []
     for number, (sent_us, arrived_us, *_) in enumerate(messages):
-        events.append((sent_us, 1, number))
+        events.append((sent_us, _SEND, number))
         if arrived_us != sent_us:
-            events.append((arrived_us, 0, number))
+            events.append((arrived_us, _ARRIVAL, number))
     return {event: row for row, event in enumerate(sorted(events))}
 
 
 def _arrow(message: Message, number: int, rows: dict[tuple[int, int, int], int], x: dict[str, float]) -> str:
     sent_us, arrived_us, src, dst, kind, text, lost = message
-    first = rows[sent_us, 1, number]
-    last = rows.get((arrived_us, 0, number), first)
-    x1, y1, x2, y2 = x[src], float(TOP + ROW * first), x[dst], float(TOP + ROW * last)
-    if lost:
+    send_row = rows[sent_us, _SEND, number]
+    arrival_row = rows.get((arrived_us, _ARRIVAL, number), send_row)
+    x1, y1, x2, y2 = x[src], float(TOP + ROW * send_row), x[dst], float(TOP + ROW * arrival_row)
+    if lost:  # the arrow stops short of its destination
         x2, y2 = x1 + (x2 - x1) * 0.6, y1 + (y2 - y1) * 0.6
-    state = (
+    css_class = (
         "lost" if lost else "error" if kind == "error" else "answer" if '"in_reply_to"' in text else "asked"
     )
     if src == dst:
@@ -104,9 +104,9 @@ def _arrow(message: Message, number: int, rows: dict[tuple[int, int, int], int],
         if lost
         else f'<circle cx="{x2:.0f}" cy="{y2:.0f}" r="2.6"/>'
     )
-    said = _said(kind, text)
+    label = _label(kind, text)
     return (
-        f'<g class="{state}"><title>{escape(f"{src} to {dst}: {text}")}</title>'
+        f'<g class="{css_class}"><title>{escape(f"{src} to {dst}: {text}")}</title>'
         f'<line x1="{x1:.0f}" y1="{y1:.0f}" x2="{x2:.0f}" y2="{y2:.0f}"/>{end}'
-        f'<text x="{(x1 + x2) / 2:.0f}" y="{(y1 + y2) / 2 - 2:.0f}">{escape(said)}</text></g>'
+        f'<text x="{(x1 + x2) / 2:.0f}" y="{(y1 + y2) / 2 - 2:.0f}">{escape(label)}</text></g>'
     )

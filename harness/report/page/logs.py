@@ -1,4 +1,7 @@
-"""The section of a page that merges the nodes' logs with faults, elections and crashes."""
+"""The section of a page that merges the nodes' logs with faults, elections and crashes.
+
+These added lines are called remarks. They have the line number 0, and are shown in bold.
+"""
 
 from __future__ import annotations
 
@@ -9,8 +12,8 @@ from splitbrain.harness.record.events import Kind
 from splitbrain.harness.record.node_logs import LogLine, nearest
 from splitbrain.harness.report.page.source import LOG_LINES_MAX, Source, moments_s
 
-NEAR_LINES = 60
-FAILURE = "FAILURE"
+NEAR_LINES = 60  # shown around the failure
+FAILURE = "FAILURE"  # the source of the remark that marks the failure
 
 
 def section(run: Source) -> Iterator[str]:
@@ -26,15 +29,15 @@ def section(run: Source) -> Iterator[str]:
         '<input type="search" aria-label="Search the logs" placeholder="Search the logs" hidden>'
     )
     if run.verdict != "valid":
-        place = "Near the end of the run" if run.wrong_us is None else "From cause to symptom"
+        heading = "Near the end of the run" if run.failure_us is None else "From cause to symptom"
         since_startup = [line for line in lines if line.at_s > 0 or not line.number]
-        has_later = any(line.number for line in since_startup)
+        has_logs_since_startup = any(line.number for line in since_startup)
         near = nearest(
-            since_startup if has_later else lines,
-            moments_s(run.excerpt, run.wrong_us or run.end_us),
+            since_startup if has_logs_since_startup else lines,
+            moments_s(run.excerpt, run.failure_us or run.end_us),
             NEAR_LINES,
         )
-        yield f'<div id="near"><h3>{place}</h3>{_table(near)}</div>'
+        yield f'<div id="near"><h3>{heading}</h3>{_table(near)}</div>'
     yield f'<details><summary>{title}</summary><div class="tall">{_table(lines)}</div></details></section>'
 
 
@@ -42,17 +45,17 @@ def _remarks(run: Source) -> Iterator[LogLine]:
     for band in run.bands:
         yield LogLine(band.start_s, "FAULT", 0, f"inject: {band.text}")
         yield LogLine(band.stop_s, "FAULT", 0, f"heal: {band.kind}")
-    for reign in run.reigns:
-        term = "" if reign.term is None else f" of term {reign.term}"
-        yield LogLine(reign.start_us / 1e6, reign.node, 0, f"reports that it is leader{term}")
+    for period in run.reigns:
+        term = "" if period.term is None else f" of term {period.term}"
+        yield LogLine(period.start_us / 1e6, period.node, 0, f"reports that it is leader{term}")
     for down in run.downtimes:
         yield LogLine(down.start_us / 1e6, down.node, 0, f"is down ({down.cause})")
     operations = [
         event for event in (run.excerpt.events if run.excerpt else ()) if event.kind is Kind.OPERATION
     ]
     yield from (LogLine(event.time_ns / 1e9, event.source, 0, event.text) for event in operations)
-    if run.wrong_us is not None:
-        yield LogLine(run.wrong_us / 1e6, FAILURE, 0, "the violation that is reported above")
+    if run.failure_us is not None:
+        yield LogLine(run.failure_us / 1e6, FAILURE, 0, "the violation that is reported above")
 
 
 def _table(lines: Sequence[LogLine]) -> str:

@@ -1,4 +1,8 @@
-"""The faults of a history, from the lines of its nemesis: Jepsen's, Maelstrom's and our own."""
+"""Derives the intervals of faults (`Band`) from the nemesis lines of a history: Jepsen's, Maelstrom's or splitbrain's.
+
+Only splitbrain's lines carry a fault's id and description, which `FaultJournal` reads. For other tools, the `f` of a
+line decides whether it starts or heals a fault.
+"""
 
 from __future__ import annotations
 
@@ -13,37 +17,41 @@ from splitbrain.harness.report.axes import Band
 
 _TEXT_CHARS = 160
 #: Older versions of Jepsen print a partition into a string: ``Cut off {:n1 #{:n2 :n3}, :n2 #{:n1}}``.
-_GRUDGE_CHARS = 10_000
-_NODE = re.compile(r"[\w.-]+")
 _GRUDGE_ENTRY = re.compile(r'(?<![\w.-])([\w.-]++)"? #[{\[]([^}\]]*+)')
+_GRUDGE_CHARS = 10_000  # parsed of such a string
+_NODE = re.compile(r"[\w.-]+")
 #: The kind of a fault that Jepsen calls only ``start`` and ``stop``.
 _UNNAMED = "nemesis"
 #: Operations that end a fault, and the kinds that they end. ``start`` restarts nodes only if some were killed.
 _HEALS = {"stop": (_UNNAMED,), "start": ("kill",), "resume": ("pause",), "heal": ("partition", _UNNAMED)}
+#: Operations whose fault lasts until it is healed, like those named ``start`` or ``start-KIND``.
 _LASTING = frozenset({"kill", "pause", "partition"})
 
 
 def bands_in(lines: Iterable[tuple[Op, int]], end_s: float) -> list[Band]:
     """Return the faults among lines, each given with its time in ns. An unhealed one lasts until `end_s`."""
     bands: list[Band] = []
-    active: list[int] = []
+    active_indexes: list[int] = []
     journal = FaultJournal()
     actions = _actions(lines, journal)
     has_kills = any(op.f == "kill" for op, _ in actions)
     for op, at_s in actions:
         verb, _, kind = op.f.partition("-")
-        own = journal.texts.get(event_id(op.value) or "")
-        text = own.injection if own else None
-        if (verb == "stop" and kind) or (op.f in _HEALS and (op.f != "start" or has_kills)):
+        description = journal.texts.get(event_id(op.value) or "")
+        text = description.injection if description else None
+        is_heal = (verb == "stop" and kind) or (op.f in _HEALS and (op.f != "start" or has_kills))
+        if is_heal:
             kinds = (kind,) if kind else _HEALS[op.f]
-            ended = [n for n in active if bands[n].kind in kinds and text in {None, bands[n].text}]
-            for number in ended[:1] if own else ended:
+            ended = [n for n in active_indexes if bands[n].kind in kinds and text in {None, bands[n].text}]
+            for number in (
+                ended[:1] if description else ended
+            ):  # our heal ends one fault; Jepsen's ends all of the kind
                 bands[number] = bands[number]._replace(stop_s=at_s)
-                active.remove(number)
+                active_indexes.remove(number)
             continue
         is_lasting = verb == "start" or op.f in _LASTING
         if is_lasting:
-            active.append(len(bands))
+            active_indexes.append(len(bands))
         name = (kind or _UNNAMED) if verb == "start" else op.f
         bands.append(Band(name, at_s, end_s if is_lasting else at_s, text or _effect(op)))
     return bands
@@ -52,16 +60,18 @@ def bands_in(lines: Iterable[tuple[Op, int]], end_s: float) -> list[Band]:
 def _actions(lines: Iterable[tuple[Op, int]], journal: FaultJournal) -> list[tuple[Op, float]]:
     """Return each action of a nemesis once. Jepsen writes two lines for one, and the second says what it did."""
     actions: list[tuple[Op, float]] = []
-    is_open = False
+    awaits_second_line = False
     for op, time_ns in lines:
         if type(op.process) is int:
             continue
         journal.add(op.f, op.value)
-        if is_open and (op.process, op.f) == (actions[-1][0].process, actions[-1][0].f):
-            actions[-1], is_open = (op if op.value is not None else actions[-1][0], actions[-1][1]), False
+        if awaits_second_line and (op.process, op.f) == (actions[-1][0].process, actions[-1][0].f):
+            # The second line of a pair: keep the time of the first, and prefer the value of the second.
+            first_op, started_s = actions[-1]
+            actions[-1], awaits_second_line = (op if op.value is not None else first_op, started_s), False
         else:
             actions.append((op, time_ns / 1e9))
-            is_open = event_id(op.value) is None
+            awaits_second_line = event_id(op.value) is None
     return actions
 
 

@@ -10,7 +10,7 @@ from splitbrain.harness.record.node_events import NodeEvent, leaderships, merge,
 
 
 class Reign(NamedTuple):
-    """A node led, in that term; None where nobody said in which."""
+    """A period in which a node was the leader; `term` is None if the system reported none."""
 
     node: str
     start_us: int
@@ -19,7 +19,10 @@ class Reign(NamedTuple):
 
 
 def reigns_of(events: Path, end_us: int, deaths: Sequence[tuple[str, int]] = ()) -> list[Reign]:
-    """Return the leaders of a run in their order. Runs of version 0.3.0 and older need the `deaths` of their nodes."""
+    """Return the periods of leadership in order.
+
+    `deaths` gives each killed node with the time in microseconds, since the events of releases up to 0.3.0 lack kills.
+    """
     kills = (NodeEvent(at_us / 1e6, node, "killed") for node, at_us in deaths)
     return [
         Reign(

@@ -24,27 +24,27 @@ from splitbrain.harness.record.inevitability import Inevitability
 from splitbrain.harness.record.legacy import deaths_of, upgraded
 from splitbrain.harness.record.results import Results, StoredCheck, StoredFault, find_results
 from splitbrain.harness.report.axes import Band, bands_of
-from splitbrain.harness.report.page import judged, nodes, operations
+from splitbrain.harness.report.page import history_digest, nodes, operations
+from splitbrain.harness.report.page.evidence import CAUSE_HINT, OperationDetails, mentioned
 from splitbrain.harness.report.page.nodes import Downtime, Reign
 from splitbrain.harness.report.page.operations import (
-    ANSWER,
-    ASKED,
-    CALL,
-    FROM,
+    ARGUMENT,
+    INVOKE_INDEX,
+    LATENCY_US,
     NODE,
     OUTCOME,
-    TOOK,
+    RESULT,
+    START_US,
     UNKNOWN,
     F,
     Operations,
-    called,
+    describe_operation,
 )
-from splitbrain.harness.report.page.words import CAUSE, Known, mentioned
 from splitbrain.harness.report.timeline import excerpt
 from splitbrain.harness.report.timeline.excerpt import Excerpt
 
-LINE_BYTES = 100  # of a history, about
-MESSAGES_LOOKED_AT = 100
+LINE_BYTES = 100  # the typical length of a history line, to estimate the number of operations
+MESSAGES_LOOKED_AT = 100  # by `Source.has_clients_messages`
 LOG_LINES_MAX = 5_000
 #: The time between two events of a history that has no times.
 EVENT_US = 1000
@@ -72,29 +72,29 @@ class _Plan(msgspec.Struct):
 
 @dataclass(frozen=True)
 class Source:
-    """A run, or a history that was checked by itself (`harness.report.page.imported`).
+    """A run, or a history that was checked by itself (`harness.report.page.history_source`).
 
     Attributes:
-        path: where it is.
+        path: the run directory, or the file of the history.
         title: what was run or checked.
         results: None if the run is not over; for a history, those fields of `results.json` that it has.
-        operations: its history.
-        bands: the faults that were injected, each described in a sentence.
+        operations: the clients' operations, as a table and as statistics.
+        bands: the interval and the description of each injected fault.
         commands: what to do next: a purpose and a command line each.
         nodes: the names of the nodes, if they are known.
         clients: how many clients there were; 0 if that is not known.
-        reigns: the terms of the leaders.
+        reigns: the periods in which nodes were the leader.
         figures: pictures of counterexamples, by check.
         story: the timeline that `shrink` wrote.
         notes: how the history was read, and how its checker was chosen.
-        wrong_us: the time of the failure, if that is known.
-        messages: the last ones before that: sent, arrived, from, to, kind, text, whether it was lost.
+        failure_us: the time of the failure, if that is known.
+        messages: the last messages before the failure.
         is_changed: whether the history was modified after it was checked; the results say nothing about it.
         is_timed: whether times are real. If not, each event takes `EVENT_US`.
         downtimes: when nodes had no process.
         log_lines: the lines of real nodes that are nearest to the failure's events, or else to the end.
-        failure: the failure that the signature names.
-        excerpt: its events, from cause to symptom.
+        failure: the failure that gives the run its signature.
+        excerpt: the failure's events, from cause to symptom.
         inevitability: the result of `splitbrain bisect`.
     """
 
@@ -110,7 +110,7 @@ class Source:
     figures: Mapping[str, Figure] = field(default_factory=dict)
     story: str = ""
     notes: Sequence[str] = ()
-    wrong_us: int | None = None
+    failure_us: int | None = None
     messages: Sequence[Message] = ()
     is_changed: bool = False
     is_timed: bool = True
@@ -129,53 +129,57 @@ class Source:
 
     @property
     def verdict(self) -> str:
-        """In a word."""
+        """`valid`, `invalid`, `unknown`, or `running` if there are no results yet."""
         if self.outcome is None:
             return "running"
         return "unknown" if self.is_changed else self.outcome.verdict
 
     @property
     def faults(self) -> Sequence[StoredFault]:
-        """What became of them."""
+        """The stored outcome of each fault."""
         return self.outcome.fault_events if self.outcome else ()
 
     @property
     def end_us(self) -> int:
-        """How long the run was."""
+        """The duration of the run."""
         return max(self.operations.end_us, int(self.outcome.sim_seconds * 1e6) if self.outcome else 0)
 
-    def mentioned(self) -> dict[int, Known]:
-        """The operations that speak against the run, and those that its other checks name."""
+    def mentioned(self) -> dict[int, OperationDetails]:
+        """Describe the operations that prove the failure or that a check cites, by the index of their invocation."""
         lines = [
             line for valid in (False, True) for _, check in self.checks(valid=valid) for line in check.lines
         ]
         wanted = mentioned(lines) | self.marked()
-        words = list(self.operations.words)
-        found = {}
+        strings = list(self.operations.strings)
+        details = {}
         for row in self.operations.rows:
-            if row[FROM] in wanted:
-                f, asked, answer = (words[row[column]] for column in (F, ASKED, ANSWER))
-                found[row[FROM]] = Known(
-                    called(f, asked, answer), words[row[NODE]], _times(row) if self.is_timed else ""
+            if row[INVOKE_INDEX] in wanted:
+                f, argument, result = (strings[row[column]] for column in (F, ARGUMENT, RESULT))
+                details[row[INVOKE_INDEX]] = OperationDetails(
+                    describe_operation(f, argument, result),
+                    strings[row[NODE]],
+                    _times(row) if self.is_timed else "",
                 )
-        return found
+        return details
 
     def marked(self) -> set[int]:
-        """Return the operations that prove the failure; for an old run or a history, those in its evidence."""
-        boxes = {box.index for figure in self.figures.values() for box in figure.boxes}
+        """Return the invocation indexes of the operations to highlight as the proof of the failure."""
+        proof = {box.index for figure in self.figures.values() for box in figure.boxes}
         if self.failure is not None:
-            boxes = {*self.failure.operations}
+            proof = {*self.failure.operations}
         lines = [line for _, check in self.checks(valid=False) for line in check.lines]
-        return boxes | mentioned(
-            line for line in lines if (CAUSE in line if boxes or self.failure else "note:" not in line)
-        )
+        if proof or self.failure:  # add the operations that a hint names as a possible cause
+            return proof | mentioned(line for line in lines if CAUSE_HINT in line)
+        # An old run or a bare history may have only the text of its evidence.
+        return mentioned(line for line in lines if "note:" not in line)
 
     @property
     def has_clients_messages(self) -> bool:
-        """Whether those of clients are among the messages."""
-        known = {*self.nodes}
+        """Whether the recorded messages include those of clients, and not only those between nodes."""
+        node_names = {*self.nodes}
         return any(
-            src not in known and dst in known for _, _, src, dst, *_ in self.messages[:MESSAGES_LOOKED_AT]
+            src not in node_names and dst in node_names
+            for _, _, src, dst, *_ in self.messages[:MESSAGES_LOOKED_AT]
         )
 
     def checks(self, *, valid: bool) -> Iterator[tuple[str, StoredCheck]]:
@@ -183,7 +187,7 @@ class Source:
 
         A run stores no lines for a check that only confirms another, so its evidence takes their place.
         """
-        found = [
+        selected = [
             (
                 name,
                 replace(
@@ -193,42 +197,42 @@ class Source:
             for name, check in (self.outcome.checks if self.outcome else {}).items()
             if (check.valid is True) == valid
         ]
-        return iter(sorted(found, key=lambda one: one[1].valid is not False))
+        return iter(sorted(selected, key=lambda entry: entry[1].valid is not False))
 
-    def figures_told(self) -> Iterator[tuple[str, str]]:
-        """The main figures."""
-        found = self.outcome
-        if not found:
+    def header_statistics(self) -> Iterator[tuple[str, str]]:
+        """Yield the label and the value of each statistic in the page's header."""
+        results = self.outcome
+        if not results:
             yield "operations so far", f"{self.operations.total:,}"
             return
-        yield "operations", f"{found.ops:,}"
-        yield "ok", f"{found.ok:,}"
-        yield "failed", f"{found.fail:,}"
-        yield "indeterminate", f"{found.info:,}"
-        if found.faults or found.run_dir:
-            yield "faults injected", f"{found.faults:,}"
+        yield "operations", f"{results.ops:,}"
+        yield "ok", f"{results.ok:,}"
+        yield "failed", f"{results.fail:,}"
+        yield "indeterminate", f"{results.info:,}"
+        if results.faults or results.run_dir:
+            yield "faults injected", f"{results.faults:,}"
         if self.is_timed:
-            yield "duration", f"{found.sim_seconds:g} s"
-        if there := found.availability:
-            yield "availability", f"{there['share_ok']:.1%}"
-            for kind, own in there.get("by_kind", {}).items():
-                yield f"successful {kind}s", f"{own['share_ok']:.1%}"
-            yield "longest outage", f"{there['longest_outage_s']:.2f} s"
-        exercised = found.details.get("exercised", {})
+            yield "duration", f"{results.sim_seconds:g} s"
+        if availability := results.availability:
+            yield "availability", f"{availability['share_ok']:.1%}"
+            for kind, of_kind in availability.get("by_kind", {}).items():
+                yield f"successful {kind}s", f"{of_kind['share_ok']:.1%}"
+            yield "longest outage", f"{availability['longest_outage_s']:.2f} s"
+        exercised = results.details.get("exercised", {})
         if "leader_changes" in exercised:
             yield "leader changes", f"{exercised['leader_changes']:,}"
         if pairs := exercised.get("concurrent_pairs"):
             yield "restarts", f"{exercised.get('restarts', 0):,}"
             yield "concurrent pairs on one key", f"{exercised.get('contending_pairs', 0) / pairs:.0%}"
-        if version := found.facts.get("server_version"):
+        if version := results.facts.get("server_version"):
             yield "server version", version
-        if "is_exact" in found.facts:
-            yield "second run", "identical" if found.facts["is_exact"] else "different"
+        if "is_exact" in results.facts:
+            yield "second run", "identical" if results.facts["is_exact"] else "different"
 
 
 def _times(row: Sequence[int]) -> str:
-    end = "never returned" if row[OUTCOME] == UNKNOWN else f"{(row[CALL] + row[TOOK]) / 1e6:.6f} s"
-    return f"{row[CALL] / 1e6:.6f} s .. {end}"
+    end = "never returned" if row[OUTCOME] == UNKNOWN else f"{(row[START_US] + row[LATENCY_US]) / 1e6:.6f} s"
+    return f"{row[START_US] / 1e6:.6f} s .. {end}"
 
 
 def _title(plan: _Plan) -> str:
@@ -237,8 +241,8 @@ def _title(plan: _Plan) -> str:
         return f"scenario {short(config.system)}, seed {plan.seed}"
     bug = f" with the seeded bug {config.bug}" if config.bug else ""
     system, workload = (
-        short(one) if one.startswith(MAELSTROM) else map_name(one, lambda path: Path(path.name))
-        for one in (config.system, config.workload)
+        short(name) if name.startswith(MAELSTROM) else map_name(name, lambda path: Path(path.name))
+        for name in (config.system, config.workload)
     )
     return f"{system}{bug} on {config.cluster}, workload {workload}, seed {plan.seed}"
 
@@ -251,7 +255,7 @@ def _commands(run_dir: Path, *, is_invalid: bool) -> Iterator[tuple[str, list[st
 
 
 def read(run_dir: Path) -> Source:
-    """Everything about a run.
+    """Read the data of a page from a run directory.
 
     Raises:
         ConfigError: the directory holds no run.
@@ -264,16 +268,16 @@ def read(run_dir: Path) -> Source:
     figures = _figures(results) if results else {}
     wrong_s = trace.wrong_s if results is None or results.wrong_s is msgspec.UNSET else results.wrong_s
     failure = (results and results.failure) or trace.failure
-    wrong_us = failure.time_ns // 1000 if failure else None if wrong_s is None else int(wrong_s * 1e6)
+    failure_us = failure.time_ns // 1000 if failure else None if wrong_s is None else int(wrong_s * 1e6)
     history = run_dir / files.HISTORY
     length_us = int((results.sim_seconds if results else plan.config.time_limit_s) * 1e6)
     try:
-        about = (results.ops if results else 0) or stored(history).stat().st_size // (2 * LINE_BYTES)
-        found = operations.read(history, about, middle_us=wrong_us, length_us=length_us)
-        is_changed = judged.is_another(run_dir, results)
+        estimated_ops = (results.ops if results else 0) or stored(history).stat().st_size // (2 * LINE_BYTES)
+        table = operations.read(history, estimated_ops, middle_us=failure_us, length_us=length_us)
+        is_changed = history_digest.is_modified(run_dir, results)
     except OSError as error:
         raise ConfigError(f"history {history}: {error.strerror}; give the directory of a run") from None
-    end_us = max(length_us if results else 0, found.end_us)
+    end_us = max(length_us if results else 0, table.end_us)
     faults = results.fault_events if results else ()
     bisected = inevitability.read(run_dir) if failure else None
     events = (
@@ -290,17 +294,17 @@ def read(run_dir: Path) -> Source:
         nodes=plan.nodes,
         clients=plan.config.concurrency,
         results=results,
-        operations=found,
+        operations=table,
         reigns=nodes.reigns_of(run_dir / files.EVENTS, end_us, deaths_of(faults, plan.nodes)),
         bands=bands_of(faults, end_us / 1e6),
         figures=figures,
         story=_text(run_dir / files.STORY),
-        wrong_us=wrong_us,
+        failure_us=failure_us,
         messages=trace.messages,
         is_changed=is_changed,
         downtimes=nodes.downtimes_of(run_dir / files.EVENTS, end_us),
         log_lines=node_logs.nearest(
-            node_logs.read(run_dir), moments_s(events, wrong_us or end_us), LOG_LINES_MAX
+            node_logs.read(run_dir), moments_s(events, failure_us or end_us), LOG_LINES_MAX
         ),
         failure=failure,
         excerpt=events,
@@ -314,15 +318,15 @@ def moments_s(events: Excerpt | None, default_us: int) -> list[float]:
 
 
 def _figures(results: Results) -> dict[str, Figure]:
-    found = {}
+    figures = {}
     for name, check in results.checks.items():
         if check.figure:
             figure = msgspec.convert(check.figure, Figure)
-            named = mentioned(check.lines)
+            cited_indexes = mentioned(check.lines)
             # Earlier releases could store the figure of another cycle than the one in the text.
-            if not named or any(box.index in named for box in figure.boxes):
-                found[name] = figure
-    return found
+            if not cited_indexes or any(box.index in cited_indexes for box in figure.boxes):
+                figures[name] = figure
+    return figures
 
 
 def _decoded(file: Path, kind: Any) -> Any:

@@ -1,4 +1,7 @@
-"""What the script of a page draws, as columns of numbers and lists of texts."""
+"""Builds the JSON data from which `static/page.js` draws the page's interactive time axis.
+
+A lane is one horizontal row of that view. Times are in microseconds.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +10,18 @@ import re
 from collections.abc import Container, Sequence
 from typing import Any
 
-from splitbrain.harness.report.page.operations import CALL, COLUMNS, FROM, OUTCOME, PROCESS, TOOK, UNKNOWN
+from splitbrain.harness.report.page.operations import (
+    COLUMNS,
+    INVOKE_INDEX,
+    LATENCY_US,
+    OUTCOME,
+    PROCESS,
+    START_US,
+    UNKNOWN,
+)
 from splitbrain.harness.report.page.source import EVENT_US, Source
 
-#: With more processes than this, one takes over the lane of another that has ended.
+#: With more processes than this, lanes are reused: a new process takes the lane of one that has ended.
 OWN_LANES_MAX = 24
 #: If more lanes are needed, indeterminate operations are drawn only where they begin, and then lanes overlap.
 LANES_MAX = 100
@@ -18,14 +29,14 @@ _CLIENT = re.compile(r"c\d+")
 
 
 def payload(run: Source) -> dict[str, Any]:
-    """See `static/page.js`."""
+    """Return the data for the script; the comment at the top of `static/page.js` describes its fields."""
     rows, marked = sorted(run.operations.rows), run.marked()
     columns = dict(zip(COLUMNS, map(list, zip(*rows, strict=True)), strict=True))
-    # Services have a lane below the nodes; clients have their own.
-    there = {name for message in run.messages for name in message[2:4]}
-    lanes = [
+    # Maelstrom's services get lanes below the nodes. Clients have separate lanes, for their operations.
+    participants = {name for _, _, src, dst, *_ in run.messages for name in (src, dst)}
+    node_lanes = [
         *run.nodes,
-        *sorted(name for name in there.difference(run.nodes) if not _CLIENT.fullmatch(name)),
+        *sorted(name for name in participants.difference(run.nodes) if not _CLIENT.fullmatch(name)),
     ]
     packed = None if run.clients else _packed_lanes(rows, marked, is_clipped=False)
     is_clipped = packed is not None and max(lane for _, lane in packed) >= LANES_MAX
@@ -40,8 +51,8 @@ def payload(run: Source) -> dict[str, Any]:
         "packed": packed,
         "clipped": is_clipped,
         "event": 0 if run.is_timed else EVENT_US,
-        "nodes": lanes,
-        "words": list(run.operations.words),
+        "nodes": node_lanes,
+        "words": list(run.operations.strings),
         "keys": list(run.operations.keys),
         "ops": columns,
         "marked": sorted(marked),
@@ -55,10 +66,12 @@ def payload(run: Source) -> dict[str, Any]:
             [change["node"], int(change["at_s"] * 1e6), change["version"]]
             for change in (run.outcome.facts if run.outcome else {}).get("node_versions", ())
         ],
-        "wrong": run.wrong_us,
+        "wrong": run.failure_us,
         "cause": run.failure and run.failure.cause_ns and run.failure.cause_ns // 1000,
         "inevitable": run.inevitability and [round(at_s * 1e6) for at_s in run.inevitability.interval_s],
-        "messages": [one for one in run.messages if one[2] in lanes and one[3] in lanes],
+        "messages": [
+            message for message in run.messages if message.src in node_lanes and message.dst in node_lanes
+        ],
     }
 
 
@@ -72,13 +85,13 @@ def _packed_lanes(
     """
     lifetimes: dict[int, tuple[int, int]] = {}
     for row in rows:
-        start, stop = lifetimes.get(row[PROCESS], (row[CALL], 0))
-        took_us = 0 if is_clipped and row[OUTCOME] == UNKNOWN else max(0, row[TOOK])
-        lifetimes[row[PROCESS]] = start, max(stop, row[CALL] + took_us)
+        start, stop = lifetimes.get(row[PROCESS], (row[START_US], 0))
+        took_us = 0 if is_clipped and row[OUTCOME] == UNKNOWN else max(0, row[LATENCY_US])
+        lifetimes[row[PROCESS]] = start, max(stop, row[START_US] + took_us)
     if len(lifetimes) <= OWN_LANES_MAX:
         return None
-    busy: list[tuple[int, int]] = []
-    free: list[int] = []
+    busy: list[tuple[int, int]] = []  # a heap of (the time until which a lane is in use, the lane)
+    free: list[int] = []  # a heap of lanes
     lanes: dict[int, int] = {}
     for process, (start, stop) in lifetimes.items():
         while busy and busy[0][0] < start:
@@ -86,6 +99,6 @@ def _packed_lanes(
         lane = heapq.heappop(free) if free else len(busy)
         heapq.heappush(busy, (stop, lane))
         lanes[process] = lane
-    first = (lanes[row[PROCESS]] for row in rows if row[FROM] in marked)
-    rank = {lane: number for number, lane in enumerate(dict.fromkeys((*first, *lanes.values())))}
+    marked_lanes = (lanes[row[PROCESS]] for row in rows if row[INVOKE_INDEX] in marked)
+    rank = {lane: number for number, lane in enumerate(dict.fromkeys((*marked_lanes, *lanes.values())))}
     return [(process, rank[lane]) for process, lane in lanes.items()]

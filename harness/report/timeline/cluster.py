@@ -1,8 +1,9 @@
 """The timeline of a cluster's run up to its violation, with a summary before it and an explanation after it.
 
 The history gives operations and faults, and `harness.report.timeline.observer` gives what clients cannot see. Two
-things would swamp the rest, and are reduced here: a request is shown only if the history does not already imply it, and
-the liveness phase, which repeats itself, only up to its first elections and its first unanswered operations.
+kinds of events would swamp the rest, and are reduced. The arrival of a request at a node is shown only if the history
+does not imply it. The liveness phase, in which a healed majority must make progress after the load, is repetitive, so
+only its first elections and its first unanswered operations are shown.
 """
 
 from __future__ import annotations
@@ -41,9 +42,9 @@ class ClusterTimeline:
     """The recorded data of one run.
 
     Attributes:
-        violations: the timeline ends at the first.
+        violations: the failures of the run; the timeline ends at the first.
         observed: the events of nodes and network.
-        evidence: the report of the checks of the history.
+        evidence: the lines with which the checks of the history explain their verdicts.
         crashes: a message for each crashed node.
     """
 
@@ -78,34 +79,36 @@ class ClusterTimeline:
 
     def events(self) -> list[Event]:
         """Return the events up to the violation, in order."""
-        first = self.violations[0] if self.violations else None
-        end_ns = first.time_ns if first is not None else self.ops[-1].time_ns if self.ops else 0
-        broken_ns = next((violation.time_ns for violation in self.violations if violation.inside), None)
+        failure = self.violations[0] if self.violations else None
+        end_ns = failure.time_ns if failure is not None else self.ops[-1].time_ns if self.ops else 0
+        # The time of a failure inside the nodes: a broken invariant or a crash.
+        node_failure_ns = next((violation.time_ns for violation in self.violations if violation.inside), None)
         ops = [op for op in self.ops if op.time_ns <= end_ns]
-        observed = [  # nodes also exit because the run ends
+        # Leave out the exits that the end of the run causes, and the first start of each node, before time 0.
+        observed = [
             event
             for event in _with_unexpected_requests(self.observed, self.ops)
-            if (event.time_ns < end_ns or (event.time_ns == broken_ns and event.kind is not Kind.EXIT))
+            if (event.time_ns < end_ns or (event.time_ns == node_failure_ns and event.kind is not Kind.EXIT))
             and not (event.time_ns < 0 and event.text.startswith("restarts"))
         ]
-        closing: list[Event] = []
-        if first is not None and first.what == LIVENESS:
+        closing_events: list[Event] = []
+        if failure is not None and failure.what == LIVENESS:
             healed_ns = round(self.plan.config.time_limit_s * 1e9)
-            late = [op for op in ops if op.time_ns >= healed_ns and isinstance(op.process, int)]
+            liveness_ops = [op for op in ops if op.time_ns >= healed_ns and isinstance(op.process, int)]
             ops = [op for op in ops if op.time_ns < healed_ns or not isinstance(op.process, int)]
             observed = _first_elections(observed, healed_ns, end_ns)
-            closing = [*self._liveness_start(healed_ns), *_first_unanswered(late, end_ns)]
-        elif first is not None and not first.inside:
-            ops = ops[: first.index + 1]
-        if broken_ns is not None and broken_ns <= end_ns:
+            closing_events = [*self._liveness_start(healed_ns), *_first_unanswered(liveness_ops, end_ns)]
+        elif failure is not None and not failure.inside:
+            ops = ops[: failure.index + 1]
+        if node_failure_ns is not None and node_failure_ns <= end_ns:
             causes = [("INVARIANT", violation.headline()) for violation in self.invariants]
             causes += [("CRASH", message) for message in self.crashes[:CRASHES_SHOWN]]
-            closing += [Event(broken_ns, source, text) for source, text in causes[:1]]
-        proof = first.operations if first is not None else ()
+            closing_events += [Event(node_failure_ns, source, text) for source, text in causes[:1]]
+        proof = failure.operations if failure is not None else ()
         marked = {violation.index for violation in self.violations if not violation.inside}
         operations = operation_events((op for op in ops if isinstance(op.process, int)), marked, proof)
-        events = merge(fault_events(ops), operations, observed, closing)
-        return events if first is None or not proof else _from_cause(events, first)
+        events = merge(fault_events(ops), operations, observed, closing_events)
+        return events if failure is None or not proof else _from_cause(events, failure)
 
     def _liveness_start(self, healed_ns: int) -> Iterator[Event]:
         if self.liveness is not None:
@@ -175,9 +178,8 @@ def _with_unexpected_requests(events: Sequence[Event], ops: Sequence[Op]) -> Ite
         if event.kind is not Kind.REQUEST:
             yield event
             continue
-        earlier = (
-            call for call in reversed(calls[event.text.split()[0]]) if call[0].time_ns <= event.time_ns
-        )
+        client = event.text.split()[0]  # the text of a request is its client and its sequence number
+        earlier = (call for call in reversed(calls[client]) if call[0].time_ns <= event.time_ns)
         if (call := next(earlier, None)) is None:
             continue
         invocation, completion = call
@@ -197,12 +199,13 @@ def _with_unexpected_requests(events: Sequence[Event], ops: Sequence[Op]) -> Ite
 
 
 def _first_elections(events: Sequence[Event], healed_ns: int, end_ns: int) -> list[Event]:
+    """Cut the liveness phase, which begins at `healed_ns`, after its first elections, and drop its requests."""
     kept: list[Event] = []
     elections = 0
     for event in events:
-        is_late = event.time_ns >= healed_ns
-        elections += is_late and event.kind is Kind.ELECTION
-        if elections <= ELECTIONS_SHOWN and not (is_late and event.kind is Kind.REQUEST):
+        is_after_heal = event.time_ns >= healed_ns
+        elections += is_after_heal and event.kind is Kind.ELECTION
+        if elections <= ELECTIONS_SHOWN and not (is_after_heal and event.kind is Kind.REQUEST):
             kept.append(event)
     if elections > ELECTIONS_SHOWN:
         kept.append(Event(end_ns, "nodes", f"elected {counted(elections - ELECTIONS_SHOWN, 'more leader')}"))

@@ -1,7 +1,7 @@
-"""The few events from the cause of a failure to its symptom, with which the report, the page and a long timeline open.
+"""Selects the few events that lead from the cause of a failure to its symptom. Reports open with this excerpt.
 
-The operations that prove the failure come first in importance, then the faults that were active during one of them,
-and then the other faults and changes of leader in between, the earliest first.
+The operations that prove the failure (its proof) have the highest priority. The remaining rows go to context: first
+the faults that were active during one of those operations, then other faults and elections, and last the heals.
 """
 
 from __future__ import annotations
@@ -26,11 +26,11 @@ from splitbrain.harness.report.timeline.text import HEADER, row
 ROWS_MAX = 10
 CONTEXT_ROWS_MIN = 3  # for faults and leaders, however many operations there are
 VALUE_CHARS = 60
-RECENT_NS = (
-    250_000_000  # the nodes may not have recovered yet from a fault that ended this long before the cause
-)
+#: A fault that ended this long before the cause is still shown, since the nodes may not have recovered from it.
+RECENT_NS = 250_000_000
 STARTUP_S = 0.05  # by then, the first poll has seen the first leader
-BISECTION = "BISECT"
+_RANK_ACTIVE_FAULT, _RANK_OTHER, _RANK_HEAL = range(3)
+BISECTION = "BISECT"  # the source of the rows that show the result of `splitbrain bisect`
 DETECTION = "FAILURE"  # the source of a symptom that is no operation
 
 
@@ -62,7 +62,7 @@ def select(
         failure: the failure.
         ops: the history, or at least its faults and the failure's operations.
         leaders: an event for each election, in order.
-        rows_max: the limit for the events, and the row that counts the omitted ones.
+        rows_max: the limit for all rows, including the one that counts omitted events.
     """
     history = list(ops)
     proof = [*_operations(failure, history)] or [
@@ -72,17 +72,20 @@ def select(
     total = len(proof) + len(context)
     room = total if total <= rows_max else rows_max - 1
     if len(proof) > (kept := max(2, room - min(len(context), CONTEXT_ROWS_MIN))):
-        proof = [*proof[: kept // 2], *proof[kept // 2 - kept :]]
+        proof = [*proof[: kept // 2], *proof[kept // 2 - kept :]]  # keep its start and its end
     anchor_ns = proof[0].time_ns
-    context.sort(key=lambda one: (one.rank, abs(one.event.time_ns - anchor_ns)))
-    events = [*(one.event for one in context[: room - len(proof)]), *proof]
+    context.sort(key=lambda ranked: (ranked.rank, abs(ranked.event.time_ns - anchor_ns)))
+    events = [*(ranked.event for ranked in context[: room - len(proof)]), *proof]
     return Excerpt(sorted(events, key=lambda event: event.time_ns), total - len(events))
 
 
 def read(
     run_dir: Path, failure: Failure, rows_max: int = ROWS_MAX, inevitable_s: tuple[float, float] | None = None
 ) -> Excerpt:
-    """Choose the events of a stored run's failure, and add the ends of the interval in which it became inevitable."""
+    """Choose the events of a stored run's failure.
+
+    `inevitable_s` is the interval in which `splitbrain bisect` saw the failure become certain. Each end gets a row.
+    """
     periods = node_events.leaderships(node_events.read(run_dir / files.EVENTS))
     leaders = (
         Event(
@@ -114,7 +117,7 @@ def _relevant_lines(history: Path, failure: Failure) -> Iterator[Op]:
             if pending or index in failure.operations or b'"process":"nemesis"' in line:
                 op = msgspec.json.decode(line, type=Op)
                 if index in failure.operations or op.process in pending:
-                    pending ^= {op.process}
+                    pending ^= {op.process}  # an invocation adds its process, and the completion removes it
                     yield op
                 elif not isinstance(op.process, int):
                     yield op
@@ -158,12 +161,12 @@ def _faults(failure: Failure, ops: Sequence[Op], proof_ns: Sequence[int]) -> Ite
         stop_ns = heals[0].time_ns if heals else failure.time_ns
         if stop_ns >= failure.start_ns - RECENT_NS:
             is_active = any(injection.time_ns <= time_ns <= stop_ns for time_ns in proof_ns)
-            yield _Ranked(0 if is_active else 1, injection)
-            yield from (_Ranked(2, heal) for heal in heals)
+            yield _Ranked(_RANK_ACTIVE_FAULT if is_active else _RANK_OTHER, injection)
+            yield from (_Ranked(_RANK_HEAL, heal) for heal in heals)
 
 
 def _leaders(failure: Failure, leaders: Iterable[Event]) -> Iterator[_Ranked]:
     """Yield the last election before the interval, and those in it."""
     elections = [event for event in leaders if event.time_ns <= failure.time_ns]
     earlier = sum(event.time_ns <= failure.start_ns for event in elections)
-    return (_Ranked(1, event) for event in elections[max(0, earlier - 1) :])
+    return (_Ranked(_RANK_OTHER, event) for event in elections[max(0, earlier - 1) :])

@@ -20,12 +20,11 @@ from splitbrain.harness.record.events import EVENTS_MAX, Event, Kind, Message
 from splitbrain.harness.report.timeline.text import truncate
 
 MESSAGES_MAX = 2_000
-LOG_LINES, LOG_CHARS = 30, 160
-STARTUP_S = 0.05  # by then, the lines from before time 0 have been seen
-ROW_CHARS = 80
-REDIRECT = (
-    "NotLeader"  # a request with this response is omitted: clients try nodes until they find the leader
-)
+LOG_LINES, LOG_CHARS = 30, 160  # how many lines of real nodes' output a timeline shows, and how much of each
+STARTUP_S = 0.05  # log lines up to this time were written during startup
+ROW_CHARS = 80  # of a message's body
+#: A request with this response is omitted, since clients routinely try nodes until they find the leader.
+REDIRECT = "NotLeader"
 
 #: A node event that has no phrase here is shown with its name and fields.
 PHRASES: Mapping[str, str] = {
@@ -36,12 +35,13 @@ PHRASES: Mapping[str, str] = {
     "restored": "installs a snapshot of all entries up to {index}",
     "stopped": "stops: {reason}",
 }
+#: The phrases that also describe a node's Raft log.
 LOG_PHRASES: Mapping[str, str] = {
     "started": "restarts in term {term}; its log on disk ends at index {last_index}",
     "leader": "becomes leader of term {term}; its log ends at index {last_index}",
     "committed": "commits entries up to {last}",
 }
-HIDDEN = ("follower", "following", "receiving", "crashed")
+HIDDEN = ("follower", "following", "receiving", "crashed")  # node events that get no row
 
 _fields = functools.cache(msgspec.structs.fields)
 
@@ -61,7 +61,7 @@ class ClusterObserver:
 
     Args:
         nodes: record the events of nodes as well as messages.
-        logs: show how far logs reach and are committed, which explains a broken invariant.
+        logs: show the last index and the commit index of Raft logs, which explain a broken invariant.
     """
 
     def __init__(self, *, nodes: bool = True, logs: bool = False) -> None:
@@ -72,13 +72,15 @@ class ClusterObserver:
         self._events: list[Event] = []
         self._transmissions: deque[_Transmission] = deque(maxlen=MESSAGES_MAX)
         self._in_flight: dict[tuple[str, str, int], _Transmission] = {}  # by the identity of the message
-        self._members: dict[str, str] = {}
-        self._committed = 1  # the first entry is the first leader's own
+        self._members: dict[str, str] = {}  # the text of each node's latest membership
+        # The highest commit index so far. Entry 1 is the first leader's own, and is not shown.
+        self._committed = 1
 
     def attach(self, cluster: Cluster) -> None:
         """Start to observe; call it before the run."""
         if isinstance(cluster, SimCluster):
             self._cluster = cluster
+            # The network calls `sent` and `arrived` of its `wire`, and its `observer` for a lost message.
             cluster.network.wire, cluster.network.observer = self, self._lost
             for name, host in cluster.hosts.items() if self._observes_nodes else ():
                 host.observer = host.request_observer = functools.partial(self._on_event, name)
@@ -95,15 +97,15 @@ class ClusterObserver:
         start_us = self._start_us()
         return [
             Message(
-                one.sent_us - start_us,
-                (self._now_us() if one.ended_us is None else one.ended_us) - start_us,
-                one.src,
-                one.dst,
-                type(one.message).__name__,
-                truncate(str(_summary(one.message))),
-                one.is_lost,
+                transmission.sent_us - start_us,
+                (self._now_us() if transmission.ended_us is None else transmission.ended_us) - start_us,
+                transmission.src,
+                transmission.dst,
+                type(transmission.message).__name__,
+                truncate(str(_summary(transmission.message))),
+                transmission.is_lost,
             )
-            for one in self._transmissions
+            for transmission in self._transmissions
         ]
 
     def sent(self, src: str, dst: str, message: object) -> None:
@@ -190,6 +192,7 @@ class ClusterObserver:
         return self._cluster.loop.now_us
 
     def _start_us(self) -> int:
+        """Return the time of the simulator's loop at which the load started, which is time 0 of the run."""
         return 0 if self._cluster is None else self._now_us() - self._cluster.now_ns() // 1000
 
 
@@ -198,7 +201,10 @@ def recorded_events(run_dir: Path, *, with_messages: bool = True) -> list[Event]
     observer = ClusterObserver()
     for message in between_nodes(run_dir / files.MESSAGES) if with_messages else ():
         observer.on_message(*message)
-    return [*sorted(_of_nodes(run_dir / files.EVENTS), key=lambda event: event[0]), *observer.events()]
+    return [
+        *sorted(_stored_node_events(run_dir / files.EVENTS), key=lambda event: event[0]),
+        *observer.events(),
+    ]
 
 
 def logged_events(run_dir: Path, moments_ns: Sequence[int]) -> list[Event]:
@@ -211,7 +217,7 @@ def logged_events(run_dir: Path, moments_ns: Sequence[int]) -> list[Event]:
     ]
 
 
-def _of_nodes(events_file: Path) -> Iterator[Event]:
+def _stored_node_events(events_file: Path) -> Iterator[Event]:
     """Yield when each node began and ceased to report that it leads, its exits, and its panics."""
     events = node_events.read(events_file)
     for at_s, node, event, fields in events:

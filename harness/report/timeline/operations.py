@@ -1,4 +1,4 @@
-"""The operations of a history as events."""
+"""Describes the invocations and completions of a history as events of a timeline."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def describe_call(op: Op, value: Any) -> str:
     key = f" {op.key}" if op.key is not None else ""
     if op.f == "cas" and isinstance(value, list | tuple):
         return f"cas{key} from {value[0]} to {value[1]}"
-    steps = _steps(value) if op.f == "txn" else None
+    steps = _micro_operations(value) if op.f == "txn" else None
     if steps is not None:
         return f"txn: {', '.join(steps)}"
     if op.f in ("add", "append", "enqueue") and key and value is not None:
@@ -58,13 +58,13 @@ def describe_call(op: Op, value: Any) -> str:
     return f"{op.f}{key}" + (f"{' =' * bool(key)} {value}" if value is not None else "")
 
 
-def _steps(value: Any, *, with_results: bool = False) -> list[str] | None:
+def _micro_operations(value: Any, *, with_results: bool = False) -> list[str] | None:
     """Describe the micro-operations of a transaction; None if the value has another shape."""
     steps = []
     for part in value if isinstance(value, list | tuple) else (None,):
         match part:
-            case ["r", key, seen]:
-                steps.append(f"read {key}" + (f" -> {_seen(seen)}" if with_results else ""))
+            case ["r", key, value_read]:
+                steps.append(f"read {key}" + (f" -> {_result_text(value_read)}" if with_results else ""))
             case ["w", key, new]:
                 steps.append(f"write {key} = {new}")
             case ["append", key, new]:
@@ -74,7 +74,7 @@ def _steps(value: Any, *, with_results: bool = False) -> list[str] | None:
     return steps
 
 
-def _seen(value: Any) -> str:
+def _result_text(value: Any) -> str:
     return "null" if value is None else str(value)
 
 
@@ -86,19 +86,19 @@ def describe_completion(op: Op, argument: Any, value_chars: int = sys.maxsize) -
     >>> describe_completion(Op(1, 0, 0, "ok", "acquire", key="k1"), None)
     'ok:   acquire k1'
     """
-    steps = _steps(op.value, with_results=True) if op.f == "txn" and op.type == "ok" else None
-    what = describe_call(op, argument) if steps is None else f"txn: {', '.join(steps)}"
-    what = truncate(what, 2 * value_chars)
+    steps = _micro_operations(op.value, with_results=True) if op.f == "txn" and op.type == "ok" else None
+    call_text = describe_call(op, argument) if steps is None else f"txn: {', '.join(steps)}"
+    call_text = truncate(call_text, 2 * value_chars)
     node = f" (via {op.node})" if op.node else ""
     if op.type == "ok":
         result = (
             ""
             if argument is not None or (op.value is None and op.f not in READS)
-            else f" -> {truncate(_seen(op.value), value_chars)}"
+            else f" -> {truncate(_result_text(op.value), value_chars)}"
         )
-        return f"ok:   {what}{result}{node}"
+        return f"ok:   {call_text}{result}{node}"
     if op.type == "invoke":
-        return f"invoke: {what}; never completed"
-    unknown = "; outcome unknown" if op.type == "info" else "; no effect"
+        return f"invoke: {call_text}; never completed"
+    effect = "; outcome unknown" if op.type == "info" else "; no effect"
     error = "" if op.error in (None, "unknown") else f": {op.error}"
-    return f"{op.type}: {what}{error}{unknown}{node}"
+    return f"{op.type}: {call_text}{error}{effect}{node}"

@@ -1,4 +1,4 @@
-"""The timeline of a failing scenario: its observed events, the values of its variables and its operations."""
+"""The timeline of a failing scenario (an asyncio program in the simulator): its events, variables and operations."""
 
 from __future__ import annotations
 
@@ -29,12 +29,15 @@ def events_of(
     elif run.crashed_at_us is not None:
         observed = [event for event in observed if event.time_ns <= run.crashed_at_us * 1000]
         operations = operation_events(op for op in run.ops if op.time_ns <= run.crashed_at_us * 1000)
-    elif run.error is None:
-        failed = (index for index, event in enumerate(observed) if event.text.startswith(ASSERTION_FAILED))
-        del observed[next(failed, len(observed)) + 1 :]
+    elif run.error is None:  # end the timeline at the first failed assertion, if there is one
+        assertion_indexes = (
+            index for index, event in enumerate(observed) if event.text.startswith(ASSERTION_FAILED)
+        )
+        del observed[next(assertion_indexes, len(observed)) + 1 :]
     message = "\n".join(run.lines) if run.error is None else str(run.error)
     values = [line.partition(" = ")[2] for line in failure_location(run).lines]
     observed = mark_clues(observed, "\n".join([message, *values]), observer.full_texts)
+    # Among simultaneous events, faults come first.
     return merge(sorted(observed, key=lambda event: event.source != NEMESIS), operations)
 
 
@@ -47,7 +50,10 @@ def failure_location(run: ScenarioResult) -> Location:
 
 
 def _with_values(observer: ScenarioObserver, divergence: Divergence | None) -> Iterator[Event]:
-    """Yield the observed events, with the changes of variables between them."""
+    """Yield the observed events, with the changes of watched variables between them.
+
+    `change.after` is the number of events before a change. `divergence` marks the first change that passing runs lack.
+    """
     recorder, position = observer.recorder, 0
     for index, change in enumerate(recorder.changes if recorder is not None else ()):
         yield from observer.events[position : change.after]

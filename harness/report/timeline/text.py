@@ -1,4 +1,4 @@
-r"""A timeline as text.
+r"""Renders the events of a timeline as a text table, and shortens a long one.
 
 >>> lost = Event(2_000_000, "n1", "Append n1->n2", Kind.LOST_MESSAGE)
 >>> timeout = Event(5_000_000, "n2", "logs WARNING: timeout")
@@ -21,7 +21,7 @@ from splitbrain.harness.record.events import NEMESIS, Event, Kind
 
 HEADER = "   seconds  source      event"
 ROWS_MAX = 70
-COUNTS_SHOWN = 3
+COUNTS_SHOWN = 3  # distinct texts in a row of counted events
 TEXT_CHARS = 240
 #: Kinds that are only counted, with the source and the label of their row.
 COUNTED = {Kind.LOST_MESSAGE: ("network", "messages lost"), Kind.CANDIDACY: ("nodes", "elections started")}
@@ -62,9 +62,11 @@ def _without_middle(rows: list[_Row]) -> Iterator[str]:
 
 
 def _rows(events: Sequence[Event]) -> Iterator[_Row]:
+    """Yield a row for each run of equal events, and rows with the counts of the `COUNTED` events in between."""
     counts: dict[Kind, Counter[str]] = {kind: Counter() for kind in COUNTED}
-    known_losses: set[str] = set()  # each is reported once, until the next fault
-    for (source, text, kind), group in itertools.groupby(events, key=lambda event: event[1:]):
+    known_losses: set[str] = set()  # each kind of lost message is reported only once between two faults
+    runs = itertools.groupby(events, key=lambda event: (event.source, event.text, event.kind))
+    for (source, text, kind), group in runs:
         repeats = list(group)
         if kind in COUNTED:
             if text not in known_losses:

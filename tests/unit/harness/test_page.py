@@ -18,7 +18,7 @@ from splitbrain.harness.config import Config
 from splitbrain.harness.record.legacy import deaths_of
 from splitbrain.harness.record.results import StoredCheck, StoredFault
 from splitbrain.harness.report import page
-from splitbrain.harness.report.page import charts, nodes, operations, words
+from splitbrain.harness.report.page import charts, evidence, nodes, operations
 from splitbrain.harness.subjects.single_run import run
 from tests.support import etcd_reports
 from tests.tiers import failing_plan
@@ -163,11 +163,11 @@ def test_of_a_long_history_the_moment_that_matters_is_kept(tmp_path, monkeypatch
     monkeypatch.setattr(operations, "OPERATIONS_MAX", 100)
     monkeypatch.setattr(operations, "CHUNK_BYTES", 2_000)
     found = operations.read(history(tmp_path / "h", 2_000), 2_000, middle_us=1_500_000, length_us=2_000_000)
-    calls = [row[operations.CALL] for row in found.rows]
+    calls = [row[operations.START_US] for row in found.rows]
     assert 90 <= len(calls) <= 100
     assert min(calls) > 1_440_000
     assert max(calls) < 1_560_000
-    ended = [sum(outcome) for outcome in zip(*found.slots.ended, strict=True)]
+    ended = [sum(outcome) for outcome in zip(*found.slots.outcome_counts, strict=True)]
     assert (found.total, sum(ended), ended[operations.UNKNOWN]) == (2_000, 2_000, 400)
 
 
@@ -175,8 +175,8 @@ def test_stretches_of_time_grow_with_the_run_and_lose_nothing():
     slots = operations.Slots()
     for n in range(5_000):
         slots.add(n * 100_000, operations.OK, 1_000 if n % 100 else 1_000_000)
-    assert len(slots.ended) <= operations.SLOTS_MAX
-    assert sum(map(sum, slots.ended)) == sum(map(sum, slots.took)) == 5_000
+    assert len(slots.outcome_counts) <= operations.SLOTS_MAX
+    assert sum(map(sum, slots.outcome_counts)) == sum(map(sum, slots.histograms)) == 5_000
     root = ET.fromstring(charts.draw(slots, [], 500.0))
     lines = [path for path in root.iter() if path.find("{*}title") is not None]
     assert len(lines) == 3
@@ -226,16 +226,16 @@ def test_operations_are_named_where_they_are_mentioned():
         "  [1] cannot be, after [7..9], for r k [1]",
     ]
     figure = Figure("", "", (Box(1, "3", "write <b>", "ok", 1, 2),))
-    text = words.to_html(
+    text = evidence.to_html(
         StoredCheck(valid=False, lines=lines),
         figure,
-        {7: words.Known("read -> 5", "n2"), 1: words.Known("", "n4")},
+        {7: evidence.OperationDetails("read -> 5", "n2"), 1: evidence.OperationDetails("", "n4")},
     )
     assert "via n4" in text
     assert "<b>read -&gt; 5</b> [7..9]" in text
     assert "<b>write &lt;b&gt;</b> [1]" in text
     # A list is no operation where no table names its number.
-    assert ">[1]</a>" not in words.to_html(StoredCheck(valid=False, lines=["r k [1]"]), None, {})
+    assert ">[1]</a>" not in evidence.to_html(StoredCheck(valid=False, lines=["r k [1]"]), None, {})
 
 
 def test_a_value_that_only_a_refused_operation_wrote_is_not_called_the_initial_one():

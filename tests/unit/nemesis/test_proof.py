@@ -248,7 +248,7 @@ def test_operations_overlap_a_fault_as_they_should():
         if span.invoked_ns <= record.stopped_ns and span.completed_ns >= record.started_ns
     ]
     assert shown.overlapped_ops == overlaps.count(record) == len(inside) > 20
-    assert list(shown.overlapped_indexes) == sorted(span.place for span in inside)
+    assert list(shown.overlapped_indexes) == sorted(span.invoke_index for span in inside)
     assert sum(shown.overlapped_by_outcome.values()) == len(inside)
 
 

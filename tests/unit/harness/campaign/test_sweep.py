@@ -26,7 +26,7 @@ from splitbrain.harness.process.interrupts import held, interruptible, postponed
 from splitbrain.harness.record.failure import CRASH
 from splitbrain.harness.sim.kernel.loop import SimLoop
 from splitbrain.harness.subjects import run_task
-from splitbrain.harness.subjects.base import Result, Task, failed
+from splitbrain.harness.subjects.base import Result, Task, error_result
 from splitbrain.raft.node import Node
 
 SMALL = Config(time_limit_s=0.5, rate_hz=20.0, recovery_s=0.5)
@@ -95,7 +95,9 @@ def store_until_told_to_end(task):
 
 def swept(work, count=8, jobs=2, todo=None):
     return list(
-        pool.results(todo or tasks(count), jobs, pool.local(jobs), work=work, failed=failed, idle=nothing)
+        pool.results(
+            todo or tasks(count), jobs, pool.local(jobs), work=work, failed=error_result, idle=nothing
+        )
     )
 
 
@@ -139,7 +141,7 @@ def test_tasks_are_taken_as_there_is_room_for_them():
             yield Task(SMALL, seed)
 
     with concurrent.futures.ThreadPoolExecutor(1) as threads:
-        stream = pool.results(endless(), 1, lambda: threads, work=succeed, failed=failed, idle=nothing)
+        stream = pool.results(endless(), 1, lambda: threads, work=succeed, failed=error_result, idle=nothing)
         assert next(stream).seed == 0
         stream.close()
     assert len(taken) <= 8
@@ -183,7 +185,7 @@ def test_a_file_that_is_no_sweep_is_refused(tmp_path):
 
 def test_workers_are_gone_when_the_last_result_was_given():
     before = set(threading.enumerate())
-    done = list(pool.results(tasks(4), 2, pool.local(2), work=succeed, failed=failed, idle=nothing))
+    done = list(pool.results(tasks(4), 2, pool.local(2), work=succeed, failed=error_result, idle=nothing))
     assert len(done) == 4
     assert multiprocessing.active_children() == []
     assert set(threading.enumerate()) == before
@@ -191,7 +193,7 @@ def test_workers_are_gone_when_the_last_result_was_given():
 
 def test_workers_are_gone_when_somebody_stops_in_the_middle():
     before = set(threading.enumerate())
-    stream = pool.results(tasks(9), 2, pool.local(2), work=never_end, failed=failed, idle=nothing)
+    stream = pool.results(tasks(9), 2, pool.local(2), work=never_end, failed=error_result, idle=nothing)
     assert next(stream).seed == 0
     stream.close()
     assert multiprocessing.active_children() == []
@@ -201,7 +203,9 @@ def test_workers_are_gone_when_somebody_stops_in_the_middle():
 def test_what_a_worker_stores_is_whole_whoever_ends_it(tmp_path):
     config = msgspec.structs.replace(SMALL, store=str(tmp_path))
     todo = iter([Task(config, seed) for seed in range(2)])
-    stream = pool.results(todo, 2, pool.local(2), work=store_until_told_to_end, failed=failed, idle=nothing)
+    stream = pool.results(
+        todo, 2, pool.local(2), work=store_until_told_to_end, failed=error_result, idle=nothing
+    )
     next(stream)
     stream.close()
     assert (tmp_path / "1" / "whole").exists()
@@ -218,7 +222,7 @@ class InterruptedAtItsEnd(concurrent.futures.ThreadPoolExecutor):
 
 def test_ctrl_c_while_workers_end_is_heard_when_they_are_gone():
     threads = InterruptedAtItsEnd(1)
-    stream = pool.results(tasks(1), 1, lambda: threads, work=succeed, failed=failed, idle=nothing)
+    stream = pool.results(tasks(1), 1, lambda: threads, work=succeed, failed=error_result, idle=nothing)
     assert next(stream).seed == 0
     with pytest.raises(KeyboardInterrupt):
         next(stream)
@@ -227,7 +231,7 @@ def test_ctrl_c_while_workers_end_is_heard_when_they_are_gone():
 
 def test_ctrl_c_while_an_interrupted_sweep_ends_changes_nothing():
     threads = InterruptedAtItsEnd(1)
-    stream = pool.results(tasks(9), 1, lambda: threads, work=succeed, failed=failed, idle=nothing)
+    stream = pool.results(tasks(9), 1, lambda: threads, work=succeed, failed=error_result, idle=nothing)
     next(stream)
     stream.close()
     assert threads.is_gone

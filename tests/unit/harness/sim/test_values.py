@@ -60,8 +60,8 @@ def first_failure(scenario):
 
 def test_the_story_of_a_race_marks_where_it_parts_from_a_seed_that_passes():
     failure = explain(runner_of(lost_update), first_failure(lost_update))
-    assert "assert purse.balance == 40" in failure.place[-2]
-    assert failure.place[-1].startswith("    where purse.balance = ")
+    assert "assert purse.balance == 40" in failure.source_lines[-2]
+    assert failure.source_lines[-1].startswith("    where purse.balance = ")
     marked = [
         line for line in failure.story if "a passing run continues differently, with self.balance = " in line
     ]

@@ -29,7 +29,9 @@ def clients(answered_s, end_s):
 def judged(answered_s, end_s, faults=()):
     spans = clients(answered_s, end_s)
     found = availability.measure(spans, faults, end_s * S)
-    return found, availability.too_little(found, availability.outages_of(spans, end_s * S), faults, end_s * S)
+    return found, availability.explain_excessive_outages(
+        found, availability.outages_of(spans, end_s * S), faults, end_s * S
+    )
 
 
 def test_one_outage_for_most_of_the_run():

@@ -221,7 +221,7 @@ def test_one_seed_that_was_mostly_an_outage_does_not_decide_a_campaign():
     ids=["no failover", "no single leader", "only followers were hit"],
 )
 def test_no_failover_is_expected(figures):
-    assert figures.gap() == ""
+    assert figures.failover_gap() == ""
 
 
 def test_answers_contention_and_outage_are_counted():

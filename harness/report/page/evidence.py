@@ -1,9 +1,8 @@
-"""What a check said, as HTML: lines as paragraphs, operations as a table, and each mention of one with its text.
+"""Renders the explanation of a check as HTML, without omitting or re-deciding anything. All text is escaped here.
 
-Rules of this module
-    1. Nothing is left out of what the check said, and nothing is decided anew.
-    2. All text is escaped here.
-    3. Tables and violated invariants are made from values. In other lines, only references to operations become links.
+A check refers to an operation as `[12..15]`, the indexes of its invocation and completion, or as `[12]` if it has a row
+in the check's table. Such references become links to the time axis. The table is rendered from the boxes of the check's
+`Figure`, the drawing of its counterexample. Violated invariants are rendered from their stored values.
 """
 
 from __future__ import annotations
@@ -19,16 +18,15 @@ from splitbrain.checkers.verdict.words import is_table_row, notation
 from splitbrain.harness.record.results import StoredCheck
 from splitbrain.harness.systems.invariants import INVARIANTS, InvariantViolation
 
-#: An operation is named by where it begins and ends; the rows of a table also by where it begins.
-_SPAN = re.compile(r"\[(\d+)\.\.\d*\]")
-_MENTION = re.compile(r"\[(\d+)(\.\.\d*)?\]")
-NAME_CHARS = 40
+_SPAN = re.compile(r"\[(\d+)\.\.\d*\]")  # `[12..15]`, or `[12..]` without a completion
+_MENTION = re.compile(r"\[(\d+)(\.\.\d*)?\]")  # the same, or `[12]`
+NAME_CHARS = 40  # a longer description of an operation is not put into a link
 _STATUSES = {"ok": "", "info": "indeterminate", "mismatch": "rejected"}
-CAUSE = ", which only ["  # of a note that says what may be behind it (`checkers.judge.hints`)
+CAUSE_HINT = ", which only ["  # identifies a hint that names the possible cause of a violation (`checkers.judge.hints`)
 
 
-class Known(NamedTuple):
-    """What is known of an operation beside what a check says of it: its text, its node and its times."""
+class OperationDetails(NamedTuple):
+    """The description of an operation from the history: its text, its node and its times."""
 
     text: str
     node: str
@@ -36,30 +34,33 @@ class Known(NamedTuple):
 
 
 class _Names(NamedTuple):
-    """What operations are called, and those that stand in a table."""
+    """The text of each operation, and the operations that have a table row; both by the index of the invocation."""
 
     texts: Mapping[int, str]
     rows: Container[int]
 
 
 def mentioned(lines: Iterable[str]) -> set[int]:
-    """The operations that lines speak of, by the index of their call."""
-    return {int(found[1]) for line in lines for found in _SPAN.finditer(line)}
+    """Return the invocation index of each operation that these lines refer to."""
+    return {int(match[1]) for line in lines for match in _SPAN.finditer(line)}
 
 
-def to_html(check: StoredCheck, figure: Figure | None, known: Mapping[int, Known]) -> str:
+def to_html(check: StoredCheck, figure: Figure | None, details: Mapping[int, OperationDetails]) -> str:
     """Render the explanation of a check. The operations of its figure take the place of their table in the text."""
     violations = check.violations()
     lines = [(line, _box_of(line, figure)) for line in check.lines[len(violations) :]]
     rows = {box.index: box.text for _, box in lines if box is not None}
     names = _Names(
-        {index: one.text for index, one in known.items() if len(one.text) <= NAME_CHARS} | rows, rows
+        {index: operation.text for index, operation in details.items() if len(operation.text) <= NAME_CHARS}
+        | rows,
+        rows,
     )
-    legend = notation(check.evidence or check.lines)  # it quotes an operation, but does not refer to it
+    # Some lines only explain the notation. Their examples look like references, but get no links.
+    legend = notation(check.evidence or check.lines)
     parts = [*map(_invariant, violations)]
     for is_table, group in groupby(lines, lambda pair: pair[1] is not None):
         html = "".join(
-            _row(box, known) if box else _paragraph(line, names if line.strip() not in legend else None)
+            _row(box, details) if box else _paragraph(line, names if line.strip() not in legend else None)
             for line, box in group
         )
         parts.append(f'<div class="wide"><table class="ops">{html}</table></div>' if is_table else html)
@@ -71,8 +72,8 @@ def _box_of(line: str, figure: Figure | None) -> Box | None:
     return next((box for box in boxes if is_table_row(line, box.index, box.process)), None)
 
 
-def _row(box: Box, known: Mapping[int, Known]) -> str:
-    _, node, times = known.get(box.index, Known("", ""))
+def _row(box: Box, details: Mapping[int, OperationDetails]) -> str:
+    _, node, times = details.get(box.index, OperationDetails("", ""))
     cells = (
         f"process {box.process}",
         box.text,
@@ -89,20 +90,19 @@ def _paragraph(line: str, names: _Names | None) -> str:
     if names is None:
         return f'<p class="d{depth} hint">{escape(line.strip())}</p>'
 
-    def named(found: re.Match[str]) -> str:
-        index = int(found[1])
-        if found[2] is None and index not in names.rows:
-            return found[0]  # a list with a number in it
-        what = escape(names.texts.get(index, ""))
-        is_said = found.string[: found.start()].endswith(f"{what} ") or found.string.startswith(
-            f" {what}", found.end()
-        )
-        shown = "" if is_said else f"<b>{what}</b> "
-        return f'<a class="op" href="#time" data-op="{found[1]}">{shown}{escape(found[0])}</a>'
+    def link(match: re.Match[str]) -> str:
+        index = int(match[1])
+        if match[2] is None and index not in names.rows:
+            return match[0]  # not a reference, but a value: a list of one number
+        description = escape(names.texts.get(index, ""))
+        before, after = match.string[: match.start()], match.string[match.end() :]
+        is_described_nearby = before.endswith(f"{description} ") or after.startswith(f" {description}")
+        shown = "" if is_described_nearby else f"<b>{description}</b> "
+        return f'<a class="op" href="#time" data-op="{match[1]}">{shown}{escape(match[0])}</a>'
 
     # Escaping changes no bracket and no digit, so mentions are found in the escaped text.
-    kind = " cause" if CAUSE in line else ""
-    return f'<p class="d{depth}{kind}">{_MENTION.sub(named, escape(line.strip()))}</p>'
+    kind = " cause" if CAUSE_HINT in line else ""
+    return f'<p class="d{depth}{kind}">{_MENTION.sub(link, escape(line.strip()))}</p>'
 
 
 def _invariant(violation: InvariantViolation) -> str:

@@ -1,4 +1,4 @@
-"""Whether the history in a run's directory is the one that was judged: the run has noted its digest."""
+"""Detects that a run's history was modified after it was checked, by the digest that the results store."""
 
 from __future__ import annotations
 
@@ -12,25 +12,25 @@ from splitbrain.harness.record.results import Results
 CHUNK_BYTES = 1 << 20
 
 
-def is_another(run_dir: Path, results: Results | None) -> bool:
-    """Whether the history was changed after it was judged; False where the run has noted no digest.
+def is_modified(run_dir: Path, results: Results | None) -> bool:
+    """Whether the history was changed after it was checked; False if the results have no digest.
 
     Raises:
         OSError: it cannot be read.
         HistoryError: it is compressed, and damaged.
     """
-    noted = results.history_sha256 if results else ""
-    if not noted:
+    stored_sha256 = results.history_sha256 if results else ""
+    if not stored_sha256:
         return False
     digest = hashlib.sha256()
     with open_lines(run_dir / files.HISTORY) as history:
         while chunk := history.read(CHUNK_BYTES):
             digest.update(chunk)
-    return digest.hexdigest() != noted
+    return digest.hexdigest() != stored_sha256
 
 
 def warning(run_dir: Path) -> str:
-    """What to say of such a run."""
+    """Return the warning for a run whose history was modified."""
     return (
         f"history {run_dir / files.HISTORY}: it was modified after the run, so the stored verdict does not apply; "
         f"`{files.command('check', run_dir)}` checks the current history"

@@ -1,4 +1,7 @@
-"""The page's `Source` for a history that was checked by itself, whichever tool recorded it."""
+"""Builds the page's `Source` for a history that `splitbrain check` examined without a run directory.
+
+Any tool may have recorded the history. If it has no usable times, its events are spaced `EVENT_US` apart.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ from splitbrain.harness.report.page.nemesis import bands_in
 from splitbrain.harness.report.page.source import EVENT_US, Source
 
 _NS_PER_US = 1000
-#: For finding the state after each operation, and describing both.
+#: The time allowed for each step in getting a user-defined model's descriptions of operations and states.
 _DESCRIPTION_BUDGET = Budget(seconds=10)
 
 
@@ -42,13 +45,13 @@ def source_of(
     if times_ns is None:
         times_ns = [EVENT_US * _NS_PER_US * number for number in order_numbers(history)]
     length_us = max(times_ns, default=0) // _NS_PER_US
-    wrong_us = _failure_us(history, verdict, times_ns)
+    failure_us = _failure_us(history, verdict, times_ns)
     client_lines = Counter(op.type for op in history.lines if type(op.process) is int)
     total = client_lines["invoke"]
     with tempfile.TemporaryFile() as file:
         file.writelines(map(_encoded, _displayed(history, times_ns, model)))
         file.seek(0)
-        found = operations.read_lines(file, total, middle_us=wrong_us, length_us=length_us)
+        table = operations.read_lines(file, total, middle_us=failure_us, length_us=length_us)
     parts = _named_parts(verdict)
     bands = bands_in(zip(history.lines, times_ns, strict=True), length_us / 1e6)
     results: dict[str, Any] = {
@@ -62,17 +65,17 @@ def source_of(
         "info": total - client_lines["ok"] - client_lines["fail"],
         "sim_seconds": round(length_us / 1e6, 3),
     }
-    said = "\n".join(verdict.lines())
+    verdict_text = "\n".join(verdict.lines())
     return Source(
         path=path,
         title=f"history {path}",
         results=results | ({"faults": len(bands)} if bands else {}),
-        operations=found,
+        operations=table,
         bands=bands,
         commands=(),
         figures={name: part.figure for name, part in parts.items() if part.figure is not None},
-        notes=[note for note in notes if note and note not in said],
-        wrong_us=wrong_us,
+        notes=[note for note in notes if note and note not in verdict_text],
+        failure_us=failure_us,
         is_timed=is_timed,
     )
 
@@ -106,8 +109,11 @@ def _named_parts(verdict: Verdict) -> dict[str, Verdict]:
 def _failure_us(history: History, verdict: Verdict, times_ns: Sequence[int]) -> int | None:
     """Return when the drawn counterexample was complete, or else when the first violation showed."""
     if (figure := verdict.figure) is not None and figure.boxes:
-        in_cycle = {index for one in figure.arrows if one.in_circle for index in (one.before, one.after)}
+        in_cycle = {
+            index for arrow in figure.arrows if arrow.in_circle for index in (arrow.before, arrow.after)
+        }
         invocations = in_cycle or {box.index for box in figure.boxes}
+        # Find the last event of these operations. Only a completion that is `ok` counts.
         processes, last_ns = set(), None
         for op, time_ns in zip(history.lines, times_ns, strict=True):
             if op.type == "invoke" and op.index in invocations:
@@ -127,33 +133,38 @@ def _descriptions(history: History, model: Model) -> dict[int, str]:
     texts: dict[int, str] = {}
     with suppress(ModelError):  # the verdict reports it
         with returning(model, _DESCRIPTION_BUDGET.seconds):
-            texts = {one.invoke_index: call_text(described(one, model)) for one in history.operations}
+            texts = {
+                operation.invoke_index: call_text(described(operation, model))
+                for operation in history.operations
+            }
         orders = linearizations(history, model, budget=_DESCRIPTION_BUDGET) if describes_states(model) else {}
         with returning(model, _DESCRIPTION_BUDGET.seconds):
             for order in orders.values():
-                for one, state in zip(order, states_after(order, model), strict=True):
-                    texts[one.invoke_index] += state
+                for operation, state in zip(order, states_after(order, model), strict=True):
+                    texts[operation.invoke_index] += state
     return texts
 
 
 def _displayed(history: History, times_ns: Sequence[int], model: Model | None) -> Iterator[Op]:
     """Yield the lines of clients with the page's times, and with descriptions for etcd or from a user-defined model."""
-    texts: dict[int, dict[str, Any]] = {}
+    overrides: dict[int, dict[str, Any]] = {}
     if model is not None and (describes_states(model) or hasattr(model, "describe_operation")):
-        # An empty name marks a description: see `operations.read_lines`.
-        texts = {index: {"f": "", "value": text} for index, text in _descriptions(history, model).items()}
-        completions = ((one.complete_index, one.invoke_index) for one in history.operations)
-        texts |= {end: texts[start] for end, start in completions if end is not None and start in texts}
+        # `operations.read_lines` takes the value of a line with an empty `f` as a finished description.
+        overrides = {index: {"f": "", "value": text} for index, text in _descriptions(history, model).items()}
+        completions = ((operation.complete_index, operation.invoke_index) for operation in history.operations)
+        overrides |= {
+            end: overrides[start] for end, start in completions if end is not None and start in overrides
+        }
     if any(call.name == etcd.CHECKER for call in history.checkers):
         requests, watches = operations_of(history)
         records: list[Operation | Watch] = [*requests, *watches]
-        for one in records:
-            f = one.request_text()[: operations.TEXT_CHARS]
-            texts[one.call.complete.index] = {"f": f, "value": one.response_text()}
-            texts[one.call.invoke.index] = {"f": f, "value": None}
+        for operation in records:
+            f = operation.request_text()[: operations.TEXT_CHARS]
+            overrides[operation.call.complete.index] = {"f": f, "value": operation.response_text()}
+            overrides[operation.call.invoke.index] = {"f": f, "value": None}
     for op, time_ns in zip(history.lines, times_ns, strict=True):
         if type(op.process) is int:
-            yield msgspec.structs.replace(op, time_ns=time_ns, **texts.get(op.index, {}))
+            yield msgspec.structs.replace(op, time_ns=time_ns, **overrides.get(op.index, {}))
 
 
 def _encoded(op: Op) -> bytes:
@@ -162,7 +173,7 @@ def _encoded(op: Op) -> bytes:
         return encode_op(op)
     except (TypeError, ValueError, OverflowError):
         key, value = (
-            None if one is None else printable(show(freeze(one), operations.TEXT_CHARS))
-            for one in (op.key, op.value)
+            None if field is None else printable(show(freeze(field), operations.TEXT_CHARS))
+            for field in (op.key, op.value)
         )
         return encode_op(Op(op.index, op.time_ns, op.process, op.type, printable(op.f), key, value))
