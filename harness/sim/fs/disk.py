@@ -132,9 +132,8 @@ class SimFiles:
         self.failed_syncs = Counter[int]()
         self._end_us = 0  # when the disk finishes the work that it has accepted
         self._last_change_ns = 0
-        self._stalled_work_us: int | None = (
-            None  # the duration of the work that waits for a stall to end; else None
-        )
+        # The duration of the work that waits for a stall to end; None if no work is stalled.
+        self._stalled_work_us: int | None = None
         self._waiters: list[Callable[[], None]] = []
         self._rule = HEALTHY_DISK
         self._inodes = itertools.count(1)
@@ -420,9 +419,8 @@ class SimFiles:
                 f"no file {damage.path!r} with anything in it" if damage.path else "the disk is empty"
             )
         if damage.kind == "truncate":
-            name, data = max(
-                files.items(), key=lambda item: item[0]
-            )  # the last by name: a log's newest segment
+            # Take the file whose name sorts last, which in a log is the newest segment.
+            name, data = max(files.items(), key=lambda item: item[0])
             cut = min(damage.amount, len(data))
             del data[len(data) - cut :]
             description = f"{cut} bytes cut from the end of {name}"

@@ -62,9 +62,8 @@ class OpenFile:
         self._real_contents = real_contents
         self._disk = files.tree.files
         self._directory_inode = files.tree.find(path) if is_directory else None
-        self._known_sync_failures = (
-            0  # how many failed syncs of the inode this file has reported, or were before it
-        )
+        # The number of the inode's failed syncs that this file has reported, or that preceded its opening.
+        self._known_sync_failures = 0
         if inode is not None:
             self.switch_to_copy(inode)
         elif not is_directory:
@@ -206,9 +205,8 @@ class RawFile(io.RawIOBase):
     def fileno(self) -> int:
         if self.closed:
             raise ValueError("I/O operation on closed file")
-        if (
-            cpython.is_numpy_probe()
-        ):  # make NumPy read through Python: its C code cannot use a simulated descriptor
+        # Make NumPy read through Python: its C code cannot use a simulated descriptor.
+        if cpython.is_numpy_probe():
             raise io.UnsupportedOperation("fileno")
         return self._fd
 

@@ -96,9 +96,8 @@ class SimLoop(asyncio.AbstractEventLoop):
         )
         self._seq = 0  # counts timers; it breaks ties between those that are due at the same time
         self._heap: list[Event] = []  # the timers
-        self._ready: deque[tuple[Callable[..., Any], tuple[Any, ...]]] = (
-            deque()
-        )  # callbacks to run in this instant
+        # Callbacks to run in this instant.
+        self._ready: deque[tuple[Callable[..., Any], tuple[Any, ...]]] = deque()
         self._running = False
         self._closed = False
         self._halted = False  # by `stop`, `interrupt` or `fail`

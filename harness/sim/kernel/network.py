@@ -146,9 +146,8 @@ class SimNetwork:
         self._adds_delays = type(self)._delay_us is not SimNetwork._delay_us  # noqa: SLF001
         self._receivers: dict[str, Callable[[str, Any], None]] = {}
         self._links: dict[tuple[str, str], _Link] = {}
-        self._probes: dict[
-            str, _Link
-        ] = {}  # copies of links for probes, which must not disturb the real traffic
+        # Copies of links for probes, which must not disturb the real traffic.
+        self._probes: dict[str, _Link] = {}
         self._faulty_sends: dict[tuple[str, str], int] = {}  # see `met`
         self.observer: Callable[[str, str, Any], None] | None = None
         self.wire: Wire | None = None
@@ -289,9 +288,8 @@ class SimNetwork:
             return int(delay_us)
         if rule is not None and (rule.delay_ms or rule.jitter_ms):
             extra_us = 1000.0 * (rule.delay_ms + _jitter_ms(link, rule, rng))
-            if not (
-                rule.reorder and rng.random() < rule.reorder
-            ):  # as in netem, a reordered message skips the delay
+            # As in netem, a reordered message skips the delay.
+            if not (rule.reorder and rng.random() < rule.reorder):
                 delay_us += extra_us
         if link.healed_us is not None:
             delay_us += self._slow_start_us(link, link.healed_us)

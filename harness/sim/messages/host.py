@@ -142,9 +142,8 @@ class SimHost:
         self.exits: list[NodeExit] = []
         self.clock = SimClock(loop)
         self.crash_point: CrashPoint | None = None
-        self._clock_is_exact = (
-            True  # while its monotonic clock has never drifted, it is the loop's time: a fast path
-        )
+        # Whether the monotonic clock has never drifted, so that the loop's time can be used directly.
+        self._clock_is_exact = True
         self._event_us = 0  # the extra time per event of a slow process
         self.waited = 0
         self._busy_until_us = 0

@@ -193,9 +193,8 @@ class NetLoop(SimLoop):
         """Simulate `socket.socketpair`."""
         name = self._world.current().host.name
         left, right = connected_endpoints(self._world, (name, "", ""), (name, "", ""))
-        left.out.is_immediate = right.out.is_immediate = (
-            True  # data passes in both directions without a delay
-        )
+        # Data passes in both directions without a delay.
+        left.out.is_immediate = right.out.is_immediate = True
         return SimSocket(socket.AF_UNIX, endpoint=left), SimSocket(socket.AF_UNIX, endpoint=right)
 
     async def sock_connect(self, sock: Any, address: Any) -> None:

@@ -223,9 +223,8 @@ class Pipe:
             self._stall(now_us)
             return False
         self._stalled_since_us, self._retry_us = None, RETRY_US_MIN
-        if segment.retry_us and self._world.network.loses(
-            self._src, self.dst
-        ):  # the retransmission is lost too
+        # If the segment was lost, draw whether its retransmission is lost too.
+        if segment.retry_us and self._world.network.loses(self._src, self.dst):
             at_us, deadline_us = segment.at_us + segment.retry_us, segment.sent_us + self._sender.timeout_us
             if at_us >= deadline_us:
                 self._give_up_at(max(now_us, deadline_us))

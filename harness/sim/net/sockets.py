@@ -91,9 +91,8 @@ class SimSocket:
         self._fd = 0  # 0 until `fileno` assigns a descriptor
         self._inheritable = False
         self._closed = False
-        self._close_requested = (
-            False  # the program has called `close`; a file from `makefile` may keep it open
-        )
+        # The program has called `close`; a file from `makefile` may keep it open.
+        self._close_requested = False
         self._io_refs = 0  # open files from `makefile`; the name is that of `socket.socket`
         self._listener: _Listener | None = None
         self._buffer: ReceiveBuffer | None = None

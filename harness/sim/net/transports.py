@@ -31,12 +31,10 @@ from splitbrain.harness.sim.net.sockets import ReceiveBuffer, SimSocket
 
 TIMEOUT_US = 60_000_000  # how long data may stay unacknowledged; Linux gives up after minutes
 HIGH_WATER = 64 * 1024  # asyncio's default limit of a write buffer
-KERNEL_BYTES = (
-    1024 * 1024
-)  # what the socket buffers of sender and receiver hold; it is still sent after a close
-HELD_DATAGRAMS_MAX = (
-    256  # how many are buffered while reading is paused; the rest are dropped, as by a kernel
-)
+# The capacity of the sender's and receiver's socket buffers. Data up to this size is still sent after a close.
+KERNEL_BYTES = 1024 * 1024
+# How many datagrams are buffered while reading is paused; the rest are dropped, as by a kernel.
+HELD_DATAGRAMS_MAX = 256
 DATAGRAM_BYTES_MAX = 65_507
 
 Address = tuple[str, int]
@@ -334,9 +332,8 @@ class Server(asyncio.AbstractServer):
         self.context = contextvars.copy_context()
         self._bind_options = {"is_shared": is_shared, "only_ipv6": only_ipv6}
         self._closed = False
-        self._ssl_context: Any = (
-            None  # asyncio's private name; programs read it, since there is no public one
-        )
+        # Programs read this private attribute of asyncio's server, since there is no public one.
+        self._ssl_context: Any = None
         self._forever: asyncio.Future[None] | None = None  # what `serve_forever` awaits
         self._finished = world.loop.create_future()  # resolved when `wait_closed` may return
         self._accepted: dict[Endpoint, None] = {}
@@ -422,9 +419,8 @@ class DatagramEndpoint(asyncio.DatagramTransport):
     def __init__(
         self, world: NetWorld, sock: SimSocket, remote: Address | None, protocol: asyncio.DatagramProtocol
     ) -> None:
-        self._peer = (
-            ports.to_sockaddr(*remote, sock.family) if remote is not None else None
-        )  # as the program sees it
+        # The remote address, in the form that the program sees.
+        self._peer = ports.to_sockaddr(*remote, sock.family) if remote is not None else None
         super().__init__({"sockname": sock.bound, "peername": self._peer, "socket": sock})
         sock.endpoint = self
         self._world = world

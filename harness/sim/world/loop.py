@@ -92,9 +92,8 @@ class WorldLoop(NetLoop):
 
     _world: HostWorld
     slow_callback_duration = 0.1  # programs read it; no callback takes time
-    patience_s = (
-        20.0  # the CPU time that the watchdog allows one callback; a program may load large libraries
-    )
+    # The CPU time that the watchdog allows one callback; a program may load large libraries.
+    patience_s = 20.0
 
     def __init__(self, world: HostWorld) -> None:
         super().__init__(world)
@@ -104,9 +103,8 @@ class WorldLoop(NetLoop):
         self._process_of: weakref.WeakKeyDictionary[asyncio.Task[Any], SimProcess] = (
             weakref.WeakKeyDictionary()
         )
-        self._hidden_tasks: list[
-            asyncio.Task[Any]
-        ] = []  # the simulator's own tasks, which programs must not see
+        # The simulator's own tasks, which programs must not see.
+        self._hidden_tasks: list[asyncio.Task[Any]] = []
         self.program_loops: dict[WorldLoop, Any] = {}
 
     def post(self, delay_us: int, callback: Callable[..., Any], *args: Any) -> None:
