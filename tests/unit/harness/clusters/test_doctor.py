@@ -107,7 +107,7 @@ def test_without_namespaces_the_reason_is_told(cli, monkeypatch):
 def test_heal_tells_what_it_removed(cli, monkeypatch, tmp_path, found):
     monkeypatch.setattr(local, "probe", lambda: ALL)
     monkeypatch.setattr(leftovers.netns, "sweep", lambda: list(found))
-    monkeypatch.setattr(leftovers.containers, "sweep", list)
+    monkeypatch.setattr(containers, "sweep", list)
     monkeypatch.setattr(scratch.tempfile, "gettempdir", lambda: str(tmp_path))
     ours = tmp_path / f"{scratch.PREFIX}{os.getpid()}-abc"
     ours.mkdir()
@@ -127,7 +127,7 @@ def test_heal_tells_what_it_removed(cli, monkeypatch, tmp_path, found):
 def test_what_could_not_be_removed_is_told_and_leaves_with_255(cli, monkeypatch, tmp_path):
     monkeypatch.setattr(local, "probe", lambda: ALL)
     monkeypatch.setattr(scratch.tempfile, "gettempdir", lambda: str(tmp_path))
-    monkeypatch.setattr(leftovers.containers, "sweep", list)
+    monkeypatch.setattr(containers, "sweep", list)
     left = tmp_path / f"{scratch.PREFIX}{2**22 + 1}-abc"
     left.mkdir()
 
