@@ -13,29 +13,31 @@ from typing import get_args
 
 from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DamageKind, DiskRule, LinkRule
 
-SHAPES = (
+#: The fields of `LinkRule` that are traffic shaping, as Linux's netem does it.
+SHAPING_FIELDS = (
     "delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt",
     "distribution", "delay_correlation", "loss_correlation",
 )  # fmt: skip
-NETWORK = ("blocked", "rate_kbit", *SHAPES, "reset")
+NETWORK = ("blocked", "rate_kbit", *SHAPING_FIELDS, "reset")
 CRASH_POINTS: tuple[CrashPoint, ...] = get_args(CrashPoint)
 PROCESS = ("kill", "pause", "slow", *(f"crash-{point}" for point in CRASH_POINTS))
 CLOCK = ("clock", "clock-drift", "clock-strobe", "clock-timers")
-DISK_SIMPLE = ("sync_delay_ms", "sync_error", "write_error")
+#: The fields of `DiskRule` that the one capability `disk` covers.
+BASIC_DISK_FIELDS = ("sync_delay_ms", "sync_error", "write_error")
 DISK = ("disk", "disk-stalled", "disk-misdirect", "disk-lying-sync", "disk-lose-unsynced", "disk-torn-write")
-BEFORE_SYNC = "disk-before-sync"  # only a FUSE disk has it
+BEFORE_SYNC = "disk-before-sync"  # a power loss just before a chosen sync; only a FUSE disk can do that
 DAMAGE = tuple(f"damage-{kind}" for kind in get_args(DamageKind))
 MEMBERSHIP = ("membership", "wipe")
-OF_ADAPTERS = ("upgrade", "custom")  # only systems that an adapter describes have these
-CLIENT_LINKS = "client-links"
-OF_SERVERS = ("stop", CLIENT_LINKS)  # the simulator has neither
+OF_ADAPTERS = ("upgrade", "custom")  # these need an adapter: a class that tells how to run a real system
+CLIENT_LINKS = "client-links"  # faults on the links between nodes and the test's clients
+OF_SERVERS = ("stop", CLIENT_LINKS)  # these need real server processes, so the simulator lacks them
 ALL = (*NETWORK, *PROCESS, *CLOCK, *DISK, *DAMAGE, *MEMBERSHIP)  # the simulator's capabilities
 
 
-def of_links(rules: Iterable[LinkRule]) -> tuple[str, ...]:
+def needed_for_links(rules: Iterable[LinkRule]) -> tuple[str, ...]:
     """Return the network capabilities that these rules need.
 
-    >>> of_links([LinkRule(delay_ms=5, distribution="normal")])
+    >>> needed_for_links([LinkRule(delay_ms=5, distribution="normal")])
     ('delay_ms', 'distribution')
     """
     healthy, faulty = LinkRule(), list(rules)
@@ -44,10 +46,10 @@ def of_links(rules: Iterable[LinkRule]) -> tuple[str, ...]:
     )
 
 
-def of_clocks(rules: Iterable[ClockRule]) -> tuple[str, ...]:
+def needed_for_clocks(rules: Iterable[ClockRule]) -> tuple[str, ...]:
     """Return the clock capabilities that these rules need.
 
-    >>> of_clocks([ClockRule(offset_ms=5, drift_ppm=100)])
+    >>> needed_for_clocks([ClockRule(offset_ms=5, drift_ppm=100)])
     ('clock', 'clock-drift')
     """
     faulty = list(rules)
@@ -60,21 +62,21 @@ def of_clocks(rules: Iterable[ClockRule]) -> tuple[str, ...]:
     return tuple(name for name in CLOCK if is_needed[name])
 
 
-def of_disks(rules: Iterable[DiskRule]) -> tuple[str, ...]:
-    """Return the disk capabilities that these rules need: `disk` for `DISK_SIMPLE`, and one for each other field.
+def needed_for_disks(rules: Iterable[DiskRule]) -> tuple[str, ...]:
+    """Return the disk capabilities that these rules need: `disk` for `BASIC_DISK_FIELDS`, and one for each other field.
 
-    >>> of_disks([DiskRule(sync_error=1, lying_sync=0.5)])
+    >>> needed_for_disks([DiskRule(sync_error=1, lying_sync=0.5)])
     ('disk', 'disk-lying-sync')
     """
     faulty = list(rules)
     set_fields = [
         field.name for field in fields(DiskRule) if any(getattr(rule, field.name) for rule in faulty)
     ]
-    names = {"disk" if name in DISK_SIMPLE else f"disk-{name.replace('_', '-')}" for name in set_fields}
+    names = {"disk" if name in BASIC_DISK_FIELDS else f"disk-{name.replace('_', '-')}" for name in set_fields}
     return tuple(name for name in (*DISK, BEFORE_SYNC) if name in names)
 
 
-def of_damages(damages: Iterable[Damage]) -> tuple[str, ...]:
+def needed_for_damages(damages: Iterable[Damage]) -> tuple[str, ...]:
     """Return the capabilities that these kinds of file damage need."""
     kinds = {damage.kind for damage in damages}
     return tuple(f"damage-{kind}" for kind in get_args(DamageKind) if kind in kinds)

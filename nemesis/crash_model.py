@@ -1,16 +1,20 @@
-"""Which unsynced changes survive a crash: the one model of the simulator's disk and of the FUSE disk.
+"""Decides which unsynced changes survive a crash, both for the simulator's disk and for the FUSE disk.
 
-The strict model (`power_loss`, `DroppedWrites`, `nemesis.crash_names`)
+A change is *pending* from when a program makes it until its file is synced. A write is *torn* if only a part of it
+reaches the disk. There are two models of a power loss.
+
+The strict model (`power_loss`, `DroppedWrites`, `nemesis.crash_names`), which is the default
     - A power loss keeps no pending write, or only the newest ones, or a random subset; a kept write may be torn.
     - A sector is written whole, so it never holds a later write without the earlier ones.
     - The size of a file changes in order, as on ext4, XFS and Btrfs: of several appends, a prefix survives.
     - A failed sync drops the pending writes of its file. No later sync stores them, unless their sector is rewritten.
 
-The ordered model (`surviving_changes`, `surviving_names`), for plans that were stored with it
+The ordered model (`surviving_changes`, `surviving_names`), which older stored plans need for their replay
     - A power loss discards all pending writes, except for the beginning of a file's first one if that is torn.
-    - A prefix of the pending name changes of the whole disk is kept.
+    - A prefix of the pending creations, renames and removals of the whole disk is kept.
 
-In both, a kill in the simulator keeps, loses or tears each pending write on its own.
+In both models, when the simulator kills a node without a power loss, each pending write is independently kept, lost
+or torn.
 
 >>> from random import Random
 >>> pending = [Write(1, 0, b"first"), Write(1, 5, b"second")]
@@ -34,7 +38,7 @@ TORN_PROBABILITY = 0.3  # the probability that a pending write which survives a 
 # The shares of power losses that keep no write, which exposes a missing sync, and that keep only the newest writes,
 # which exposes a missing barrier. The others keep a random subset.
 NONE_SHARE, NEWEST_SHARE = 0.25, 0.5
-ONE_MORE_PROBABILITY = 0.4  # that the newest writes include the one before them
+ONE_MORE_PROBABILITY = 0.4  # when only the newest writes are kept: that one more, older write is kept too
 TRUNCATE_PROBABILITY = 0.6  # that a pending truncation survives
 
 T = TypeVar("T")
@@ -48,7 +52,7 @@ class RandomSource(Protocol):
 
 
 class Write(NamedTuple):
-    """Bytes at an offset of an inode, and the time at which they were written."""
+    """A write of `data` at the byte offset `at` of an inode, made at the time `at_ns`."""
 
     inode: int
     at: int
@@ -96,7 +100,11 @@ class PendingFile(NamedTuple):
 def power_loss(
     files: Sequence[PendingFile], rule: DiskRule, rng: RandomSource, *, atomic_bytes: int = SECTOR_BYTES
 ) -> list[list[Change]]:
-    """Return what reaches the disk of each file in the strict model; an append tears at `atomic_bytes`."""
+    """Return, for each file, the pending changes that survive a power loss in the strict model.
+
+    If nothing of a file survives, `rule.torn_write` may still keep the beginning of its first write. That write is cut
+    at a multiple of `atomic_bytes` if it is an append, and otherwise at a sector boundary.
+    """
     writes = [change for file in files for change in file.changes if isinstance(change, Write)]
     chosen = _choose_sectors(sorted(writes, key=lambda write: write.at_ns), rng)
     survivors = [list(_with_ordered_sizes(size, _by_sector(changes, chosen, rng))) for size, changes in files]
@@ -110,19 +118,20 @@ def power_loss(
 
 
 def _choose_sectors(writes: Sequence[Write], rng: RandomSource) -> dict[int, Sequence[int]]:
-    """Return the sectors that the disk has stored of each write, by the time of the write."""
+    """Choose the sectors of each write that reach the disk, keyed by `at_ns`, which identifies the write."""
     style = rng.random()
     if style < NONE_SHARE or not writes:
         return {}
-    if style >= NONE_SHARE + NEWEST_SHARE:
+    if style >= NONE_SHARE + NEWEST_SHARE:  # keep a random subset
         return {
-            write.at_ns: _some_sectors(write, rng) if rng.random() < TORN_PROBABILITY else write.sectors
+            write.at_ns: _random_sectors(write, rng) if rng.random() < TORN_PROBABILITY else write.sectors
             for write in writes
             if rng.random() < 0.5
         }
-    if len(writes) == 1:  # only its sectors can be reordered
+    # Keep only the newest writes. A single write has no older one to overtake, so only its sectors can be reordered.
+    if len(writes) == 1:
         (write,) = writes
-        return {write.at_ns: _some_sectors(write, rng)} if len(write.sectors) > 1 else {}
+        return {write.at_ns: _random_sectors(write, rng)} if len(write.sectors) > 1 else {}
     count = 1
     while count < len(writes) - 1 and rng.random() < ONE_MORE_PROBABILITY:
         count += 1
@@ -132,30 +141,37 @@ def _choose_sectors(writes: Sequence[Write], rng: RandomSource) -> dict[int, Seq
 def _by_sector(
     changes: Sequence[Change], chosen: dict[int, Sequence[int]], rng: RandomSource
 ) -> Iterator[tuple[Change, bool]]:
-    """Split a file's changes into parts, each with whether it is stored. A sector includes its earlier writes."""
+    """Split a file's changes into parts, and yield each part with whether it reaches the disk.
+
+    A sector that is stored for one write also holds all earlier writes to that sector.
+    """
     times_ns = sorted(change.at_ns for change in changes)
-    stored_ns = {sector: at_ns for at_ns in times_ns for sector in chosen.get(at_ns, ())}
+    newest_stored_ns = {sector: at_ns for at_ns in times_ns for sector in chosen.get(at_ns, ())}
     for change in changes:
         if isinstance(change, Truncate):
             yield change, rng.random() >= 1 - TRUNCATE_PROBABILITY
             continue
         start = change.sectors.start * SECTOR_BYTES
-        flags = [stored_ns.get(sector, -1) >= change.at_ns for sector in change.sectors]
-        for is_stored, run in itertools.groupby(flags):
+        stored_flags = [newest_stored_ns.get(sector, -1) >= change.at_ns for sector in change.sectors]
+        for is_stored, run in itertools.groupby(stored_flags):
             end = start + len(list(run)) * SECTOR_BYTES
             yield change.within(start, end), is_stored
             start = end
 
 
 def _with_ordered_sizes(size: int, parts: Iterator[tuple[Change, bool]]) -> Iterator[Change]:
-    """Yield the stored parts. After the first change of size that is lost, only overwrites remain."""
+    """Yield the stored parts, but keep the changes of the file's size in order.
+
+    Once an append or a truncation is lost, the size is frozen: only later writes within that size survive.
+    """
     is_frozen = False
     for part, is_stored in parts:
         if is_stored and not is_frozen:
             size = part.size if isinstance(part, Truncate) else max(size, part.end)
             yield part
         elif isinstance(part, Truncate):
-            is_frozen, size = True, min(size, part.size)  # writes beyond it went to new blocks
+            # Later writes beyond the truncated size went to newly allocated blocks, which are lost too.
+            is_frozen, size = True, min(size, part.size)
         elif not is_stored:
             is_frozen = is_frozen or part.end > size
         elif part.at < size:
@@ -164,16 +180,17 @@ def _with_ordered_sizes(size: int, parts: Iterator[tuple[Change, bool]]) -> Iter
 
 def discarded(file: str, changes: Sequence[Change], kept: Sequence[Change]) -> Iterator[Discard]:
     """Describe the parts of a file's changes that are not among its survivors."""
-    parts = {
+    kept_by_change = {
         at_ns: list(kept_parts) for at_ns, kept_parts in itertools.groupby(kept, lambda part: part.at_ns)
     }
     for change in changes:
-        kept_parts = parts.get(change.at_ns, [])
+        kept_parts = kept_by_change.get(change.at_ns, [])
         if isinstance(change, Write):
-            inner = (
+            kept_offsets = (
                 offset for part in kept_parts if isinstance(part, Write) for offset in (part.at, part.end)
             )
-            borders = [change.at, *inner, change.end]
+            # The offsets alternate between the start and the end of a lost range.
+            borders = [change.at, *kept_offsets, change.end]
             gaps = zip(borders[::2], borders[1::2], strict=True)
             yield from (Discard(file, change.at_ns, start, end) for start, end in gaps if start < end)
         elif not kept_parts:
@@ -181,7 +198,7 @@ def discarded(file: str, changes: Sequence[Change], kept: Sequence[Change]) -> I
 
 
 class DroppedWrites(Generic[T]):
-    """The writes to one file whose sync has failed, each with a value of the caller.
+    """The writes to one file whose sync has failed. The caller can attach a value to each, such as an undo record.
 
     Linux marks their pages clean, so programs still read them, but the disk never gets them.
     """
@@ -198,7 +215,11 @@ class DroppedWrites(Generic[T]):
             self._sectors.setdefault(sector, []).append((change.in_sector(sector), value))
 
     def revive(self, change: Change) -> list[tuple[Write, T]]:
-        """Remove and return the parts that a new change makes dirty again; forget those that it cuts off."""
+        """Account for a new change, and return the dropped parts that become pending again.
+
+        A write makes its sectors dirty, so the dropped parts in those sectors are removed and returned. A truncation
+        just deletes the dropped parts beyond the new size.
+        """
         if isinstance(change, Write):
             return [part for sector in change.sectors for part in self._sectors.pop(sector, ())]
         for sector in [sector for sector in self._sectors if sector >= change.size // SECTOR_BYTES]:
@@ -221,20 +242,23 @@ class DroppedWrites(Generic[T]):
 def surviving_changes(
     changes: Sequence[Change], rule: DiskRule, rng: RandomSource, *, atomic_bytes: int = 1
 ) -> list[Change]:
-    """Return what reaches the disk of one file's pending changes; no tear splits a block of `atomic_bytes`."""
+    """Return one file's pending changes that survive a kill, or a power loss in the ordered model.
+
+    `rule.lose_unsynced` selects the power loss, which cuts a torn write at a multiple of `atomic_bytes`.
+    """
     if rule.lose_unsynced:
         first = changes[0]
         if not (isinstance(first, Write) and rule.torn_write and rng.random() < rule.torn_write):
             return []
         end = first.at + int(rng.random() * len(first.data))
         return [first._replace(data=first.data[: max(0, end - end % atomic_bytes - first.at)])]
-    torn = max(TORN_PROBABILITY, rule.torn_write)
+    torn_probability = max(TORN_PROBABILITY, rule.torn_write)
     kept: list[Change] = []
     for change in changes:
         if rng.random() < 0.5:
             continue
-        if isinstance(change, Write) and rng.random() < torn:
-            kept += map(change.in_sector, _some_sectors(change, rng))
+        if isinstance(change, Write) and rng.random() < torn_probability:
+            kept += map(change.in_sector, _random_sectors(change, rng))
         else:
             kept.append(change)
     return kept
@@ -245,5 +269,5 @@ def surviving_names(count: int, rng: RandomSource) -> int:
     return int(rng.random() * (count + 1))
 
 
-def _some_sectors(write: Write, rng: RandomSource) -> list[int]:
+def _random_sectors(write: Write, rng: RandomSource) -> list[int]:
     return [sector for sector in write.sectors if rng.random() < 0.5]

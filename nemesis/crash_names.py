@@ -1,10 +1,11 @@
 """Which unsynced creations, renames and removals survive a crash, in the strict model of `nemesis.crash_model`.
 
-Each directory keeps a prefix of its own changes. A change that becomes durable takes along the earlier changes that it
-depends on: those in the same directories, those of the directories above it, and those below a directory that it moves
-or removes. So the result is always a tree, and a rename between two directories is atomic.
+Each directory keeps a prefix of its own changes. When a change becomes durable, so do the earlier changes that it
+depends on: those in the same directories, those that created or moved a directory above it, and those below a directory
+that it moves or removes. So the result is always a tree, and a rename between two directories is atomic.
 
-A change is given by the paths that it affects, and returned as its position.
+A change is passed as the paths that it affects: one for a creation or a removal, and two for a rename. The functions
+take the pending changes, oldest first, and return indices into that list.
 
 >>> sorted(synced_with("a", [("a",), ("b",), ("b/x",), ("a/new", "a/state")]))
 [0, 3]
@@ -22,7 +23,8 @@ Paths = tuple[str, ...]
 
 def synced_with(directory: str, changes: Sequence[Paths]) -> set[int]:
     """Return the pending changes that a sync of this directory makes durable."""
-    sync = {len(changes)}  # it depends on the same changes as a new entry of the directory would
+    # Model the sync as one more change, which creates an entry in the directory: both have the same dependencies.
+    sync = {len(changes)}
     return _with_dependencies([*changes, (join(directory, "."),)], sync) - sync
 
 
@@ -31,25 +33,32 @@ def survivors(changes: Sequence[Paths], rng: RandomSource) -> set[int]:
     by_directory: dict[str, list[int]] = {}
     for position, paths in enumerate(changes):
         by_directory.setdefault(dirname(paths[0]), []).append(position)
-    chosen = {position for own in by_directory.values() for position in own[: surviving_names(len(own), rng)]}
+    chosen = {
+        position
+        for positions in by_directory.values()
+        for position in positions[: surviving_names(len(positions), rng)]
+    }
     return _with_dependencies(changes, chosen)
 
 
 def _with_dependencies(changes: Sequence[Paths], chosen: set[int]) -> set[int]:
+    """Return the chosen changes and all that they depend on, by one scan from the newest change to the oldest."""
     kept: set[int] = set()
-    paths: set[str] = set()
-    parents: set[str] = set()
-    ancestors: set[str] = set()
+    kept_paths: set[str] = set()
+    kept_parents: set[str] = set()
+    kept_ancestors: set[str] = set()
     for position in reversed(range(len(changes))):
         if position in chosen or any(
-            dirname(path) in parents or path in ancestors or not paths.isdisjoint(_ancestors(path))
+            dirname(path) in kept_parents
+            or path in kept_ancestors
+            or not kept_paths.isdisjoint(_ancestors(path))
             for path in changes[position]
         ):
             kept.add(position)
             for path in changes[position]:
-                paths.add(path)
-                parents.add(dirname(path))
-                ancestors.update(_ancestors(path))
+                kept_paths.add(path)
+                kept_parents.add(dirname(path))
+                kept_ancestors.update(_ancestors(path))
     return kept
 
 

@@ -22,7 +22,8 @@ class Discard(msgspec.Struct, frozen=True):
 
     Attributes:
         at_ns: when the program made it.
-        start, end: the range of a write, without `end`; `start` is also the size after a truncation.
+        start, end: for a write, the byte range [start, end). For a truncation, `start` is the new size. For
+            anything but a write, `end` is 0.
         kind: a `dropped write` is one whose sync failed.
         span_ns: if adjacent writes were merged, the time from the first to the last.
     """
@@ -56,6 +57,6 @@ def summarize(discards: Iterable[Discard]) -> tuple[Discard, ...]:
         else:
             merged.append(item)
     merged.sort(key=lambda item: item.at_ns)
-    del merged[DISCARDS_MAX // 2 : -DISCARDS_MAX // 2]
+    del merged[DISCARDS_MAX // 2 : -DISCARDS_MAX // 2]  # the middle; empty unless there are too many
     # A file name need not be valid UTF-8, but JSON must be.
     return tuple(replace(item, file=item.file.encode(errors="backslashreplace").decode()) for item in merged)

@@ -39,7 +39,7 @@ def extra_ms(rule: LinkRule, u: float) -> float:
     return rule.jitter_ms * (0.5 + 0.25 * _deviations(rule.distribution, u))
 
 
-def mixed(u: float, last_u: float, correlation: float) -> float:
+def correlated(u: float, last_u: float, correlation: float) -> float:
     """Return the random number `u`, moved towards the previous one in proportion to the correlation."""
     return u + (last_u - u) * correlation
 
@@ -47,12 +47,15 @@ def mixed(u: float, last_u: float, correlation: float) -> float:
 def netem_loss(rule: LinkRule) -> str:
     """Return the rule's loss as an argument of netem's `loss` option."""
     if not rule.loss_correlation:
-        return f"{plain(rule.loss * 100)}%"
-    fresh = 1 - rule.loss_correlation
-    return f"gemodel {plain(100 * rule.loss * fresh)}% {plain(100 * (1 - rule.loss) * fresh)}%"
+        return f"{without_exponent(rule.loss * 100)}%"
+    independent_share = 1 - rule.loss_correlation
+    # The two numbers are the probabilities of going from "delivering" to "losing", and back.
+    start_percent = 100 * rule.loss * independent_share
+    stop_percent = 100 * (1 - rule.loss) * independent_share
+    return f"gemodel {without_exponent(start_percent)}% {without_exponent(stop_percent)}%"
 
 
-def plain(value: float) -> str:
+def without_exponent(value: float) -> str:
     """Format a number without an exponent, which `tc` does not accept everywhere."""
     return f"{value:.6f}".rstrip("0").rstrip(".")
 

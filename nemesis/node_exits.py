@@ -21,28 +21,30 @@ import msgspec
 
 #: The faults and circumstances to which an incarnation can be exposed.
 Exposure = Literal[
-    "crash-point",  # it got to an armed crash point
+    "crash-point",  # it reached a point at which the nemesis had set it to crash
     "disk-error",  # one of its writes or syncs failed
     "damaged-data",  # synced data of the node was changed or lost, also before this incarnation
     "shutdown",  # an upgrade or a user-defined fault asked it to stop
-    "clock-skew",  # the clock of some node was wrong during its life
-    "network",  # a fault was active during its life, which can delay or break its connections
-    "dependency",  # a restart policy covers the exit, and another node or a link had a fault or was still starting
-    "hang-up",  # a peer closed a connection, which ended only a task; that needs no fault
+    "clock-skew",  # the clock of some node was wrong while it ran
+    "network",  # some fault was active while it ran, and any fault can delay or break connections
+    "dependency",  # it has a restart policy for this exit, and another node or a link had a fault or was starting
+    "hang-up",  # a peer closed a connection, which ended only a task; peers may do that without any fault
     "declared",  # the test expects this exception
 ]
+#: What is known about why an incarnation exited.
 Cause = Literal[
     "status",  # only the exit status of a process is known
-    "panic",  # a line of its log matches the system's patterns
-    "crash-point",
+    "panic",  # a line of its log matches one of the system's patterns for fatal errors
+    "crash-point",  # the nemesis made it crash at a chosen point
     "disk-error",  # an injected error that it did not handle
     "clock-skew",  # it logged that it exits because clocks disagree
     "network-error",  # a timeout, or an error that traces back to a connection
     "mistake",  # an exception that only wrong code raises, such as `TypeError`
-    "exception",  # any other
+    "exception",  # any other exception
 ]
 
 _DISK: tuple[Exposure, ...] = ("disk-error", "damaged-data")
+#: For each cause, the exposures that excuse it. If several apply, the first is reported.
 EXCUSES: Mapping[Cause, tuple[Exposure, ...]] = {
     "status": ("crash-point", "shutdown", *_DISK, "dependency"),
     "panic": _DISK,
@@ -57,8 +59,8 @@ EXCUSES: Mapping[Cause, tuple[Exposure, ...]] = {
 
 def excuse_of(cause: Cause, faults: Iterable[Exposure]) -> Exposure | None:
     """Return the fault that explains an exit or a panic, of those that reached the incarnation."""
-    reached = set(faults)
-    return next((fault for fault in EXCUSES[cause] if fault in reached), None)
+    exposures = set(faults)
+    return next((fault for fault in EXCUSES[cause] if fault in exposures), None)
 
 
 class NodeExit(msgspec.Struct, frozen=True):
@@ -70,7 +72,7 @@ class NodeExit(msgspec.Struct, frozen=True):
         faults: the faults that had reached this incarnation.
         at_ns: when the exit was noticed.
         is_fatal: whether the process ended, and not only a task, a callback or a thread.
-        error: its exception or its last output, if `message` does not end with that on a line of its own.
+        error: the exception or the last output of the process; empty if that is already the last line of `message`.
         function: where the exception was raised.
         is_failed_restart: it ended after a restart, before it was ever seen to be ready.
     """
@@ -99,4 +101,6 @@ def unexcused(exits: Iterable[NodeExit]) -> list[str]:
 
 def count_excused(exits: Iterable[NodeExit]) -> Counter[Exposure]:
     """Count the exits of processes by the fault that explains them."""
-    return Counter(ended.excuse for ended in exits if ended.excuse is not None and ended.is_fatal)
+    return Counter(
+        node_exit.excuse for node_exit in exits if node_exit.excuse is not None and node_exit.is_fatal
+    )

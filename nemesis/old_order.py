@@ -1,6 +1,9 @@
-"""Support for the positional order that a constructor had before fields were inserted into it.
+"""Backward compatibility for constructors whose positional parameters have changed order since a release.
 
-This is in `nemesis` because real nodes are sent that package, but not the helper modules of `splitbrain`.
+Suppose `f(a, b, c)` became `f(a, b, new, c)`. With `common="a b"` and `moved="c"`, the old call `f(1, 2, 3)` is turned
+into `f(1, 2, c=3)`, provided that `is_old(3)` recognizes the third argument as a value for `c`.
+
+This module is in `nemesis` because that package is copied to real nodes, and the utilities of `splitbrain` are not.
 """
 
 from __future__ import annotations
@@ -21,18 +24,26 @@ def accepts_old_order(common: str, moved: str, is_old: Callable[[object], bool])
         moved: the names of the remaining parameters in the earlier order.
         is_old: whether the first argument after the common ones shows that a call uses the earlier order.
     """
-    count, names = len(common.split()), moved.split()
+    common_count, moved_names = len(common.split()), moved.split()
 
     def decorate(method: F) -> F:
         @functools.wraps(method)
         def call(self: object, *args: Any, **keywords: Any) -> Any:
-            if len(args) <= count or not is_old(args[count]):
+            if len(args) <= common_count or not is_old(args[common_count]):
                 return method(self, *args, **keywords)
-            if len(args) > count + len(names):
-                raise TypeError(f"too many positional arguments; give those after {names[-1]} by keyword")
-            return method(self, *args[:count], **dict(zip(names, args[count:], strict=False)), **keywords)
+            if len(args) > common_count + len(moved_names):
+                raise TypeError(
+                    f"too many positional arguments; give those after {moved_names[-1]} by keyword"
+                )
+            return method(
+                self,
+                *args[:common_count],
+                **dict(zip(moved_names, args[common_count:], strict=False)),
+                **keywords,
+            )
 
-        vars(call)["old_order"] = (*common.split(), *names)  # compared with the snapshots of releases
+        # The tests compare this with the signatures that were recorded for each release.
+        vars(call)["old_order"] = (*common.split(), *moved_names)
         return cast("F", call)
 
     return decorate

@@ -1,4 +1,8 @@
-"""Sites: the calls of an unmodified program before which a fault can be injected, and the clusters that report them."""
+"""Sites: the places in an unmodified program at which a fault can be injected, and the clusters that report them.
+
+A site is a system call with an effect outside the process, such as the rename of a certain file. A cluster that traces
+its programs reports each *visit* of a site before the call is made, and can *hold* (suspend) the thread there.
+"""
 
 from __future__ import annotations
 
@@ -7,8 +11,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal, Protocol, runtime_checkable
 
+#: What a call does: change a file, sync one, send on a socket, or write to the program's log.
 Effect = Literal["file", "sync", "send", "log"]
-SITES_MAX = 5000
+SITES_MAX = 5000  # the most distinct sites that one run keeps track of
 
 
 @dataclass(slots=True)
@@ -16,11 +21,12 @@ class Visit:
     """The arrival of a node's thread at a site, just before it makes the call.
 
     Attributes:
-        call: such as `rename(state.tmp, state)`.
-        site: the call without numbers in file names, and with the thread's previous call if there are no `callers`.
-        callers: a digest of the call stack, or 0. Unlike `site`, it differs between builds.
-        is_recovering: the node has restarted, and no poll has found it ready yet.
-        functions: once the thread is held, the innermost callers that have symbols.
+        call: the call and its files, such as `rename(state.tmp, state)`.
+        site: the name of the site. It is `call` without the numbers in file names. If `callers` is 0, the name ends
+            with ` after ` and the thread's previous call, which tells apart equal calls from different code.
+        callers: a hash of the call stack, or 0 if that is unknown. Unlike `site`, it differs between builds.
+        is_recovering: whether the node has restarted, and no readiness check has succeeded since.
+        functions: the names of the innermost functions on the stack; filled in only once the thread is held.
     """
 
     node: str
@@ -37,7 +43,7 @@ class Visit:
         return self.site.partition(" after ")[0]
 
 
-#: Returns None, or a future until whose end the thread is held.
+#: Called for each visit. It returns None to let the thread continue, or a future to hold the thread until that is done.
 SiteListener = Callable[[Visit], asyncio.Future[None] | None]
 
 

@@ -105,9 +105,12 @@ class DiskRule:
 HEALTHY_DISK = DiskRule()
 # Keys of the counters that `ProbeTarget.probe_troubles` returns, on the clusters that count them.
 POWER_LOSSES, BYTES_LOST = "power losses", "bytes lost"
-NAMES_LOST, WRITE_BACKS = "name changes lost", "early write-backs"
-SYNC_MISSED = "sync missed"  # the node did not reach the sync before which its last power loss was due
-BYPASSED = "bypassed: "  # followed by a file whose unsynced writes a power loss could not discard
+NAMES_LOST = "name changes lost"  # the creations, renames and removals that power losses undid
+WRITE_BACKS = "early write-backs"  # how often unsynced data became durable without an fsync
+SYNC_MISSED = (
+    "sync missed"  # the last power loss was planned for just before a sync, but that sync never came
+)
+BYPASSED = "bypassed: "  # a prefix, followed by a file whose unsynced writes a power loss could not discard
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,7 +218,8 @@ class ClusterEvent:
         kind: `leader` and `deposed` begin and end leadership; `candidate` starts an election; `truncated` removes log
             entries; `snapshot-taken` is for the node's own snapshot, and `snapshot-receiving` and `snapshot-installed`
             for a leader's; `joint` and `configured` begin and end a membership change; `crashed` means that the
-            process reached its crash point.
+            process reached its crash point; `started` and `stopped` are for the node's process; `site` is a thread's
+            arrival at a traced system call (`nemesis.sites`).
         node: the node on which it happened.
         at_ms: the time since the start of the run.
         details: further facts, such as the term, the index or the voters.
@@ -360,8 +364,10 @@ class CustomTraits(NamedTuple):
     """How a user-defined fault is driven.
 
     Attributes:
-        stops: the node is kept down from the injection until the undo has succeeded.
-        wipes: it then loses its files.
+        has_undo: whether it has a method that reverses it, which is called when the fault heals.
+        has_probe: whether it has a method that checks that the fault took effect.
+        stops: whether the node is kept down from the injection until the undo has succeeded.
+        wipes: whether such a node also loses its files before it restarts.
     """
 
     has_undo: bool = False
@@ -378,7 +384,10 @@ class CustomTarget(Protocol):
         """Describe the fault with this name."""
 
     async def call_custom(self, name: str, step: CustomStep, node: str, arguments: Mapping[str, Any]) -> bool:
-        """Call one of its methods, and return the truth of the result; raise if the method raises or times out."""
+        """Call the user's method for one step of a fault, and return its result as a bool.
+
+        Raise an exception if the method raises one or times out.
+        """
 
 
 @runtime_checkable
@@ -398,9 +407,9 @@ class ProbeTarget(Protocol):
         """Return how often each fault of a node has taken effect, keyed by the field of `DiskRule` or by `slow`."""
 
     async def probe_met(self) -> Mapping[Link, int]:
-        """Return the number of packets or messages, other than probes, that each link has seen while it had a fault.
+        """Return, for each link, how many packets or messages it has carried while it had a fault, not counting probes.
 
-        Those since the last `set_network` may be missing.
+        The counts are cumulative. Traffic since the last `set_network` may not be included yet.
         """
 
 

@@ -34,8 +34,8 @@ from splitbrain.harness.systems.node_roles import roles_of
 from splitbrain.harness.workloads.base import OpTuple
 from splitbrain.nemesis.plan.composition import parse
 from splitbrain.nemesis.plan.faults import FaultError
-from splitbrain.nemesis.plan.kinds import KINDS, FaultKind, without
-from splitbrain.nemesis.plan.schedule import FaultEvent, check_plan, hint
+from splitbrain.nemesis.plan.kinds import KINDS, FaultKind, supported_kinds
+from splitbrain.nemesis.plan.schedule import FaultEvent, allowed_values_hint, check_plan
 from splitbrain.nemesis.plan.schedule import draw as draw_faults
 from splitbrain.nemesis.plan.targeting import Layout
 from splitbrain.nemesis.plan.timing import Timing
@@ -173,7 +173,10 @@ def catalogue_of(config: Config) -> Mapping[str, FaultKind]:
         return KINDS
     system = systems.by_name(config.system)
     defined = system.service.faults if system.service is not None else {}
-    return {**without(system.unsupported), **{name: method.kind(name) for name, method in defined.items()}}
+    return {
+        **supported_kinds(system.unsupported),
+        **{name: method.kind(name) for name, method in defined.items()},
+    }
 
 
 def timing_of(config: Config) -> Timing | None:
@@ -262,7 +265,7 @@ def read(path: str | Path, *, allow_code: bool = False) -> Plan:
     try:
         plan = msgspec.json.decode(data, type=Plan, strict=False)  # 200.0 is a whole number
     except msgspec.DecodeError as error:
-        reason = documents.with_line(str(error), data) + hint(str(error))
+        reason = documents.with_line(str(error), data) + allowed_values_hint(str(error))
         raise ConfigError(f"plan {path}: {reason}; fix the file or run again") from None
     if plan.version != PLAN_VERSION:
         raise ConfigError(

@@ -26,7 +26,7 @@ from splitbrain.harness.record.node_events import NodeEvent
 from splitbrain.harness.run.pace import ApplicationPace, Pace
 from splitbrain.harness.run.roles import Roles
 from splitbrain.nemesis.live.nemesis import Nemesis, NemesisError
-from splitbrain.nemesis.live.proof import Begun, Evidence, Prover, Verdict, merge
+from splitbrain.nemesis.live.proof import Evidence, PendingProof, Prover, Verdict, merge
 from splitbrain.nemesis.live.reactive import Reactor, SiteHit
 from splitbrain.nemesis.plan.descriptions import describe
 from splitbrain.nemesis.plan.faults import Hold, name_of
@@ -66,13 +66,13 @@ class Journal(Protocol):
 class FaultProver(Protocol):
     """Finds out whether a fault had an effect, like `nemesis.live.proof.Prover`."""
 
-    def begin(self, impact: Impact) -> Begun:
+    def begin(self, impact: Impact) -> PendingProof:
         """Start to observe a fault that was just injected."""
 
-    async def before_heal(self, begun: Begun) -> None:
+    async def before_heal(self, begun: PendingProof) -> None:
         """Collect the evidence that the heal would destroy."""
 
-    async def after_heal(self, begun: Begun) -> Evidence:
+    async def after_heal(self, begun: PendingProof) -> Evidence:
         """Return all the evidence."""
 
 
@@ -117,7 +117,7 @@ class Injector:
         self.leader_changes: int | None = None
         self._leader: str | None = None
         self._roles = Roles(cluster.nodes)
-        self._begun: dict[str, Begun] = {}
+        self._begun: dict[str, PendingProof] = {}
         self._prover = prover or Prover(cluster, self.nemesis, self._now_ms, needs_traffic=is_paced)
         self._reactor = Reactor(self._inject_triggered, self._heal_triggered, cluster.leader, self._now_ms)
 
@@ -297,7 +297,7 @@ class Injector:
         value = {"event": record.event.id, "description": healed.description}
         self._recorder.record("nemesis", "info", f"stop-{name_of(record.event.fault)}", value=value)
 
-    async def _conclude(self, record: FaultRecord, begun: Begun) -> None:
+    async def _conclude(self, record: FaultRecord, begun: PendingProof) -> None:
         record.evidence = merge([record.evidence, await self._prover.after_heal(begun)])
         record.reached = frozenset(begun.nodes if record.evidence.verdict == "proved" else ())
 

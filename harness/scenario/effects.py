@@ -6,7 +6,7 @@ Probes would add callbacks to the run and change its schedule, so the simulator'
 from __future__ import annotations
 
 from splitbrain.harness.sim.world import World
-from splitbrain.nemesis.live.proof import Begun, Evidence, merge
+from splitbrain.nemesis.live.proof import Evidence, PendingProof, merge
 from splitbrain.nemesis.plan.impacts import Impact
 
 MET_NOTHING = Evidence("unproved", ("it met no message, disk call or process",))
@@ -18,21 +18,21 @@ class CountingProver:
     def __init__(self, world: World) -> None:
         self._world = world
 
-    def begin(self, impact: Impact) -> Begun:
+    def begin(self, impact: Impact) -> PendingProof:
         """Record which processes a newly injected fault has affected, and the current counters."""
         hosts, now_us = self._world.hosts, self._world.loop.now_us
         killed = (node for node in impact.killed if node not in impact.damages)
         affected = [node for node in killed if hosts[node].incarnation.killed_us == now_us]
         affected += [node for node in (*impact.paused, *impact.clocks) if hosts[node].process is not None]
         evidence = [Evidence("proved", (f"it reached the process of {node}",)) for node in affected]
-        return Begun(impact, now_us / 1000, evidence, troubles={"before": self._counts(impact)})
+        return PendingProof(impact, now_us / 1000, evidence, fault_counts={"before": self._counts(impact)})
 
-    async def before_heal(self, begun: Begun) -> None:
+    async def before_heal(self, begun: PendingProof) -> None:
         """Do nothing: a heal resets no counter."""
 
-    async def after_heal(self, begun: Begun) -> Evidence:
+    async def after_heal(self, begun: PendingProof) -> Evidence:
         """Return the evidence that the fault had an effect, or `MET_NOTHING`."""
-        before = begun.troubles["before"]
+        before = begun.fault_counts["before"]
         increases = {
             counter: count - before[counter] for counter, count in self._counts(begun.impact).items()
         }
@@ -41,7 +41,7 @@ class CountingProver:
             for counter, count in increases.items()
             if count
         ]
-        return merge([*begun.found, *evidence] or [MET_NOTHING])
+        return merge([*begun.evidence, *evidence] or [MET_NOTHING])
 
     def _counts(self, impact: Impact) -> dict[str, int]:
         """Count the messages, disk calls, callbacks and processes that faults have affected at this fault's targets."""

@@ -1,4 +1,4 @@
-"""Detects which network faults a machine supports, and chooses the mechanism ("means") for each.
+"""Detects which network faults a machine supports, and chooses the Linux mechanism (a `Means`) for each.
 
     fault                                              first choice         fallback
     blocked                                            tc: htb, blackhole   iptables DROP (nfqueue)
@@ -10,8 +10,9 @@ A shell script on the node tries each mechanism on a temporary interface, and cl
 `Backend` is stored with the run. A fault without a mechanism is rejected before the run, with the kernel's error, since
 a fault that silently does nothing would be worse than none.
 
-Newer kernels reject a netem that duplicates packets if the tree has another netem, and we have one for each peer. There
-the packet queue does the duplication, and also the other shaping of that link.
+Our tree of tc qdiscs has one netem for each peer. Newer kernels reject a netem that duplicates packets if the same tree
+has another netem. On those kernels, nfqueue (`nemesis.linux.nfqueue`) does the duplication, and then also all other
+shaping of that link.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from splitbrain.nemesis.target import CLIENTS, Link, LinkRule, Ruleset
 
 Means = Literal["tc", "netem", "nfqueue", "iptables"]
 NETWORK_FIELDS = abilities.NETWORK
+#: The features that the probe script tries. "duplicate" is two duplicating netems, and "daemon" our nfqueue program.
 PROBES = ("htb", "u32", "blackhole", "netem", "duplicate", "iptables", "nfqueue", "daemon")
 
 _PROBE_SCRIPT = """
@@ -83,13 +85,13 @@ class Backend(msgspec.Struct, frozen=True):
     """The mechanism for each class of network fault; None if the machine has none.
 
     Attributes:
-        blocked: blocks links.
-        rate: limits bandwidth.
-        shapes: does delay, jitter, loss, reordering and corruption.
-        resets: breaks connections, and correlates delays. netem's own delay correlation has no effect, because it takes
-            the correlated number modulo the size of its table.
-        reasons: for each field that is None, the reason.
-        duplicates: duplicates packets.
+        blocked: the mechanism for blocking links.
+        rate: for limiting bandwidth.
+        shapes: for traffic shaping: delay, jitter, loss, reordering and corruption.
+        reasons: for each of the other fields that is None, the error that rules it out.
+        resets: for breaking connections, and also for correlated delays and the links of clients. (netem's own delay
+            correlation has no effect, because it takes the correlated number modulo the size of its table.)
+        duplicates: for duplicating packets.
     """
 
     blocked: Means | None
@@ -101,7 +103,7 @@ class Backend(msgspec.Struct, frozen=True):
 
     def means(self, name: str) -> Means | None:
         """Return the mechanism for a field of `LinkRule`, or for `client-links`."""
-        others = {
+        special_cases = {
             "blocked": self.blocked,
             "rate_kbit": self.rate,
             "reset": self.resets,
@@ -109,15 +111,15 @@ class Backend(msgspec.Struct, frozen=True):
             "delay_correlation": self.resets,
             "duplicate": self.duplicates,
         }
-        return others.get(name, self.shapes)
+        return special_cases.get(name, self.shapes)
 
     def reason(self, name: str) -> str:
         """Return why there is no mechanism for a field of `LinkRule`, or for `client-links`."""
-        others = {
+        special_cases = {
             "blocked": "blocked", "rate_kbit": "rate", "reset": "resets", "delay_correlation": "resets",
             "duplicate": "duplicates", abilities.CLIENT_LINKS: "resets",
         }  # fmt: skip
-        return self.reasons.get(others.get(name, "shapes"), "")
+        return self.reasons.get(special_cases.get(name, "shapes"), "")
 
 
 def probe_script(python: str = "python3") -> str:
@@ -125,14 +127,14 @@ def probe_script(python: str = "python3") -> str:
     return _PROBE_SCRIPT.format(python=python)
 
 
-def parse(said: str) -> Abilities:
+def parse(output: str) -> Abilities:
     r"""Parse the output of the probe script.
 
     >>> parse("htb yes\nnetem no Error: Specified qdisc kind is unknown.").refusals["netem"]
     'Error: Specified qdisc kind is unknown.'
     """
     refusals: dict[str, str | None] = dict.fromkeys(PROBES, "not tried")
-    for line in said.splitlines():
+    for line in output.splitlines():
         name, answer, *reason = [*line.split(" ", 2), ""]
         if name in refusals:
             refusals[name] = None if answer == "yes" else reason[0].strip() or "refused"
@@ -145,14 +147,14 @@ def choose(abilities: Abilities) -> Backend:
     >>> choose(parse("htb yes\nu32 yes\nblackhole yes\nnetem yes")).shapes
     'netem'
     """
-    has_tree, has_queue = abilities.can("htb", "u32"), abilities.can("iptables", "nfqueue", "daemon")
+    has_tc_tree, has_queue = abilities.can("htb", "u32"), abilities.can("iptables", "nfqueue", "daemon")
     blocked: Means | None = None
-    if has_tree and abilities.can("blackhole"):
+    if has_tc_tree and abilities.can("blackhole"):
         blocked = "tc"
     elif has_queue:
         blocked = "iptables"
     shapes: Means | None = None
-    if has_tree and abilities.can("netem"):
+    if has_tc_tree and abilities.can("netem"):
         shapes = "netem"
     elif has_queue:
         shapes = "nfqueue"
@@ -160,7 +162,7 @@ def choose(abilities: Abilities) -> Backend:
     duplicates = shapes if shapes != "netem" or abilities.can("duplicate") else resets
     reasons = {
         "blocked": "" if blocked else abilities.why_not("htb", "u32", "blackhole", "iptables", "daemon"),
-        "rate": "" if has_tree else abilities.why_not("htb", "u32"),
+        "rate": "" if has_tc_tree else abilities.why_not("htb", "u32"),
         "resets": "" if has_queue else abilities.why_not("iptables", "nfqueue", "daemon"),
         "duplicates": ""
         if duplicates
@@ -169,7 +171,7 @@ def choose(abilities: Abilities) -> Backend:
     }
     return Backend(
         blocked,
-        "tc" if has_tree else None,
+        "tc" if has_tc_tree else None,
         shapes,
         {k: v for k, v in reasons.items() if v},
         resets,
@@ -185,13 +187,16 @@ def needs(fault: Fault, nodes: Sequence[str]) -> tuple[str, ...]:
     ('delay_ms',)
     """
     impact = resolve(fault, nodes)
-    needed = abilities.of_links(impact.rules.links.values())
+    needed = abilities.needed_for_links(impact.rules.links.values())
+    # Below, `(name,) * bool(condition)` adds the name only if the condition holds.
     kills = impact.killed or impact.dies_at_end or impact.wiped
     changes = impact.removed or impact.transfer_to
     needed += ("kill",) * bool(kills) + ("pause",) * bool(impact.paused) + ("slow",) * bool(impact.slowed)
     needed += tuple(dict.fromkeys(f"crash-{point}" for point in impact.crash_points.values()))
-    needed += abilities.of_clocks(impact.clocks.values()) + abilities.of_disks(impact.disks.values())
-    needed += abilities.of_damages(impact.damages.values())
+    needed += abilities.needed_for_clocks(impact.clocks.values()) + abilities.needed_for_disks(
+        impact.disks.values()
+    )
+    needed += abilities.needed_for_damages(impact.damages.values())
     needed += ("upgrade",) * bool(impact.versions) + ("custom",) * bool(impact.custom)
     needed += ("stop",) * bool(impact.stopped)
     client_rules = [rule for link, rule in impact.rules.links.items() if CLIENTS in link]
@@ -224,7 +229,10 @@ def check_faults(
     others: Collection[str],
     reasons: Mapping[str, str] = MappingProxyType({}),
 ) -> None:
-    """Raise `FaultError` if a fault needs a capability that neither the backend nor `others` provides."""
+    """Raise `FaultError` if a fault needs a capability that the cluster lacks.
+
+    The backend provides the network capabilities, and `others` lists the cluster's remaining ones.
+    """
     names = (*NETWORK_FIELDS, abilities.CLIENT_LINKS)
     supported = [name for name in names if backend.means(name)]
     why = {name: backend.reason(name) for name in names} | dict(reasons)
@@ -233,7 +241,7 @@ def check_faults(
     )
 
 
-def only(rules: Ruleset, names_of: Callable[[Link], Iterable[str]]) -> Ruleset:
+def with_only_fields(rules: Ruleset, names_of: Callable[[Link], Iterable[str]]) -> Ruleset:
     """Keep only the fields that `names_of` returns for each link, and drop the links that become healthy."""
     reduced = {
         link: LinkRule(**{name: getattr(rule, name) for name in names_of(link)})

@@ -7,8 +7,9 @@ Create the file, and start the process with `shim.preload([shim.build("clock", d
 `write_rule` then takes effect at the next clock reading of every such process. A drift counts from the real time at
 which the rule was written, so a process that starts later has the same offset.
 
-A process that also has `FELT_VARIABLE` records in the file which rule it last used, and `is_felt` reads that. Only the
-system under test gets that variable, so that our own probes do not count.
+A clock fault tests nothing unless the system reads the clock. So a process whose environment also has `FELT_VARIABLE`
+records in the file which version of the rule it last used ("felt"), and `is_felt` compares that with the current one.
+Only the system under test gets that variable, so that our own probes do not count.
 
 >>> import tempfile
 >>> directory = Path(tempfile.mkdtemp())
@@ -31,10 +32,11 @@ FILE_VARIABLE = "SPLITBRAIN_CLOCK_FILE"
 NS_PER_MS = 1_000_000
 PPB_PER_PPM = 1000
 FELT_VARIABLE = "SPLITBRAIN_CLOCK_FELT"
-# `struct rule` of clock.c, followed by the version of the rule that was last used.
+# The file holds `struct rule` of clock.c, followed by the version of the rule that was last used. The struct has: the
+# version, the offset, the time of writing, the drift, and the size and the period of the strobe.
 _RULE = struct.Struct("=qqqqqq")
-_VERSION = _FELT = struct.Struct("=q")
-_versions = itertools.count(2, 2)
+_VERSION = _USED_VERSION = struct.Struct("=q")
+_versions = itertools.count(2, 2)  # even numbers; see `write_rule`
 
 
 def environment(file: Path) -> dict[str, str]:
@@ -44,8 +46,8 @@ def environment(file: Path) -> dict[str, str]:
 
 def write_rule(file: Path, rule: ClockRule) -> None:
     """Replace the clock rule. The version is odd during the write, as in a seqlock, so that readers retry."""
-    if not file.exists() or file.stat().st_size < _RULE.size + _FELT.size:
-        file.write_bytes(bytes(_RULE.size + _FELT.size))
+    if not file.exists() or file.stat().st_size < _RULE.size + _USED_VERSION.size:
+        file.write_bytes(bytes(_RULE.size + _USED_VERSION.size))
     version = next(_versions)
     fields = (
         round(rule.offset_ms * NS_PER_MS),
@@ -67,10 +69,13 @@ def write_offset(file: Path, offset_ms: float) -> None:
 def is_felt(file: Path) -> bool:
     """Whether the system under test has read the clock since the rule last changed."""
     data = file.read_bytes()
-    if len(data) < _RULE.size + _FELT.size:
+    if len(data) < _RULE.size + _USED_VERSION.size:
         return False
-    version, felt = int(_VERSION.unpack_from(data)[0]), int(_FELT.unpack_from(data, _RULE.size)[0])
-    return version == felt > 0
+    version, used_version = (
+        int(_VERSION.unpack_from(data)[0]),
+        int(_USED_VERSION.unpack_from(data, _RULE.size)[0]),
+    )
+    return version == used_version > 0
 
 
 def read_rule(file: Path) -> ClockRule:

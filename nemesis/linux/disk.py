@@ -1,11 +1,11 @@
-"""Makes the disk of running processes slow, failing or full, through the control file of the shim `disk.c`.
+"""Makes the disk of running processes slow, failing or full, through the control file of the `LD_PRELOAD` shim disk.c.
 
 Only files below the node's data directory are affected. `disk.c` lists the calls that fail, and those that the shim
 cannot intercept. Unsynced data survives a kill in the kernel's cache, so `nemesis.linux.power` discards it separately.
 
 Create the file, and start the process with `shim.preload([shim.build("disk", directory)])` and
 `environment(file, data)`. `write_rule` then takes effect at the next call of every such process. In the same file, the
-shim counts how often each fault has taken effect ("struck").
+shim counts how often each fault has taken effect ("struck"), and `read_struck` returns those counts.
 
 >>> import tempfile
 >>> directory = Path(tempfile.mkdtemp())
@@ -28,18 +28,22 @@ from splitbrain.nemesis.linux.shim import write_in_place
 from splitbrain.nemesis.target import CrashPoint, DiskRule
 
 FILE_VARIABLE, DIRECTORY_VARIABLE = "SPLITBRAIN_DISK_FILE", "SPLITBRAIN_DISK_DIR"
-SYNCED_VARIABLE = "SPLITBRAIN_DISK_SYNCED"
-MILLION = 1_000_000
+SYNCED_VARIABLE = (
+    "SPLITBRAIN_DISK_SYNCED"  # the file in which the shim logs writes and syncs, for power losses
+)
+MILLION = 1_000_000  # the file stores probabilities in parts per million
 US_PER_MS = 1000
 DELAY_US_MAX = 2**32 - 1  # 71 minutes
-# The layout of `struct rule` in disk.c: the faults, the crash point, the rate of lying syncs, and the counters.
-_RULE = struct.Struct("=IIII")
-_CRASH = struct.Struct("=I")
-_LIES = struct.Struct("=I")
-_COUNT = struct.Struct("=Q")
-_STRUCK = struct.Struct("=QQQQQQ")
-_STRUCK_AT = _RULE.size + _CRASH.size + _LIES.size
-STRUCK = ("sync_delay_ms", "sync_error", "write_error", "stalled", "crash", "lying_sync")
+# The parts of `struct rule` in disk.c, in order.
+_RULE = struct.Struct(
+    "=IIII"
+)  # the delay of syncs, the probabilities of sync and write errors, and whether stalled
+_CRASH = struct.Struct("=I")  # the armed crash point, as in `CRASH_POINTS`
+_LYING_SYNC = struct.Struct("=I")  # the probability that a sync reports success without syncing
+_COUNTERS = struct.Struct("=QQQQQQ")  # one counter for each name in `COUNTER_NAMES`
+_COUNT = struct.Struct("=Q")  # one of those counters
+_COUNTERS_OFFSET = _RULE.size + _CRASH.size + _LYING_SYNC.size
+COUNTER_NAMES = ("sync_delay_ms", "sync_error", "write_error", "stalled", "crash", "lying_sync")
 CRASH_POINTS: Mapping[CrashPoint | None, int] = {None: 0, "before-sync": 1, "after-sync": 2, "snapshot": 3}
 
 
@@ -54,7 +58,7 @@ def write_rule(file: Path, rule: DiskRule) -> None:
     delay_us = round(rule.sync_delay_ms * US_PER_MS)
     shares = (round(rule.sync_error * MILLION), round(rule.write_error * MILLION))
     write_in_place(file, _RULE.pack(min(delay_us, DELAY_US_MAX), *shares, int(rule.stalled)))
-    write_in_place(file, _LIES.pack(round(rule.lying_sync * MILLION)), _RULE.size + _CRASH.size)
+    write_in_place(file, _LYING_SYNC.pack(round(rule.lying_sync * MILLION)), _RULE.size + _CRASH.size)
 
 
 def write_crash_point(file: Path, point: CrashPoint | None) -> None:
@@ -74,10 +78,10 @@ def read_rule(file: Path) -> DiskRule:
 def read_struck(file: Path) -> dict[str, int]:
     """Return how often each fault has taken effect, keyed by the field of `DiskRule` or by `crash`."""
     try:
-        counts = _STRUCK.unpack(file.read_bytes()[_STRUCK_AT : _STRUCK_AT + _STRUCK.size])
+        counts = _COUNTERS.unpack(file.read_bytes()[_COUNTERS_OFFSET : _COUNTERS_OFFSET + _COUNTERS.size])
     except (FileNotFoundError, struct.error):
         return {}
-    return {name: count for name, count in zip(STRUCK, counts, strict=True) if count}
+    return {name: count for name, count in zip(COUNTER_NAMES, counts, strict=True) if count}
 
 
 class MappedRule:
@@ -91,7 +95,7 @@ class MappedRule:
     def read(self) -> DiskRule:
         """Return the current rule."""
         raw, rule = self._cached
-        if (current := self._memory[:_STRUCK_AT]) != raw:
+        if (current := self._memory[:_COUNTERS_OFFSET]) != raw:
             self._cached = current, (rule := _decode(current))
         return rule
 
@@ -104,14 +108,14 @@ class MappedRule:
         _CRASH.pack_into(self._memory, _RULE.size, 0)
 
     def count(self, name: str) -> None:
-        """Increment the counter with this name from `STRUCK`."""
-        at = _STRUCK_AT + _COUNT.size * STRUCK.index(name)
+        """Increment the counter with this name from `COUNTER_NAMES`."""
+        at = _COUNTERS_OFFSET + _COUNT.size * COUNTER_NAMES.index(name)
         self._memory[at : at + _COUNT.size] = _COUNT.pack(_COUNT.unpack_from(self._memory, at)[0] + 1)
 
 
 def _decode(raw: bytes) -> DiskRule:
     delay_us, sync_errors, write_errors, stalled = _RULE.unpack_from(raw)
-    (lies,) = _LIES.unpack_from(raw, _RULE.size + _CRASH.size)
+    (lies,) = _LYING_SYNC.unpack_from(raw, _RULE.size + _CRASH.size)
     return DiskRule(
         delay_us / US_PER_MS,
         sync_errors / MILLION,
@@ -123,6 +127,6 @@ def _decode(raw: bytes) -> DiskRule:
 
 def _ensure_full_size(file: Path) -> None:
     """Create the file at its full size, since a process that maps it cannot see data beyond its end."""
-    size = _STRUCK_AT + _STRUCK.size
+    size = _COUNTERS_OFFSET + _COUNTERS.size
     if not file.exists() or file.stat().st_size < size:
         file.write_bytes(bytes(size))

@@ -1,10 +1,11 @@
-"""Starts the programs of a node in a user's image, with that image's environment and entry point.
+"""The launcher: it starts a node's programs inside a user's Docker image, with the image's environment and entry point.
 
     launcher ORDER                    runs the order, as `nemesis.linux.programs` does
     launcher --inspect ORDER...       prints, as JSON, what the image lacks for these orders and for faults
 
-An order is the specification of a node's programs (`nemesis.linux.programs.Order`). The image may hold nothing but the
-server, so this runs on the Python that `nemesis.linux.launcher_files` collects.
+An *order* is the specification of a node's programs (`nemesis.linux.programs.Order`). A *shim* is one of our
+`LD_PRELOAD` libraries for clock and disk faults. The image may hold nothing but the server, so this module runs on a
+Python that is added to the container under `ROOT`; `nemesis.linux.launcher_files` collects it.
 """
 
 from __future__ import annotations
@@ -54,31 +55,40 @@ def in_image(
     is_file: Callable[[str], bool] = os.path.isfile,
     preloaded: str | None = None,
 ) -> Order:
-    """Return the order as this image performs it; docs/docker.md has the rules.
+    """Return the order, adjusted to the image's environment, working directory and entry point; see docs/docker.md.
 
-    Outside the container, `is_file` looks into the image, and `preloaded` stands for our own `LD_PRELOAD`.
+    `image` is the content of `IMAGE_CONFIG`. A caller outside the container also passes `is_file`, which tests a path
+    inside the image, and `preloaded`, the value that our own `LD_PRELOAD` has there.
     """
-    # The shell that started this process has dropped variables with names such as `node.name`.
+    # Take the variables from the image again: the shell that started this process drops names such as `node.name`.
     environment = {name: value for name, _, value in (pair.partition("=") for pair in image.get("Env") or ())}
     if libraries := environment.pop("LD_PRELOAD", ""):
         ours = os.environ.get("LD_PRELOAD", "") if preloaded is None else preloaded
         environment["LD_PRELOAD"] = f"{ours}:{libraries}".lstrip(":")
     directory = image.get("WorkingDir") or "/"
-    entry_point, default = image.get("Entrypoint") or [], image.get("Cmd") or []
+    entry_point, default_command = image.get("Entrypoint") or [], image.get("Cmd") or []
     order = replace(order, environment=environment | order.environment, user="")
 
     (program, *arguments), *others = order.commands
-    if program == ENTRY_POINT:
-        command = [*(entry_point or default[:1]), *arguments] if arguments else [*entry_point, *default]
+    if program == ENTRY_POINT:  # the order asks for the image's own command, as `docker run` would start it
+        command = (
+            [*(entry_point or default_command[:1]), *arguments]
+            if arguments
+            else [*entry_point, *default_command]
+        )
         if command and "/" in command[0]:
             command[0] = str(Path(directory, command[0]))
         return replace(order, commands=[command or [program], *others], working_directory=directory)
 
     entry_point = [path if is_file(path := str(Path(directory, word))) else word for word in entry_point]
     is_found = "/" in program or is_installed(program, order, is_file)
+    # If the image lacks a server's program under that name, assume that its entry point is that program. An order with
+    # a timeout is a one-off command rather than a server.
     if entry_point and program not in INTERPRETERS and not is_found and not order.timeout_s:
         order = replace(order, commands=[[*entry_point, *arguments], *others])
-    entry_directories = [str(Path(directory, word).parent) for word in (*entry_point[:1], *default[:1])]
+    entry_directories = [
+        str(Path(directory, word).parent) for word in (*entry_point[:1], *default_command[:1])
+    ]
     return replace(order, last_path=[*order.last_path, *entry_directories, directory])
 
 
@@ -90,19 +100,20 @@ def is_installed(program: str, order: Order, is_file: Callable[[str], bool]) -> 
 def inspect(orders: Sequence[Order]) -> dict[str, Any]:
     """Return the image's users, the missing programs, whether one bypasses libc, and why each shim cannot be loaded."""
     resolved = {
-        line[0]: shutil.which(line[0], path=order.search_path())
+        command[0]: shutil.which(command[0], path=order.search_path())
         for order in orders
-        for line in (*order.prepare, *order.commands)
+        for command in (*order.prepare, *order.commands)
         # A program inside the node's directory is created later.
-        if "/" not in line[0] or not Path(order.directory, line[0]).is_relative_to(order.directory)
+        if "/" not in command[0] or not Path(order.directory, command[0]).is_relative_to(order.directory)
     }
-    texts = [word for order in orders for line in (*order.prepare, *order.commands) for word in line]
+    # Collect all text that might call python3: the arguments, the scripts that they name, and the orders' files.
+    texts = [word for order in orders for command in (*order.prepare, *order.commands) for word in command]
     texts += map(_script_in, {*texts, *filter(None, resolved.values())})
     texts += (text for order in orders for text in order.files.values())
     return {
         "lacks_python": any(map(_CALLS_PYTHON.search, texts))
         and not shutil.which("python3", path=orders[0].search_path()),
-        "users": [line.partition(":")[0] for line in _accounts().splitlines()],
+        "users": [command.partition(":")[0] for command in _read_passwd().splitlines()],
         "missing": [name for name, path in resolved.items() if path is None],
         "bypasses_libc": any(programs.bypasses_libc(Path(path)) for path in resolved.values() if path),
         "shims": {
@@ -121,13 +132,13 @@ def _script_in(name: str) -> str:
     return ""
 
 
-def _accounts() -> str:
+def _read_passwd() -> str:
     return _PASSWD.read_text(encoding="utf-8", errors="replace") if os.access(_PASSWD, os.R_OK) else ""
 
 
 def _give_up_root(home: str) -> None:
     """Become an ordinary user, who has a name and owns the data and the output."""
-    if f":{ORDINARY_ID}:" not in (accounts := _accounts()):
+    if f":{ORDINARY_ID}:" not in (accounts := _read_passwd()):
         _PASSWD.write_text(
             f"splitbrain:x:{ORDINARY_ID}:{ORDINARY_ID}::{home}:/bin/sh\n{accounts}", encoding="utf-8"
         )
@@ -136,7 +147,8 @@ def _give_up_root(home: str) -> None:
     os.setgroups([])
     os.setgid(ORDINARY_ID)
     os.setuid(ORDINARY_ID)
-    ctypes.CDLL(None).prctl(PR_SET_DUMPABLE, 1)  # or the clock's tracer could not attach
+    # setuid has made this process untraceable, but the tracer for clock faults must be able to attach to it.
+    ctypes.CDLL(None).prctl(PR_SET_DUMPABLE, 1)
     os.environ["HOME"] = home
 
 

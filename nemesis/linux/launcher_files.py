@@ -1,7 +1,8 @@
-"""Collects what `nemesis.linux.launcher` needs to run in any image; a step in the build of a node's image.
+"""Collects the files that `nemesis.linux.launcher` needs to run in any Docker image, even one without Python.
 
-That is a shell and its tools, Python with the modules that the launcher imports, their shared libraries, and the
-dynamic loader. The loader is called explicitly, so no file of the other image is used.
+This runs as a step in the build of our node image. It copies a shell and its tools, Python with the modules that the
+launcher imports, their shared libraries, and the dynamic loader. The launcher calls that loader explicitly, so it uses
+no file of the user's image.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ def main() -> None:
     _copy_binary(sys.executable, ROOT / "bin" / "python3")
     library = ROOT / sys.platlibdir / f"python{sys.version_info[0]}.{sys.version_info[1]}"
     (library / "lib-dynload").mkdir(parents=True)
+    # This module has imported the launcher, so `sys.modules` holds all that the launcher needs.
     for name, module in list(sys.modules.items()):
         file = Path(getattr(module, "__file__", None) or "")
         if file.suffix == ".so":

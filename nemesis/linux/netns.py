@@ -4,8 +4,8 @@ r"""A private network on one machine: a network namespace for each node, joined 
    own network and mount namespaces and, without root, its own user namespace.
 2. The network ends with its owner, the process that created it. The holder blocks on a pipe. When the owner closes that
    or dies, the holder exits, and the kernel removes the namespaces, interfaces and rules.
-3. Every process inside has its owner's identity in its environment. `sweep` kills exactly the labelled processes whose
-   owner is gone, including stopped ones.
+3. Every process inside has a *label*: the environment variable `OWNER_VARIABLE`, with its owner's identity (see
+   `nemesis.linux.owners`). `sweep` kills exactly the labelled processes whose owner is gone, including stopped ones.
 
 The namespaces are bind-mounted as files in a directory that only the holder sees, and that other processes reach
 through /proc/HOLDER/root. `command` prefixes a command line with `nsenter`. Both nsenter and env call exec, so the
@@ -30,7 +30,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
-from splitbrain.nemesis.linux.netns_sockets import Door
+from splitbrain.nemesis.linux.netns_sockets import SocketFactory
 from splitbrain.nemesis.linux.owners import PROC, identity, is_alive, runs, space
 from splitbrain.nemesis.plan.fault_base import FaultError
 
@@ -49,7 +49,9 @@ _LABEL_IN = {
     "cmdline": re.compile(rb"(?:^|\0--net=[^\0]*\0--\0)env\0" + _LABEL),
 }
 
-_HOLDER = """
+# The holder's script. It creates the bridge and the namespace of each node (the function `one`), prints "ready", and
+# blocks in `cat` until its input is closed.
+_HOLDER_SCRIPT = """
 set -e
 directory=$1; shift
 mount -t tmpfs sb "$directory"
@@ -105,7 +107,7 @@ class Netns:
         self.client_address = f"{SUBNET}.254"
         self._rootless = os.geteuid() != 0 if rootless is None else rootless
         self._directory = Path(tempfile.mkdtemp(prefix=f"{DIRECTORY_PREFIX}{os.getpid()}-"))
-        self._door: Door | None = None
+        self._socket_factory: SocketFactory | None = None
         self._holder = self._start_holder(nodes)
 
     @property
@@ -136,18 +138,18 @@ class Netns:
 
     def socket(self) -> socket.socket:
         """Return a TCP socket in the clients' namespace, with which this process can connect to a node."""
-        if self._door is None:
-            self._door = Door(lambda argv: self.command(None, argv))
-        return self._door.socket()
+        if self._socket_factory is None:
+            self._socket_factory = SocketFactory(lambda argv: self.command(None, argv))
+        return self._socket_factory.socket()
 
     def close(self) -> None:
         """Kill all processes inside, and let the kernel remove the rest. Idempotent."""
         if self._holder.poll() is None:
             for pid in self._processes_inside():
                 _kill(pid)
-        if self._door is not None:
-            self._door.close()
-            self._door = None
+        if self._socket_factory is not None:
+            self._socket_factory.close()
+            self._socket_factory = None
         self._end_holder()
         shutil.rmtree(self._directory, ignore_errors=True)
 
@@ -167,7 +169,7 @@ class Netns:
                 f"{', '.join(missing)} not found; on Debian: apt-get install iproute2 util-linux"
             )
         user = ["--user", "--map-root-user"] if self._rootless else []
-        script = _HOLDER.format(subnet=SUBNET, device=DEVICE)
+        script = _HOLDER_SCRIPT.format(subnet=SUBNET, device=DEVICE)
         argv = ["unshare", *user, "--net", "--mount", "sh", "-c", script, "sb-netns", str(self._directory)]
         holder = subprocess.Popen(  # noqa: S603 - our own script; names of nodes are checked
             [*argv, *nodes],
@@ -198,11 +200,15 @@ class Netns:
 
     def _processes_inside(self) -> Iterator[int]:
         """Yield the processes in our network namespaces, except the holder and its children."""
-        names = [f"/proc/{self._holder.pid}/root{self._directory}/{node}" for node in self.addresses]
-        ours = {_inode(Path(name)) for name in (*names, f"/proc/{self._holder.pid}/ns/net")} - {None}
+        namespace_files = [
+            f"/proc/{self._holder.pid}/root{self._directory}/{node}" for node in self.addresses
+        ]
+        our_namespaces = {
+            _inode(Path(name)) for name in (*namespace_files, f"/proc/{self._holder.pid}/ns/net")
+        } - {None}
         for pid in _pids():
-            is_guest = self._holder.pid not in (pid, _parent(pid))
-            if is_guest and _inode(Path(f"/proc/{pid}/ns/net")) in ours:
+            is_other_process = self._holder.pid not in (pid, _parent(pid))
+            if is_other_process and _inode(Path(f"/proc/{pid}/ns/net")) in our_namespaces:
                 yield pid
 
 
@@ -239,12 +245,13 @@ def remove_directory(directory: Path) -> list[str]:
     """Remove a leftover directory. Return a message about the outcome, or none if it did not exist."""
     errors: list[str] = []
 
-    def note(_call: object, _search_path: object, error: tuple[object, BaseException, object]) -> None:
-        if not isinstance(error[1], FileNotFoundError):
-            errors.append(str(getattr(error[1], "strerror", "") or error[1]))
+    def record_error(_call: object, _path: object, exc_info: tuple[object, BaseException, object]) -> None:
+        _, error, _ = exc_info
+        if not isinstance(error, FileNotFoundError):
+            errors.append(str(getattr(error, "strerror", "") or error))
 
     existed = directory.exists()
-    shutil.rmtree(directory, onerror=note)
+    shutil.rmtree(directory, onerror=record_error)
     if directory.exists():
         return [f"could not remove {directory}: {errors[0] if errors else 'it is still there'}"]
     return [f"removed {directory}"] if existed else []

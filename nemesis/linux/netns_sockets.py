@@ -13,10 +13,10 @@ import subprocess
 import sys
 from collections.abc import Callable, Sequence
 
-ASK = b"s"
+REQUEST_BYTE = b"s"
 
 
-class Door:
+class SocketFactory:
     """A source of sockets in the namespace that `command` enters."""
 
     def __init__(self, command: Callable[[Sequence[str]], Sequence[str]]) -> None:
@@ -28,8 +28,8 @@ class Door:
 
     def socket(self) -> socket.socket:
         """Return an unconnected, blocking TCP socket of that namespace."""
-        self._channel.sendall(ASK)
-        _, descriptors, _, _ = socket.recv_fds(self._channel, len(ASK), 1)
+        self._channel.sendall(REQUEST_BYTE)
+        _, descriptors, _, _ = socket.recv_fds(self._channel, len(REQUEST_BYTE), 1)
         if not descriptors:
             raise ConnectionError("the helper that makes sockets in the clients' namespace has ended")
         return socket.socket(fileno=descriptors[0])
@@ -44,9 +44,9 @@ def serve() -> None:
     """Run the helper, whose standard input is one end of a socket pair."""
     # The connection may be reset if the parent is killed.
     with socket.socket(fileno=0) as channel, contextlib.suppress(ConnectionError):
-        while channel.recv(len(ASK)):
+        while channel.recv(len(REQUEST_BYTE)):
             with socket.socket(socket.AF_INET, socket.SOCK_STREAM) as new_socket:
-                socket.send_fds(channel, [ASK], [new_socket.fileno()])
+                socket.send_fds(channel, [REQUEST_BYTE], [new_socket.fileno()])
 
 
 if __name__ == "__main__":

@@ -1,16 +1,22 @@
 """Applies a `Ruleset` to real nodes: with `tc` on the sender, and with the packet queue (`nfqueue`) on the receiver.
 
-1. A `Reach` is the way to run commands on a node: a namespace, `docker exec` or ssh. Everything else is shared.
-2. A node's device is looked up by its address after each start, since reconnecting a container may rename it.
-3. All nodes are written concurrently, and unchanged nodes are skipped.
-4. A namespace that ends with its process, such as a stopped container's, loses its rules. The cluster calls `leave`
+Terms
+    A `Reach` is a way to run commands on a node: `nsenter`, `docker exec` or ssh. All else is common to all clusters.
+    The *tree* is our hierarchy of tc qdiscs on a node, with one *leaf* for each peer (`nemesis.linux.tc`).
+    The *helpers* are two small programs of ours on each node: the `nfqueue` daemon and the `prober`.
+    The *paths* of a node are the addresses, and the ports published on the host, by which other nodes can reach it.
+
+Rules
+1. A node's device is looked up by its address after each start, since reconnecting a container may rename it.
+2. All nodes are written concurrently, and unchanged nodes are skipped.
+3. A namespace that ends with its process, such as a stopped container's, loses its rules. The cluster calls `leave`
    when such a node stops, and `refresh` when it has restarted.
-5. `heal` removes exactly what `apply` may have set up, including the leftovers of an earlier process.
-6. Changes are serialized, so a node that starts while a fault is being written gets the latest rules.
-7. Our helper programs on the nodes get a heartbeat every few seconds. Without it they remove their rules and exit.
-8. Nodes that others have deployed may reach each other by several paths. For them, rules cover every device, every
-   address and every published port. The receiver then drops blocked traffic too, which stops multicast and broadcast,
-   and what a restarted node sends before it has its own rules.
+4. `heal` removes exactly what `apply` may have set up, including the leftovers of an earlier process.
+5. Changes are serialized, so a node that starts while a fault is being written gets the latest rules.
+6. The helpers get a heartbeat every few seconds. Without it they remove their rules and exit.
+7. Nodes that the user has deployed, as with Compose, may have several paths. For such nodes, rules cover every device
+   and every path. The receiver then drops blocked traffic as well as the sender. That also stops multicast and
+   broadcast, and the packets that a restarted node sends before it has its own rules.
 """
 
 from __future__ import annotations
@@ -25,10 +31,10 @@ from typing import Protocol, runtime_checkable
 
 import msgspec
 
-from splitbrain.nemesis.abilities import SHAPES
+from splitbrain.nemesis.abilities import SHAPING_FIELDS
 from splitbrain.nemesis.linux import backend as backends
 from splitbrain.nemesis.linux import nfqueue, prober, tc
-from splitbrain.nemesis.linux.backend import Backend, only
+from splitbrain.nemesis.linux.backend import Backend, with_only_fields
 from splitbrain.nemesis.linux.children import finish, start
 from splitbrain.nemesis.linux.probers import Conversation, Probers
 from splitbrain.nemesis.target import CLIENTS, HEALTHY, Link, LinkRule, Ruleset
@@ -36,7 +42,7 @@ from splitbrain.nemesis.target import CLIENTS, HEALTHY, Link, LinkRule, Ruleset
 ANSWER_S_MAX = 30.0
 LINE_BYTES_MAX = 1 << 16
 IDLE_QUEUE = nfqueue.State({})
-#: Nothing listens there, so a probe is one packet each way, and the system does not see it.
+#: The port to which probes connect. Nothing listens there, so a probe is one packet each way, unseen by the system.
 PROBE_PORT = 4
 
 
@@ -46,7 +52,7 @@ class NetworkError(RuntimeError):
 
 @runtime_checkable
 class Staying(Protocol):
-    """A `Reach` that keeps a process on each node, which has to be ended."""
+    """A `Reach` that keeps a process, such as a shell, running on each node. That process must be ended explicitly."""
 
     async def leave(self, node: str) -> None:
         """End the process on a node."""
@@ -83,7 +89,7 @@ class _NodeState:
 class Network:
     """The network between real nodes, on which faults are set with the mechanisms of a `Backend`.
 
-    `published_ports` returns the ports of the host that lead to a node. With it, faults cover every path (rule 8).
+    `published_ports` returns the ports of the host that lead to a node. With it, faults cover every path (rule 7).
     `client_port` is needed for faults on the links of clients.
     """
 
@@ -163,7 +169,8 @@ class Network:
     async def evidence(self) -> dict[Link, int]:
         """Return the number of packets on each faulty link, since the last call or the start of its fault.
 
-        Probes to `PROBE_PORT` are subtracted; if in doubt, too many.
+        The packets of our own probes are subtracted. A probe that may still have been in flight is subtracted again by
+        the next call, so the result errs on the low side, and a probe is never mistaken for the system's traffic.
         """
         started_s = time.monotonic()
         faulty = list(self._rules.links)
@@ -181,7 +188,9 @@ class Network:
         for link, packets, _ in self._probes:
             if link in counts:
                 counts[link] = max(0, counts[link] - packets)
-        self._probes = [probe for probe in self._probes if probe[2] > started_s]
+        self._probes = [
+            (link, packets, until_s) for link, packets, until_s in self._probes if until_s > started_s
+        ]
         return counts
 
     async def _read_counters(self, node: str) -> list[tuple[Link, str, int]]:
@@ -190,28 +199,30 @@ class Network:
         written = self._written.get(node)
         if self._has_tree[node] and (written is None or written.counts_by_tc):
             rules = written.rules if written and written.rules else HEALTHY
-            counts += await self._read_tc_counters(node, tc.rated(rules, node))
+            counts += await self._read_tc_counters(node, tc.rate_limited_peers(rules, node))
         if written is not None and written.state.peers:
             script = "".join(
-                f"{tool} -w -t mangle -nvxL {nfqueue.CHAIN} 2>/dev/null || true\n"
-                for tool in nfqueue.tools(written.state.peers)
+                f"{iptables} -w -t mangle -nvxL {nfqueue.CHAIN} 2>/dev/null || true\n"
+                for iptables in nfqueue.iptables_commands(written.state.peers)
             )
-            met = nfqueue.met(await self._reach.run(node, ["sh"], script))
+            by_source = nfqueue.parse_packet_counts(await self._reach.run(node, ["sh"], script))
             for peer, paths in self._paths.items():
-                if matching := [count for address, count in met.items() if address in paths]:
+                if matching := [count for address, count in by_source.items() if address in paths]:
                     counts.append(((peer, node), f"queue {self._chain_versions[node]}", sum(matching)))
             counts += [
-                (link, f"queue {self._chain_versions[node]}", met[direction])
+                (link, f"queue {self._chain_versions[node]}", by_source[direction])
                 for direction, link in _client_links(node).items()
-                if direction in met
+                if direction in by_source
             ]
         return counts
 
-    async def _read_tc_counters(self, node: str, rated: frozenset[str]) -> list[tuple[Link, str, int]]:
+    async def _read_tc_counters(
+        self, node: str, limited_peers: frozenset[str]
+    ) -> list[tuple[Link, str, int]]:
         counts = []
         for device in await self._devices_of(node):
             output = await self._reach.run(node, ["tc", "-s", "-j", "qdisc", "show", "dev", device])
-            leaves = tc.met(output, node, self._addresses, rated)
+            leaves = tc.parse_packet_counts(output, node, self._addresses, limited_peers)
             counts += [
                 ((node, peer), f"leaf {device} {leaf.handle}", leaf.packets) for peer, leaf in leaves.items()
             ]
@@ -223,7 +234,7 @@ class Network:
             raise NetworkError(f"the machine of {src if self._is_gone[src] else dst} is down")
         is_cut = any(self._rules.links.get(link, LinkRule()).blocked for link in ((src, dst), (dst, src)))
         aliases = self._aliases(dst) if is_cut else ()
-        question = prober.Question(self._addresses[dst], port, count, timeout_ms, aliases)
+        question = prober.ProbeRequest(self._addresses[dst], port, count, timeout_ms, aliases)
         if port == PROBE_PORT:
             self._note_probes(src, dst, count * (1 + len(aliases)), timeout_ms)
         answer = await self._probers.ask(src, msgspec.json.encode(question).decode())
@@ -278,18 +289,22 @@ class Network:
     def _fields_of_queue(self, rule: LinkRule) -> tuple[str, ...]:
         """Return the fields of a rule that the receiver's queue handles: all shaping, if netem cannot do part of it."""
         is_beyond_netem = rule.delay_correlation or (rule.duplicate and self._backend.duplicates == "nfqueue")
-        shapes = SHAPES if self._backend.shapes == "nfqueue" or is_beyond_netem else ()
+        shapes = SHAPING_FIELDS if self._backend.shapes == "nfqueue" or is_beyond_netem else ()
         blocked = ("blocked",) if self._backend.blocked == "iptables" else ()
         return (*blocked, *shapes, "reset")
 
     @property
     def _uses_daemons(self) -> bool:
         """Whether ordinary faults need the queue daemons. If only resets do, they are started on first use."""
-        return self._backend.shapes == "nfqueue" or self._backend.blocked == "iptables" or self._blocks_twice
+        return (
+            self._backend.shapes == "nfqueue"
+            or self._backend.blocked == "iptables"
+            or self._blocks_at_both_ends
+        )
 
     @property
-    def _blocks_twice(self) -> bool:
-        """Whether the receiver drops blocked traffic as well as the sender; see rule 8."""
+    def _blocks_at_both_ends(self) -> bool:
+        """Whether the receiver drops blocked traffic as well as the sender; see rule 7."""
         return self._published_ports is not None and self._backend.resets == "nfqueue"
 
     async def _write(self, node: str) -> None:
@@ -304,42 +319,45 @@ class Network:
         if (wanted.state.peers or node in self._daemons) and not is_idle:
             await self._set_queue_state(node, wanted.state)
         if wanted.rules is not None and (before is None or before.rules != wanted.rules):
-            write = tc.change_script if self._has_tree[node] else tc.script
+            make_script = tc.change_script if self._has_tree[node] else tc.script
             for device in await self._devices_of(node):
-                await self._run_script(node, write(wanted.rules, node, self._paths, device))
+                await self._run_script(node, make_script(wanted.rules, node, self._paths, device))
             self._has_tree[node] = True
             await self._begin_counting(node, wanted.rules, before.rules if before is not None else None)
         self._written[node] = wanted
 
     async def _begin_counting(self, node: str, rules: Ruleset, before: Ruleset | None) -> None:
         """Take a baseline for newly rate-limited leaves, which already counted packets while they were healthy."""
-        new = tc.rated(rules, node) - (tc.rated(before, node) if before is not None else frozenset())
-        if new:
-            for link, counter, count in await self._read_tc_counters(node, new):
-                if link[1] in new:
-                    self._last_readings[link, counter] = count
+        limited_before = tc.rate_limited_peers(before, node) if before is not None else frozenset()
+        newly_limited = tc.rate_limited_peers(rules, node) - limited_before
+        if newly_limited:
+            for (src, dst), counter, count in await self._read_tc_counters(node, newly_limited):
+                if dst in newly_limited:
+                    self._last_readings[(src, dst), counter] = count
 
     def _desired_state(self, node: str) -> _NodeState:
         """Return the desired state of tc and the queue on a node. tc is not set up until a fault needs it."""
-        by_queue = {link: self._fields_of_queue(rule) for link, rule in self._rules.links.items()}
-        rules = only(
-            self._rules, lambda link: [n for n in backends.NETWORK_FIELDS if n not in by_queue[link]]
+        queue_fields = {link: self._fields_of_queue(rule) for link, rule in self._rules.links.items()}
+        tc_rules = with_only_fields(
+            self._rules,
+            lambda link: [name for name in backends.NETWORK_FIELDS if name not in queue_fields[link]],
         )
-        state = self._queue_state(node, by_queue)
+        state = self._queue_state(node, queue_fields)
         outgoing = Ruleset(
-            {link: rule for link, rule in rules.links.items() if link[0] == node and CLIENTS not in link}
+            {link: rule for link, rule in tc_rules.links.items() if link[0] == node and CLIENTS not in link}
         )
         if not self._has_tree[node] and not outgoing.links:
             return _NodeState(None, state)
-        return _NodeState(outgoing, state, counts_by_tc=tc.is_sick(outgoing, node))
+        return _NodeState(outgoing, state, counts_by_tc=tc.has_faulty_link(outgoing, node))
 
     def _queue_state(self, node: str, fields: Mapping[Link, tuple[str, ...]]) -> nfqueue.State:
         """Return what the queue of a node does to the packets from each address of its peers."""
-        also = ("blocked",) if self._blocks_twice else ()
+        extra_fields = ("blocked",) if self._blocks_at_both_ends else ()
+        # A peer may have several addresses, so get the rules by peer name first, and expand them below.
         names = {peer: peer for peer in self._addresses}
         by_address = {}
         for peer, rule in nfqueue.state(
-            self._rules, node, names, lambda link: fields[link] + also
+            self._rules, node, names, lambda link: fields[link] + extra_fields
         ).peers.items():
             for address in self._paths[peer]:
                 if isinstance(address, str):
@@ -350,9 +368,12 @@ class Network:
         if client_rules := {
             direction: links[link] for direction, link in _client_links(node).items() if link in links
         }:
-            nodes = tuple(str(path) for paths in self._paths.values() for path in paths if "." in str(path))
+            node_ipv4_addresses = tuple(
+                str(path) for paths in self._paths.values() for path in paths if "." in str(path)
+            )
             return nfqueue.State(
-                by_address | client_rules, nfqueue.ClientPort(self._addresses[node], self._client_port, nodes)
+                by_address | client_rules,
+                nfqueue.ClientPort(self._addresses[node], self._client_port, node_ipv4_addresses),
             )
         return nfqueue.State(by_address)
 
@@ -403,6 +424,7 @@ class Network:
             address = self._addresses[node]
             selector = ["to", address] if self._published_ports is None else []
             output = await self._reach.run(node, ["ip", "-o", "addr", "show", *selector])
+            # Each row is: index, device, address family, address/prefix, and more.
             rows = [line.split() for line in output.splitlines() if len(line.split()) > 1]
             if not rows:
                 raise NetworkError(f"{node} has no device with the address {address}")
@@ -413,7 +435,8 @@ class Network:
                     *sorted({row[3].partition("/")[0] for row in rows} - {address}),
                     *self._published_ports(node),
                 ]
-            for other, old in self._paths.items():  # it may have the former address of a node that is down
+            # This node may have taken over the address of a node that is down, so remove its paths from the others.
+            for other, old in self._paths.items():
                 self._paths[other] = paths if other == node else [path for path in old if path not in paths]
             self._devices[node] = list(dict.fromkeys(row[1].partition("@")[0] for row in rows))
         return self._devices[node]
@@ -454,7 +477,7 @@ class CommandReach:
         process = await self._start(node, argv)
         conversation = _ProcessConversation(process)
         try:
-            greeting = await conversation.hear()
+            greeting = await conversation.read_line()
         except asyncio.CancelledError:
             await finish(process)
             raise
@@ -486,13 +509,13 @@ class _ProcessConversation:
             await self._process.stdin.drain()
         except ConnectionError:
             return "nothing: it has ended"
-        return await self.hear()
+        return await self.read_line()
 
     async def beat(self) -> None:
         if self._process.stdin is not None and not self._process.stdin.is_closing():
             self._process.stdin.write(b"\n")
 
-    async def hear(self) -> str:
+    async def read_line(self) -> str:
         assert self._process.stdout, "stdout was asked for as a pipe"
         try:
             line = await asyncio.wait_for(self._process.stdout.readline(), ANSWER_S_MAX)

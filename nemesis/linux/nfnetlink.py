@@ -11,6 +11,7 @@ import socket
 import struct
 from collections.abc import Iterator
 
+# From linux/netlink.h.
 NLMSG_ERROR = 2
 NLM_F_REQUEST, NLM_F_ACK = 1, 4
 # Message types of the queue subsystem (3) and what they carry, from linux/netfilter/nfnetlink_queue.h.
@@ -23,10 +24,16 @@ ATTR_PACKET_HDR, ATTR_VERDICT_HDR, ATTR_PAYLOAD = 1, 2, 10
 DROP, ACCEPT = 0, 1
 
 HEADER_BYTES = 16
-_HEADER = struct.Struct("=IHHII")
-_ATTRIBUTE = struct.Struct("=HH")
-_PACKET = struct.Struct(">2xHHHI")
-_VERDICT = struct.Struct("=IHHII BBH HHII")
+_HEADER = struct.Struct("=IHHII")  # the netlink header
+_ATTRIBUTE = struct.Struct("=HH")  # the length and the type of an attribute
+_PACKET = struct.Struct(
+    ">2xHHHI"
+)  # the subsystem header, the header of the first attribute, and the packet id
+_VERDICT = struct.Struct(
+    "=IHHII BBH HHII"
+)  # the netlink header, the subsystem header, and the verdict attribute
+_TYPE_MASK = 0x3FFF  # the top two bits of an attribute's type are flags
+_VERDICT_ATTRIBUTE_BYTES = 12
 
 
 def messages(buffer: bytearray, size: int) -> Iterator[tuple[int, int, int]]:
@@ -40,16 +47,16 @@ def messages(buffer: bytearray, size: int) -> Iterator[tuple[int, int, int]]:
 
 def packet(buffer: bytearray, start: int) -> tuple[int, int]:
     """Return the queue number and packet id of a packet message, whose first attribute is its header."""
-    number, _, _, packet_id = _PACKET.unpack_from(buffer, start + HEADER_BYTES)
-    return number, packet_id
+    queue_number, _, _, packet_id = _PACKET.unpack_from(buffer, start + HEADER_BYTES)
+    return queue_number, packet_id
 
 
-def payload(buffer: bytearray, start: int, end: int) -> bytes:
+def packet_content(buffer: bytearray, start: int, end: int) -> bytes:
     """Return the packet in a packet message; empty unless the kernel was asked to copy it."""
     offset = start + HEADER_BYTES + 4
     while offset + _ATTRIBUTE.size <= end:
         length, kind = _ATTRIBUTE.unpack_from(buffer, offset)
-        if kind & 0x3FFF == ATTR_PAYLOAD:
+        if kind & _TYPE_MASK == ATTR_PAYLOAD:
             return bytes(buffer[offset + 4 : offset + length])
         offset += max(_ATTRIBUTE.size, (length + 3) & ~3)
     return b""
@@ -61,8 +68,8 @@ def error(buffer: bytearray, start: int) -> int:
     return -int(code)
 
 
-def verdict(number: int, packet_id: int, decision: int, replacement: bytes = b"") -> bytes:
-    """Encode the decision `ACCEPT` or `DROP` for a packet, optionally with new content."""
+def encode_verdict(queue_number: int, packet_id: int, decision: int, replacement: bytes = b"") -> bytes:
+    """Encode a verdict, which tells the kernel to `ACCEPT` or `DROP` a packet, optionally with new content."""
     extra = _attribute(ATTR_PAYLOAD, replacement) if replacement else b""
     flags, sequence, port, family, version = NLM_F_REQUEST, 0, 0, 0, 0
     head = (
@@ -73,15 +80,15 @@ def verdict(number: int, packet_id: int, decision: int, replacement: bytes = b""
         port,
         family,
         version,
-        socket.htons(number),
+        socket.htons(queue_number),
     )
-    body = (12, ATTR_VERDICT_HDR, socket.htonl(decision), socket.htonl(packet_id))
+    body = (_VERDICT_ATTRIBUTE_BYTES, ATTR_VERDICT_HDR, socket.htonl(decision), socket.htonl(packet_id))
     return _VERDICT.pack(*head, *body) + extra
 
 
-def configuration(number: int, attributes: dict[int, bytes]) -> bytes:
+def configuration(queue_number: int, attributes: dict[int, bytes]) -> bytes:
     """Encode a message that configures a queue and requests an acknowledgement."""
-    body = struct.pack(">BBH", 0, 0, number)
+    body = struct.pack(">BBH", 0, 0, queue_number)
     body += b"".join(_attribute(kind, value) for kind, value in attributes.items())
     return _HEADER.pack(HEADER_BYTES + len(body), MSG_CONFIG, NLM_F_REQUEST | NLM_F_ACK, 0, 0) + body
 

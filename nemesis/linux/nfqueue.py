@@ -1,7 +1,8 @@
 """A daemon that delays, drops, duplicates, reorders, corrupts and resets packets in user space, on the receiving node.
 
-It serves kernels without netem, and faults that netem lacks. An iptables rule (NFQUEUE) hands it the packets from a
-peer. They wait in a heap until they are due, and then get their netfilter verdict: accept or drop.
+It serves kernels without netem, and faults that netem lacks. An iptables rule (NFQUEUE) makes the kernel hold each
+packet from a peer, and notify the daemon. The kernel then waits for the daemon's *verdict*, which is netfilter's term
+for the decision to accept or drop that packet. To delay a packet, the daemon keeps the verdict back until it is due.
 
 Invariants
     1. Only packets from the addresses of peers or of `ClientPort` reach the queue, and none over loopback.
@@ -16,11 +17,11 @@ Protocol
     Run as `python -m splitbrain.nemesis.linux.nfqueue`. Each line of JSON on standard input is the whole desired state,
 
         {"peers": {"10.91.0.2": {"delay_ms": 50, "jitter_ms": 10}}}
-
     and the response on standard output is `ok` or `error: ...`.
 
-Each peer has its own queue number, which identifies the rule for a packet. So the kernel copies the packet itself only
-if it may be duplicated, corrupted or reset. Verdicts that are due together are sent in one system call.
+Each peer has its own queue number, so the number alone tells which `LinkRule` applies to a packet. The kernel therefore
+has to copy a packet's content to the daemon only if the rule may duplicate, corrupt or reset it. Verdicts that are due
+together are sent in one system call.
 
 A duplicate is sent to this node through a raw socket, with a recomputed checksum. The original may have none yet,
 because the sender offloads checksums to hardware, which does not exist between namespaces.
@@ -29,6 +30,7 @@ because the sender offloads checksums to hardware, which does not exist between 
 from __future__ import annotations
 
 import contextlib
+import errno
 import gc
 import heapq
 import os
@@ -44,25 +46,26 @@ from random import Random
 
 import msgspec
 
-from splitbrain.nemesis.jitter import extra_ms, mixed
+from splitbrain.nemesis.jitter import correlated, extra_ms
 from splitbrain.nemesis.linux import nfnetlink
-from splitbrain.nemesis.linux.nfnetlink import payload, verdict
+from splitbrain.nemesis.linux.nfnetlink import encode_verdict, packet_content
 from splitbrain.nemesis.linux.packet import as_reset, with_bit_flipped, with_checksum
 from splitbrain.nemesis.linux.prober import SILENCE_S
 from splitbrain.nemesis.linux.tc import NEIGHBOR_DISCOVERY
 from splitbrain.nemesis.target import CLIENTS, Link, LinkRule, Ruleset
 
 CHAIN = "SPLITBRAIN"
-REQUESTS, RESPONSES = "requests", "responses"  # in place of a peer's address: the links from and to clients
-FIRST_QUEUE = 0x5B00
-#: The faults for which packets must pass through the queue.
-DONE_HERE = ("delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt", "reset")
+#: Two keys that can take the place of a peer's address: the traffic from the test's clients, and the traffic to them.
+REQUESTS, RESPONSES = "requests", "responses"
+FIRST_QUEUE = 0x5B00  # the queue number of the first peer
+#: The fields of `LinkRule` that this daemon implements. If one is set, the link's packets must pass through the queue.
+QUEUED_FIELDS = ("delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt", "reset")
 QUEUE_PACKETS_MAX = 100_000
 VERDICTS_PER_CALL_MAX = 200
 PACKETS_PER_ROUND_MAX = 64
 POLL_S_MAX = 0.5
 RECEIVE_BUFFER_BYTES = 8 << 20
-ANSWER_S_MAX = 5.0
+ANSWER_S_MAX = 5.0  # how long to wait for the kernel to acknowledge a configuration message
 NICENESS = -15
 # After a batch of packets, sleep this long to collect more: waking up for each packet costs three times as much.
 COALESCE_S = 0.0002
@@ -75,7 +78,7 @@ class QueueError(RuntimeError):
 
 
 class ClientPort(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """Identifies the traffic of clients: TCP on this address and port of the node, except that of `nodes`.
+    """Identifies the traffic of clients: TCP on this node's `address` and `port`, unless the other end is in `nodes`.
 
     Clients may run on the user's own machine, which gets no rules. So the node handles both directions.
     """
@@ -85,14 +88,14 @@ class ClientPort(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     nodes: tuple[str, ...]
 
     def matches(self) -> dict[str, str]:
-        """Return the options of iptables for each direction."""
+        """Return the iptables options that match the clients' traffic, for `REQUESTS` and for `RESPONSES`."""
         return {
             REQUESTS: f"-d {self.address} -p tcp --dport {self.port}",
             RESPONSES: f"-s {self.address} -p tcp --sport {self.port}",
         }
 
     def exemptions(self) -> list[str]:
-        """Return the options of iptables for the traffic of nodes."""
+        """Return the iptables options that match traffic between nodes, which may use the same port as the clients."""
         others = (f"{end} {node}" for node in self.nodes if node != self.address for end in ("-s", "-d"))
         return [f"-s {self.address} -d {self.address}", *others]
 
@@ -107,25 +110,35 @@ class State(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 def state(
     rules: Ruleset, node: str, peers: Mapping[str, str], fields_of: Callable[[Link], Collection[str]]
 ) -> State:
-    """Return the given fields of the rules for a node's incoming links. A blocked link keeps only `blocked`.
+    """Return the daemon's state for one node: the rules of its incoming links, reduced to what the daemon handles.
+
+    Args:
+        rules: the rules of the whole network.
+        node: the receiving node.
+        peers: the address of each node.
+        fields_of: returns the fields of a link's rule that are the daemon's job rather than that of `tc`. Of a blocked
+            link's rule, at most `blocked` is kept.
 
     >>> peers = {"n1": "10.0.0.1", "n2": "10.0.0.2"}
     >>> state(Ruleset({("n1", "n2"): LinkRule(loss=0.5)}), "n2", peers, lambda link: ["loss"]).peers
     {'10.0.0.1': LinkRule(blocked=False, ..., loss=0.5, ...)}
     """
-    arriving: dict[str, LinkRule] = {}
+    rule_by_address: dict[str, LinkRule] = {}
     for (src, dst), rule in rules.links.items():
         if dst == node and src != CLIENTS:
             fields = fields_of((src, dst))
             candidates = ("blocked",) if rule.blocked else fields
             local_rule = LinkRule(**{name: getattr(rule, name) for name in candidates if name in fields})
-            if local_rule.blocked or any(getattr(local_rule, name) for name in DONE_HERE):
-                arriving[peers[src]] = local_rule
-    return State(arriving)
+            if local_rule.blocked or any(getattr(local_rule, name) for name in QUEUED_FIELDS):
+                rule_by_address[peers[src]] = local_rule
+    return State(rule_by_address)
 
 
-def chain(verdicts: Mapping[str, int | None], client_port: ClientPort | None = None) -> str:
-    """Return our chain as input for `iptables-restore --noflush`: a queue number for each address, or None to drop.
+def chain(queue_by_address: Mapping[str, int | None], client_port: ClientPort | None = None) -> str:
+    """Return our iptables chain, as input for `iptables-restore --noflush`.
+
+    `queue_by_address` has the queue number for the packets from each address. It has None for a blocked address, whose
+    packets iptables drops without the daemon.
 
     >>> print(chain({"10.0.0.1": 23296, "10.0.0.2": None}), end="")
     *mangle
@@ -134,11 +147,12 @@ def chain(verdicts: Mapping[str, int | None], client_port: ClientPort | None = N
     -A SPLITBRAIN ! -i lo -s 10.0.0.2 -j DROP
     COMMIT
     """
-    exempt = NEIGHBOR_DISCOVERY if "ip6tables" in tools(verdicts) else ()
+    # IPv6 neighbour discovery always passes, as ARP does. Otherwise a one-way fault would cut both directions.
+    exempt = NEIGHBOR_DISCOVERY if "ip6tables" in iptables_commands(queue_by_address) else ()
     lines = [f"-A {CHAIN} -p ipv6-icmp --icmpv6-type {kind} -j RETURN" for kind in exempt]
     actions = {
         peer: "DROP" if number is None else f"NFQUEUE --queue-num {number} --queue-bypass"
-        for peer, number in verdicts.items()
+        for peer, number in queue_by_address.items()
     }
     matches = client_port.matches() if client_port else {}
     lines += [
@@ -157,23 +171,23 @@ def chain(verdicts: Mapping[str, int | None], client_port: ClientPort | None = N
 def heal_script() -> str:
     """Return a shell script that removes our chain, if it exists."""
     return "".join(
-        f"if {tool} -w -t mangle -S {CHAIN} >/dev/null 2>&1; then\n"
-        f"  while {tool} -w -t mangle -D PREROUTING -j {CHAIN} 2>/dev/null; do :; done\n"
-        f"  while {tool} -w -t mangle -D POSTROUTING -j {CHAIN} 2>/dev/null; do :; done\n"
-        f"  {tool} -w -t mangle -F {CHAIN} && {tool} -w -t mangle -X {CHAIN}\n"
+        f"if {iptables} -w -t mangle -S {CHAIN} >/dev/null 2>&1; then\n"
+        f"  while {iptables} -w -t mangle -D PREROUTING -j {CHAIN} 2>/dev/null; do :; done\n"
+        f"  while {iptables} -w -t mangle -D POSTROUTING -j {CHAIN} 2>/dev/null; do :; done\n"
+        f"  {iptables} -w -t mangle -F {CHAIN} && {iptables} -w -t mangle -X {CHAIN}\n"
         "fi\n"
-        for tool in ("iptables", "ip6tables")
+        for iptables in ("iptables", "ip6tables")
     )
 
 
-def tools(addresses: Iterable[str]) -> tuple[str, ...]:
+def iptables_commands(addresses: Iterable[str]) -> tuple[str, ...]:
     """Return the iptables commands that these addresses need. Most clusters have no IPv6.
 
-    >>> tools(["10.0.0.1"]), tools(["10.0.0.1", "fe80::1"])
+    >>> iptables_commands(["10.0.0.1"]), iptables_commands(["10.0.0.1", "fe80::1"])
     (('iptables',), ('iptables', 'ip6tables'))
     """
-    kinds = {":" in address for address in addresses}
-    return tuple(tool for tool, is_v6 in (("iptables", False), ("ip6tables", True)) if is_v6 in kinds)
+    needed = {"ip6tables" if ":" in address else "iptables" for address in addresses}
+    return tuple(iptables for iptables in ("iptables", "ip6tables") if iptables in needed)
 
 
 def needs_payload(rule: LinkRule) -> bool:
@@ -181,29 +195,29 @@ def needs_payload(rule: LinkRule) -> bool:
     return bool(rule.duplicate or rule.corrupt or rule.reset)
 
 
-def met(said: str) -> dict[str, int]:
+def parse_packet_counts(output: str) -> dict[str, int]:
     r"""Parse the output of `iptables -nvxL SPLITBRAIN` into the number of packets from each address.
 
-    >>> met("pkts bytes target prot opt in out source dest\n 7 99 DROP 0 -- !lo * 10.0.0.1 0.0.0.0/0\n")
+    >>> parse_packet_counts("pkts bytes target prot opt in out source dest\n 7 99 DROP 0 -- !lo * 10.0.0.1 0.0.0.0/0\n")
     {'10.0.0.1': 7}
     """
     counts: dict[str, int] = {}
-    for line in said.splitlines():
-        words = line.split()
+    for line in output.splitlines():
+        columns = line.split()
         # The source is the first address of a row; ip6tables has one column fewer before it.
-        addresses = [word for word in words if ":" in word or word.count(".") == 3]
-        if addresses and words[0].isdigit() and "RETURN" not in words:
-            counts[REQUESTS if "dpt:" in line else RESPONSES if "spt:" in line else addresses[0]] = int(
-                words[0]
-            )
+        addresses = [word for word in columns if ":" in word or word.count(".") == 3]
+        if addresses and columns[0].isdigit() and "RETURN" not in columns:
+            # The rules for clients match a destination port ("dpt:") or a source port ("spt:").
+            source = REQUESTS if "dpt:" in line else RESPONSES if "spt:" in line else addresses[0]
+            counts[source] = int(columns[0])
     return counts
 
 
 @dataclass(slots=True)
 class _PreviousPacket:
-    """The jitter's random number and the fate of a queue's previous packet, for correlated delays and losses."""
+    """What happened to a queue's previous packet, which correlated delays and losses depend on."""
 
-    u: float
+    jitter_draw: float  # the random number in [0, 1) that determined its jitter
     was_lost: bool
 
 
@@ -214,11 +228,12 @@ class Queue:
         self._random = random
         self._rules: dict[int, LinkRule] = {}
         self._previous: dict[int, _PreviousPacket] = {}
-        self._bound: set[int] = set()
-        #: A heap of (due time, sequence number, queue number, verdict message, packet to send as a duplicate).
+        self._bound: set[int] = set()  # the queue numbers that our socket is subscribed to
+        #: A heap of (due time, sequence number, queue number, encoded verdict, packet to send as a duplicate).
+        #: Of the last two, one is empty.
         self._waiting: list[tuple[float, int, int, bytes, bytes]] = []
-        self._count = 0
-        self._raw: socket.socket | None = None  # sends duplicates
+        self._sequence = 0
+        self._raw_socket: socket.socket | None = None  # sends duplicates
         self._buffer = bytearray(1 << 17)
         self.socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, NETLINK_NETFILTER)
         self.socket.bind((0, 0))
@@ -232,11 +247,14 @@ class Queue:
         """Set the rule of each queue number. Waiting packets of queues without a rule become due at once."""
         for number, rule in rules.items():
             self._bind(number, needs_payload=needs_payload(rule))
-            self._previous.setdefault(number, _PreviousPacket(u=0.5, was_lost=False))
-            if rule.duplicate and self._raw is None:
-                self._raw = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW)
+            self._previous.setdefault(number, _PreviousPacket(jitter_draw=0.5, was_lost=False))
+            if rule.duplicate and self._raw_socket is None:
+                self._raw_socket = socket.socket(socket.AF_INET, socket.SOCK_RAW, socket.IPPROTO_RAW)
         self._rules = dict(rules)
-        self._waiting = [entry if entry[2] in rules else (0.0, *entry[1:]) for entry in self._waiting]
+        self._waiting = [
+            (due_s if number in rules else 0.0, sequence, number, message, copy)
+            for due_s, sequence, number, message, copy in self._waiting
+        ]
         heapq.heapify(self._waiting)
 
     def wait_s(self) -> float:
@@ -248,11 +266,11 @@ class Queue:
     def receive(self) -> bool:
         """Read one batch of packets from the kernel, and return whether there were any."""
         buffer, receive_into = self._buffer, self.socket.recv_into
-        for number in range(PACKETS_PER_ROUND_MAX):
+        for received_count in range(PACKETS_PER_ROUND_MAX):
             try:
                 size = receive_into(buffer, 0, socket.MSG_DONTWAIT)
             except BlockingIOError:
-                return number > 0
+                return received_count > 0
             for kind, start, end in nfnetlink.messages(buffer, size):
                 if kind == nfnetlink.MSG_PACKET:
                     self._schedule_packet(start, end)
@@ -263,45 +281,48 @@ class Queue:
         waiting = self._waiting
         verdicts: list[bytes] = []
         while waiting and waiting[0][0] <= now_s:
-            _, _, _, verdict, copy = heapq.heappop(waiting)
-            if copy:
+            _, _, _, message, copy = heapq.heappop(waiting)
+            if copy:  # keep the order: first send the verdicts that were due before this duplicate
                 self._send_verdicts(verdicts)
                 verdicts = []
                 self._send_copy(copy)
             else:
-                verdicts.append(verdict)
+                verdicts.append(message)
         self._send_verdicts(verdicts)
 
     def close(self) -> None:
         """Release all waiting packets, and close the sockets."""
         self.release(float("inf"))
         self.socket.close()
-        if self._raw:
-            self._raw.close()
+        if self._raw_socket:
+            self._raw_socket.close()
 
     def _schedule_packet(self, start: int, end: int) -> None:
         """Decide the verdict and the due time for the packet whose message is at this position of the buffer."""
-        number, packet_id = nfnetlink.packet(self._buffer, start)
-        rule = self._rules.get(number)
+        queue_number, packet_id = nfnetlink.packet(self._buffer, start)
+        rule = self._rules.get(queue_number)
         now_s, random = time.monotonic(), self._random.random
         if rule is None:
-            self._push(0.0, number, verdict(number, packet_id, nfnetlink.ACCEPT))
+            self._push(0.0, queue_number, encode_verdict(queue_number, packet_id, nfnetlink.ACCEPT))
             return
-        previous = self._previous[number]
+        previous = self._previous[queue_number]
         if rule.loss and self._is_lost(rule, previous):
-            self._push(0.0, number, verdict(number, packet_id, nfnetlink.DROP))
+            self._push(0.0, queue_number, encode_verdict(queue_number, packet_id, nfnetlink.DROP))
             return
-        decision = verdict(number, packet_id, nfnetlink.ACCEPT)
-        packet = payload(self._buffer, start, end) if needs_payload(rule) else b""
+        message = encode_verdict(queue_number, packet_id, nfnetlink.ACCEPT)
+        packet = packet_content(self._buffer, start, end) if needs_payload(rule) else b""
         if rule.reset and random() < rule.reset:
-            decision = verdict(number, packet_id, nfnetlink.ACCEPT, as_reset(packet))
+            message = encode_verdict(queue_number, packet_id, nfnetlink.ACCEPT, as_reset(packet))
         if rule.corrupt and random() < rule.corrupt:
-            decision = verdict(number, packet_id, nfnetlink.ACCEPT, with_bit_flipped(packet, random()))
-        self._push(now_s + self._delay_s(rule, previous), number, decision)
+            message = encode_verdict(
+                queue_number, packet_id, nfnetlink.ACCEPT, with_bit_flipped(packet, random())
+            )
+        self._push(now_s + self._delay_s(rule, previous), queue_number, message)
         if rule.duplicate and random() < rule.duplicate:
-            self._push(now_s + self._delay_s(rule, previous), number, b"", packet)
+            self._push(now_s + self._delay_s(rule, previous), queue_number, b"", packet)
 
     def _is_lost(self, rule: LinkRule, previous: _PreviousPacket) -> bool:
+        """Decide whether to drop a packet. With probability `loss_correlation`, it shares the previous one's fate."""
         random = self._random.random
         if not (rule.loss_correlation and random() < rule.loss_correlation):
             previous.was_lost = random() < rule.loss
@@ -313,12 +334,12 @@ class Queue:
             return 0.0
         if not rule.jitter_ms:
             return rule.delay_ms / 1000
-        previous.u = mixed(random(), previous.u, rule.delay_correlation)
-        return max(0.0, rule.delay_ms + extra_ms(rule, previous.u)) / 1000
+        previous.jitter_draw = correlated(random(), previous.jitter_draw, rule.delay_correlation)
+        return max(0.0, rule.delay_ms + extra_ms(rule, previous.jitter_draw)) / 1000
 
-    def _push(self, due_s: float, number: int, verdict: bytes, copy: bytes = b"") -> None:
-        self._count += 1
-        heapq.heappush(self._waiting, (due_s, self._count, number, verdict, copy))
+    def _push(self, due_s: float, number: int, message: bytes, copy: bytes = b"") -> None:
+        self._sequence += 1
+        heapq.heappush(self._waiting, (due_s, self._sequence, number, message, copy))
 
     def _send_verdicts(self, verdicts: list[bytes]) -> None:
         for first in range(0, len(verdicts), VERDICTS_PER_CALL_MAX):
@@ -326,9 +347,11 @@ class Queue:
 
     def _send_copy(self, packet: bytes) -> None:
         checksummed = with_checksum(packet)
-        if checksummed and self._raw:
+        if checksummed and self._raw_socket:
             with contextlib.suppress(OSError):  # a full buffer: then it is not duplicated
-                self._raw.sendto(checksummed, (socket.inet_ntoa(packet[16:20]), 0))
+                self._raw_socket.sendto(
+                    checksummed, (socket.inet_ntoa(packet[16:20]), 0)
+                )  # to its IPv4 destination
 
     def _bind(self, number: int, *, needs_payload: bool) -> None:
         if number not in self._bound:
@@ -358,9 +381,9 @@ class Queue:
 
 def _error_message(number: int, code: int) -> str:
     hints = {
-        1: "it needs CAP_NET_ADMIN in the namespace of the node",
-        2: "the kernel has no CONFIG_NETFILTER_NETLINK_QUEUE",
-        16: "another process has it; stop that one or run `splitbrain doctor --heal`",
+        errno.EPERM: "it needs CAP_NET_ADMIN in the namespace of the node",
+        errno.ENOENT: "the kernel has no CONFIG_NETFILTER_NETLINK_QUEUE",
+        errno.EBUSY: "another process has it; stop that one or run `splitbrain doctor --heal`",
     }
     return f"queue {number} refused: {os.strerror(code)}; {hints.get(code, 'see nfnetlink_queue')}"
 
@@ -371,9 +394,11 @@ class Daemon:
     def __init__(self, random: Random) -> None:
         self._queue = Queue(random)
         self._queue_numbers: dict[str, int] = {}
-        self._pending = b""
+        self._pending = b""  # the incomplete last line of the input
         self._has_rules = False
-        self._jumps: set[tuple[str, str]] = set()  # the commands and hooks that jump to our chain
+        self._jumps: set[tuple[str, str]] = (
+            set()
+        )  # each (iptables command, built-in chain) that jumps to ours
         self._last_input_s = time.monotonic()
 
     def serve(self) -> None:
@@ -423,28 +448,39 @@ class Daemon:
             address: self._queue_numbers[address] for address, rule in state.peers.items() if not rule.blocked
         }
         self._queue.set_rules({number: state.peers[address] for address, number in queues.items()})
+        # A blocked address has no queue, and so gets None.
         self._write_chain({address: queues.get(address) for address in state.peers}, state.client_port)
 
-    def _write_chain(self, verdicts: Mapping[str, int | None], client_port: ClientPort | None) -> None:
-        """Rewrite the chain. It and its jumps stay until the end, so a later change takes only one command."""
-        for tool in tools(self._queue_numbers) if self._has_rules else tools(verdicts):
-            family_verdicts = {
-                address: number for address, number in verdicts.items() if tools([address]) == (tool,)
+    def _write_chain(
+        self, queue_by_address: Mapping[str, int | None], client_port: ClientPort | None
+    ) -> None:
+        """Rewrite our chain; see `chain`.
+
+        The chain and the jumps to it remain until the daemon exits, so that a later change takes only one command.
+        """
+        for iptables in (
+            iptables_commands(self._queue_numbers) if self._has_rules else iptables_commands(queue_by_address)
+        ):
+            family_queues = {
+                address: number
+                for address, number in queue_by_address.items()
+                if iptables_commands([address]) == (iptables,)
             }
             self._has_rules = True
-            _run([f"{tool}-restore", "-w", "--noflush"], chain(family_verdicts, client_port))
-            for hook in ("PREROUTING", "POSTROUTING") if RESPONSES in family_verdicts else ("PREROUTING",):
-                if (tool, hook) not in self._jumps:
-                    self._jump(tool, hook)
-                    self._jumps.add((tool, hook))
+            _run([f"{iptables}-restore", "-w", "--noflush"], chain(family_queues, client_port))
+            for hook in ("PREROUTING", "POSTROUTING") if RESPONSES in family_queues else ("PREROUTING",):
+                if (iptables, hook) not in self._jumps:
+                    self._jump(iptables, hook)
+                    self._jumps.add((iptables, hook))
 
     @staticmethod
-    def _jump(tool: str, hook: str) -> None:
+    def _jump(iptables: str, hook: str) -> None:
+        """Make a built-in chain, such as PREROUTING, jump to our chain, unless it already does."""
         jump = [hook, "-j", CHAIN]
-        with contextlib.suppress(QueueError):  # it is there already
-            _run([tool, "-w", "-t", "mangle", "-C", *jump])
+        with contextlib.suppress(QueueError):  # -C fails if the jump is missing; then -A adds it
+            _run([iptables, "-w", "-t", "mangle", "-C", *jump])
             return
-        _run([tool, "-w", "-t", "mangle", "-A", *jump])
+        _run([iptables, "-w", "-t", "mangle", "-A", *jump])
 
 
 def _run(argv: Iterable[str], stdin: str = "") -> None:

@@ -13,8 +13,9 @@ import subprocess
 from pathlib import Path
 
 PROC = Path("/proc")
-GONE = "gone"
-UNTOLD = "untold"  # in place of the start time of a running process, if that is unknown
+# These two take the place of a start time.
+GONE = "gone"  # the process does not exist, or is a zombie
+UNKNOWN_START = "untold"  # the process runs, but its start time is unknown
 PS_TIMEOUT_S = 10
 
 
@@ -29,14 +30,19 @@ def is_alive(owner: str) -> bool:
     >>> is_alive(identity(os.getpid())), is_alive("nonsense"), is_alive(f"{os.getpid()}:{GONE}")
     (True, False, False)
     """
-    pid, _, started = owner.partition(":")
+    pid, _, recorded_start = owner.partition(":")
     if not pid.isdigit():
         return False
-    now = _start_time(int(pid))
-    if GONE in (now, started):
+    actual_start = _start_time(int(pid))
+    if GONE in (actual_start, recorded_start):
         return False
-    # Start times from `/proc` and from `ps` cannot be compared, so then any process with that pid may be the owner.
-    return now == started or now.isdigit() != started.isdigit() or UNTOLD in (now, started)
+    # A start time from `/proc` is a number, and one from `ps` is a date. If we have one of each, or an unknown one,
+    # they cannot be compared, and the process with that pid may well be the owner.
+    return (
+        actual_start == recorded_start
+        or actual_start.isdigit() != recorded_start.isdigit()
+        or UNKNOWN_START in (actual_start, recorded_start)
+    )
 
 
 def runs(pid: int) -> bool:
@@ -45,7 +51,7 @@ def runs(pid: int) -> bool:
 
 
 def space(pid: int | str = "self") -> str:
-    """Return the id of a process's PID namespace, which is the only one where its pid and its owner's are valid.
+    """Return the id of a process's PID namespace. A pid identifies a process only within its own namespace.
 
     The id is empty if it is unknown: for another user's process, or on a system without namespaces.
     """
@@ -56,22 +62,23 @@ def space(pid: int | str = "self") -> str:
 
 
 def _start_time(pid: int) -> str:
-    """Return the start time of a process as opaque text, or `GONE` or `UNTOLD`."""
+    """Return the start time of a process as opaque text, or `GONE` or `UNKNOWN_START`."""
     if (PROC / "self" / "stat").exists():
         try:
             fields = (PROC / str(pid) / "stat").read_bytes().rpartition(b")")[2].split()
         except OSError:
             return GONE
+        # After the command name, index 0 is the state (Z for a zombie, X for dead), and index 19 the start time.
         return fields[19].decode() if len(fields) > 19 and fields[0] not in (b"Z", b"X") else GONE
     try:
         os.kill(pid, 0)
     except ProcessLookupError:
         return GONE
-    except OSError:  # it is another user's
+    except OSError:  # the process exists, but belongs to another user
         pass
     argv = ["ps", "-o", "stat=,lstart=", "-p", str(pid)]
     try:
-        words = subprocess.run(  # noqa: S603 - a number
+        columns = subprocess.run(  # noqa: S603 - a number
             argv,
             capture_output=True,
             text=True,
@@ -80,7 +87,8 @@ def _start_time(pid: int) -> str:
             env=os.environ | {"LC_ALL": "C"},
         ).stdout.split()
     except (OSError, subprocess.TimeoutExpired):
-        return UNTOLD
-    if not words:
-        return UNTOLD
-    return GONE if words[0].startswith("Z") else "-".join(words[1:])
+        return UNKNOWN_START
+    if not columns:
+        return UNKNOWN_START
+    state, *start_date = columns
+    return GONE if state.startswith("Z") else "-".join(start_date)

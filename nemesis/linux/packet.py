@@ -1,5 +1,9 @@
 """Pure functions on raw IPv4 packets, with which `nemesis.linux.nfqueue` duplicates, corrupts and resets TCP and UDP.
 
+The offsets are those of the IPv4 header: byte 0 holds the version and the header's length in 32-bit words, bytes 2-3
+the total length, 6-7 the fragment flag and offset, 9 the protocol, 10-11 the checksum, and 12-19 the two addresses.
+IPv4 and TCP headers without options have 20 bytes each, and an IPv6 header has 40.
+
 >>> udp = bytes.fromhex("4500001d000000004011000001010101020202020035003500090000") + b"x"
 >>> with_checksum(udp)[26:28].hex()
 '816c'
@@ -16,18 +20,18 @@ def with_checksum(packet: bytes) -> bytes:
     """Return an IPv4 packet with its TCP or UDP checksum recomputed; empty for fragments and other protocols."""
     if len(packet) < 20 or packet[0] >> 4 != 4:
         return b""
-    header, protocol = (packet[0] & 15) * 4, packet[9]
+    ip_header_bytes, protocol = (packet[0] & 15) * 4, packet[9]
     is_fragment = int.from_bytes(packet[6:8], "big") & 0x3FFF
     offset = CHECKSUM_AT.get(protocol)
-    if offset is None or is_fragment or len(packet) < header + offset + 2:
+    if offset is None or is_fragment or len(packet) < ip_header_bytes + offset + 2:
         return b""
-    segment = bytearray(packet[header:])
+    segment = bytearray(packet[ip_header_bytes:])
     segment[offset : offset + 2] = b"\0\0"
-    pseudo = packet[12:20] + bytes((0, protocol)) + len(segment).to_bytes(2, "big")
-    total = internet_checksum(pseudo + bytes(segment))
+    pseudo_header = packet[12:20] + bytes((0, protocol)) + len(segment).to_bytes(2, "big")
+    checksum = internet_checksum(pseudo_header + bytes(segment))
     # In UDP, a checksum of zero means "no checksum".
-    segment[offset : offset + 2] = (total or (0xFFFF if protocol == UDP else 0)).to_bytes(2, "big")
-    return packet[:header] + bytes(segment)
+    segment[offset : offset + 2] = (checksum or (0xFFFF if protocol == UDP else 0)).to_bytes(2, "big")
+    return packet[:ip_header_bytes] + bytes(segment)
 
 
 def internet_checksum(data: bytes) -> int:
@@ -51,20 +55,22 @@ def as_reset(packet: bytes) -> bytes:
     at its next send, because the receiver no longer knows the connection.
     """
     is_ipv4 = len(packet) >= 20 and packet[0] >> 4 == 4
-    header = (packet[0] & 15) * 4 if is_ipv4 else 0
+    ip_header_bytes = (packet[0] & 15) * 4 if is_ipv4 else 0
     if (
         not is_ipv4
         or packet[9] != TCP
-        or len(packet) < header + 20
+        or len(packet) < ip_header_bytes + 20
         or int.from_bytes(packet[6:8], "big") & 0x3FFF
     ):
         return packet
-    head = bytearray(packet[: header + 20])
-    head[2:4] = len(head).to_bytes(2, "big")
-    head[10:12] = b"\0\0"
-    head[10:12] = internet_checksum(bytes(head[:header])).to_bytes(2, "big")
-    head[header + 12 : header + 14] = bytes((5 << 4, RST | ACK))
-    return with_checksum(bytes(head))
+    reset = bytearray(packet[: ip_header_bytes + 20])
+    reset[2:4] = len(reset).to_bytes(2, "big")
+    reset[10:12] = b"\0\0"
+    reset[10:12] = internet_checksum(bytes(reset[:ip_header_bytes])).to_bytes(2, "big")
+    reset[ip_header_bytes + 12 : ip_header_bytes + 14] = bytes(
+        (5 << 4, RST | ACK)
+    )  # TCP's header length in words, and its flags
+    return with_checksum(bytes(reset))
 
 
 def with_bit_flipped(packet: bytes, where: float) -> bytes:
@@ -73,11 +79,11 @@ def with_bit_flipped(packet: bytes, where: float) -> bytes:
     >>> with_bit_flipped(bytes.fromhex("4500001500000000ff110000010101010202020200"), 0.0)[-1]
     1
     """
-    header = (packet[0] & 15) * 4 if packet and packet[0] >> 4 == 4 else 40
-    body_bits = (len(packet) - header) * 8
+    ip_header_bytes = (packet[0] & 15) * 4 if packet and packet[0] >> 4 == 4 else 40
+    body_bits = (len(packet) - ip_header_bytes) * 8
     if body_bits <= 0:
         return packet
     bit = min(int(where * body_bits), body_bits - 1)
     damaged = bytearray(packet)
-    damaged[header + bit // 8] ^= 1 << bit % 8
+    damaged[ip_header_bytes + bit // 8] ^= 1 << bit % 8
     return bytes(damaged)

@@ -1,17 +1,25 @@
 r"""Simulates a power loss on real files, by undoing the writes below a directory that were never synced.
 
-The process must be dead, and must have run with the shim `disk.c` and `environment(file)`. In that file the shim logs
-each write, the bytes that it replaced, and each sync; these are the "notes".
+The process must be dead, and must have run with the `LD_PRELOAD` shim `disk.c` and `environment(file)`. In that file
+the shim logs each write, the bytes that it replaced, and each sync. This log is called the *notes*, and the parameter
+`synced` is its path. `lose` undoes the writes; `cut` (as in "power cut") calls it and also reports what was lost.
 
 1. Each file is restored to its state at its last sync, even if it was overwritten or truncated since. A file that was
    created and never synced is removed, or left empty if a directory was synced. A file without notes is left alone.
-2. Names are as durable as in a journal: a synced file keeps its latest name, and a removed file does not come back.
+2. Renames and removals are never undone: a synced file keeps its latest name, and a removed file does not come back.
 3. With `torn`, the first half of each file's first lost write survives.
-4. Writes can bypass the shim through a mapping, a stream or a direct system call. `cut` names the files that show signs
-   of this, since their unsynced data may have survived. If syncs can bypass it, nothing is discarded.
+4. Writes can bypass the shim through mmap, stdio or a direct system call. `cut` names the files that show signs of
+   this, since their unsynced data may have survived. If syncs can bypass the shim too, nothing is discarded.
 
-Each line of the notes begins with a letter: `c` created, `w` written, `s` synced, `m` mapped, `o` opened synchronously,
-`d` a directory was synced, `u` a call that the shim cannot follow.
+Each line of the notes begins with a letter:
+
+    c INODE                           the file was created
+    w INODE OFFSET LENGTH OLD [TIME]  a write; OLD is the replaced bytes in hex, or `zN` for N zeros
+    s INODE SIZE [MTIME]              the file was synced
+    m INODE                           the file was mapped for writing
+    o INODE                           the file was opened with O_SYNC or O_DSYNC
+    d ...                             a directory was synced
+    u CALL                            the program made a call whose effect the shim cannot follow
 
 On another machine, run `python -m splitbrain.nemesis.linux.power DIRECTORY FILE [torn]`.
 
@@ -74,7 +82,7 @@ class Notes:
     unseen_call: str = ""
 
 
-UNKNOWN = Notes()
+NO_NOTES = Notes()  # stands for a file that the notes do not mention
 
 
 class Loss(msgspec.Struct, frozen=True):
@@ -110,12 +118,12 @@ def cut(directory: Path, synced: Path, *, torn: bool) -> Loss:
     bypassed: dict[str, str] = {}
     discards: list[Discard] = []
     for file in _files(directory):
-        name, notes = str(file.relative_to(directory)), notes_by_inode.get(file.stat().st_ino, UNKNOWN)
+        name, notes = str(file.relative_to(directory)), notes_by_inode.get(file.stat().st_ino, NO_NOTES)
         if call := _unseen_sync(file, notes):
             bypassed[name] = call
         elif _was_bypassed(file, notes):
             bypassed[name] = "write or fsync through stdio or without the C library"
-        elif notes != UNKNOWN:
+        elif notes != NO_NOTES:
             discards += _discards(file, name, notes, torn=torn)
     unseen = tuple(f"{call} (file {name})" for name, call in bypassed.items())[:DISCARDS_MAX]
     lost_bytes = sum(lose(directory, synced, torn=torn).values())
@@ -130,8 +138,8 @@ def _discards(file: Path, name: str, notes: Notes, *, torn: bool) -> Iterator[Di
         else:
             yield Discard(name, at_ns, offset, kind="truncation")
     status = file.stat()
-    if not notes.changes and status.st_size > (notes.size or 0):  # a stream has appended
-        at_ns = status.st_mtime_ns - time.time_ns() + time.monotonic_ns()
+    if not notes.changes and status.st_size > (notes.size or 0):  # stdio has appended, unseen by the shim
+        at_ns = status.st_mtime_ns - time.time_ns() + time.monotonic_ns()  # the mtime, on the monotonic clock
         yield Discard(name, at_ns, notes.size or 0, status.st_size)
 
 
@@ -155,7 +163,7 @@ def _files(directory: Path) -> list[Path]:
 def _was_bypassed(file: Path, notes: Notes) -> bool:
     """Whether the file has writes that `lose` cannot undo. It can undo an append that it did not see."""
     status = file.stat()
-    if notes == UNKNOWN:
+    if notes == NO_NOTES:
         return status.st_size > 0
     is_overwritten = status.st_size <= (notes.size or 0) and notes.modified_ns not in (
         None,
@@ -173,7 +181,7 @@ def lose(directory: Path, synced: Path, *, torn: bool) -> dict[str, int]:
     for file in _files(directory):
         inode = file.stat().st_ino
         # The pop makes sure that a file with several names is undone only once.
-        if (notes := notes_by_inode.pop(inode, UNKNOWN)) == UNKNOWN:
+        if (notes := notes_by_inode.pop(inode, NO_NOTES)) == NO_NOTES:
             continue
         if notes.is_mapped:  # msync may have made any of it durable
             durable.append(f"m {inode}\n")
@@ -232,7 +240,8 @@ def _read_notes(synced: Path) -> dict[int, Notes]:
             for notes in created:
                 notes.size = notes.size or 0
             created.clear()
-        elif tag in "sm" or int(subject) in notes_by_inode:  # the earlier contents of other files are unknown
+        # Writes count only for files that were created or synced under the shim. Of others, no synced state is known.
+        elif tag in "sm" or int(subject) in notes_by_inode:
             _update(notes_by_inode.setdefault(int(subject), Notes()), tag, values)
     for notes in notes_by_inode.values():
         notes.unseen_call = unseen_call
@@ -240,6 +249,7 @@ def _read_notes(synced: Path) -> dict[int, Notes]:
 
 
 def _update(notes: Notes, tag: str, values: Sequence[str]) -> None:
+    """Apply one line of the notes, with the letter `s`, `m`, `o` or `w`, to the record of its file."""
     if tag == "s":
         notes.size, *modified_ns = map(int, values)
         notes.modified_ns = next(iter(modified_ns), None)

@@ -7,8 +7,8 @@ Run as `python -m splitbrain.nemesis.linux.prober` on the node. Each line of JSO
     {"address": "10.91.0.2", "port": 7000, "count": 3, "timeout_ms": 400}
 
 and its response is a list of milliseconds, with null for a timeout. All connections are opened concurrently. The
-program exits when its input ends or is silent for `SILENCE_S`, since a network cut can remove the harness without
-closing the input. An empty line is a heartbeat.
+program exits when its input ends or is silent for `SILENCE_S`, since a broken connection to the harness may never
+close the input. To keep it running, the harness sends an empty line as a heartbeat.
 """
 
 from __future__ import annotations
@@ -27,10 +27,14 @@ import msgspec
 COUNT_MAX = 100
 SILENCE_S = 30.0
 BEAT_S = 5.0  # the interval of the harness's heartbeats
-_ANSWERED = (0, errno.ECONNREFUSED, errno.ECONNRESET)
+_ANSWERED = (
+    0,
+    errno.ECONNREFUSED,
+    errno.ECONNRESET,
+)  # the results of `connect` that show a response from the peer
 
 
-class Question(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class ProbeRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """A request for `count` probes of an address. Each probe also goes to the `aliases`, and any response counts."""
 
     address: str
@@ -40,16 +44,18 @@ class Question(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     aliases: tuple[str, ...] = ()
 
 
-def probe(question: Question) -> list[float | None]:
+def probe(request: ProbeRequest) -> list[float | None]:
     """Return the milliseconds that each connection attempt took, or None for a timeout."""
-    took_ms: list[float | None] = [None] * min(question.count, COUNT_MAX)
-    waiting: dict[int, tuple[socket.socket, float, int]] = {}
+    took_ms: list[float | None] = [None] * min(request.count, COUNT_MAX)
+    waiting: dict[
+        int, tuple[socket.socket, float, int]
+    ] = {}  # by descriptor: socket, start time, probe number
     poll = select.poll()
-    for number, address in itertools.product(range(len(took_ms)), (question.address, *question.aliases)):
+    for number, address in itertools.product(range(len(took_ms)), (request.address, *request.aliases)):
         sock = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_STREAM)
         sock.setblocking(False)
         start_s = time.monotonic()
-        error = sock.connect_ex((address, question.port))
+        error = sock.connect_ex((address, request.port))
         if error == errno.EINPROGRESS:
             waiting[sock.fileno()] = (sock, start_s, number)
             poll.register(sock, select.POLLOUT)
@@ -57,7 +63,7 @@ def probe(question: Question) -> list[float | None]:
             if error in _ANSWERED:
                 took_ms[number] = (time.monotonic() - start_s) * 1000
             sock.close()
-    deadline_s = time.monotonic() + question.timeout_ms / 1000
+    deadline_s = time.monotonic() + request.timeout_ms / 1000
     while waiting and (left_s := deadline_s - time.monotonic()) > 0:
         for descriptor, _ in poll.poll(left_s * 1000):
             sock, start_s, number = waiting.pop(descriptor)
@@ -70,7 +76,7 @@ def probe(question: Question) -> list[float | None]:
     return took_ms
 
 
-def heard(source: int) -> Iterator[bytes]:
+def read_lines(source: int) -> Iterator[bytes]:
     """Yield the non-empty lines from a file descriptor, until it ends or is silent for `SILENCE_S`."""
     pending = b""
     while select.select([source], [], [], SILENCE_S)[0] and (part := os.read(source, 1 << 16)):
@@ -81,9 +87,9 @@ def heard(source: int) -> Iterator[bytes]:
 def main() -> int:
     """Respond to requests until the input ends or falls silent."""
     print("ready", flush=True)  # noqa: T201 - the greeting of the protocol
-    for line in heard(sys.stdin.fileno()):
+    for line in read_lines(sys.stdin.fileno()):
         try:
-            answer = msgspec.json.encode(probe(msgspec.json.decode(line, type=Question))).decode()
+            answer = msgspec.json.encode(probe(msgspec.json.decode(line, type=ProbeRequest))).decode()
         except (OSError, msgspec.DecodeError) as error:
             answer = f"error: {str(error).replace(chr(10), ' ')}"
         print(answer, flush=True)  # noqa: T201 - the answer of the protocol

@@ -1,4 +1,4 @@
-"""Manages one `nemesis.linux.prober` process for each node, started on first use or ahead of it.
+"""Manages one prober for each node: a small program that measures round trips to other nodes (`nemesis.linux.prober`).
 
 1. Each prober has one request in flight at a time.
 2. If a caller is cancelled, the prober keeps running, and the next request waits for the abandoned response. This is
@@ -12,7 +12,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Protocol
 
-NO_ANSWER = "nothing"
+NO_ANSWER = "nothing"  # begins the text that `Conversation.ask` returns after a timeout or the program's exit
 
 
 class Conversation(Protocol):
@@ -49,7 +49,7 @@ class Probers:
     async def open(self, node: str) -> None:
         """Start a node's prober, so that the first request need not wait for it."""
         async with self._locks.setdefault(node, asyncio.Lock()):
-            await self._program(node)
+            await self._get_or_start(node)
 
     async def ask(self, node: str, line: str) -> str:
         """Send a request to a node's prober and return the response; empty if the prober was ended meanwhile."""
@@ -58,13 +58,13 @@ class Probers:
                 await asyncio.wait([previous])
                 if not _is_answered(previous):
                     await self.leave(node)
-            program = await self._program(node)
+            program = await self._get_or_start(node)
             request = self._requests[node] = asyncio.ensure_future(program.ask(line))
             request.add_done_callback(_is_answered)  # retrieves the exception, in case the caller has gone
             await asyncio.wait([request])  # unlike a plain await, this does not pass our cancellation on
         return "" if request.cancelled() else request.result()
 
-    async def _program(self, node: str) -> Conversation:
+    async def _get_or_start(self, node: str) -> Conversation:
         if node not in self._running:
             self._running[node] = await self._start(node)
         return self._running[node]

@@ -1,11 +1,12 @@
 """Starts the programs of a node. Run `python -m splitbrain.nemesis.linux.programs ORDER` on the node's machine.
 
-An `Order` specifies the programs, their files and their environment.
+An `Order` specifies the programs, their files and their environment. A *shim* is one of our `LD_PRELOAD` libraries,
+which inject clock and disk faults by intercepting calls to the C library.
 
 1. Files are written and `prepare` commands are run only before the first start; a marker file records that. A failed
    command is retried, since what it needs may not be up yet.
 2. A single program replaces this process. Several run as a group: when one exits, that is logged and all are killed.
-3. A program that refuses to run as root sees itself as another user, in a user namespace. Its files remain ours.
+3. A program that refuses to run as root sees itself as another user, in a user namespace. Root still owns its files.
 4. Programs start with no signal ignored or blocked. Python ignores SIGPIPE, and a shell ignores SIGINT for its
    background jobs; a server that inherited this would survive what kills it in production.
 
@@ -29,17 +30,21 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
-# These repeat constants of `clock` and `disk`, because this file is run without the rest of its package.
-FELT_VARIABLE = "SPLITBRAIN_CLOCK_FELT"
+# The three variables repeat constants of `clock` and `disk`, because this file is run without the rest of its package.
+FELT_VARIABLE = (
+    "SPLITBRAIN_CLOCK_FELT"  # makes the clock shim record that the program has read a faulty clock
+)
 CLOCK_VARIABLE = "SPLITBRAIN_CLOCK_FILE"  # set if the run has clock faults
-GO_MARK = b"\xff Go buildinf:"  # occurs in every Go executable
-ELF_HEAD_BYTES = 4096  # the name of the dynamic loader is within these
 DISK_VARIABLE = "SPLITBRAIN_DISK_DIR"  # set if the run has disk faults
-ENTRY_POINT = "<entry point>"  # in place of a program; `nemesis.linux.launcher` replaces it
-PREPARED = ".splitbrain-prepared"
+GO_MARK = b"\xff Go buildinf:"  # occurs in every Go executable
+ELF_HEAD_BYTES = 4096  # the name of the dynamic loader is within this many first bytes of an executable
+ENTRY_POINT = (
+    "<entry point>"  # as a program: the Docker image's entry point; `nemesis.linux.launcher` fills it in
+)
+PREPARED = ".splitbrain-prepared"  # the marker file of rule 1
 PREPARE_TIMEOUT_S = 120.0
 RETRY_PAUSE_S = 0.3
-RETRYING = "has failed, and is tried again"
+RETRYING = "has failed, and is tried again"  # logged for a `prepare` command; the harness looks for this text
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 CLONE_NEWUSER = 0x10000000
@@ -58,10 +63,11 @@ class Order:
         user: the user that programs appear to be if they would run as root; empty to stay root.
         path: directories that are searched before the PATH.
         last_path: directories that are searched after the PATH.
-        calls_kernel: some program bypasses the C library, even if the commands do not show it.
+        calls_kernel: whether some program makes system calls without the C library, although the executables in
+            `commands` do not reveal that. An example is a script that starts a Go program.
         working_directory: the directory of the commands, if it is not `directory`.
         remove_if_empty: files that are removed before each start, if they are empty.
-        timeout_s: if set, the order is a single command that runs beside a started node, with this timeout.
+        timeout_s: if not 0, the order is not a server but a one-off command on a running node, with this timeout.
     """
 
     directory: str
@@ -103,7 +109,7 @@ def run(order: Order) -> int:
     if order.user and os.geteuid() == 0:
         _appear_as_user(order.user)
     if order.timeout_s:
-        _run_beside(order.commands[0], order.timeout_s)
+        _exec_one_off(order.commands[0], order.timeout_s)
     if not Path(PREPARED).exists():
         _prepare(order)
     for file in map(Path, order.remove_if_empty):
@@ -118,8 +124,11 @@ def run(order: Order) -> int:
     return _run_group(order.commands)
 
 
-def _run_beside(command: list[str], timeout_s: float) -> None:
-    signal.alarm(int(timeout_s) + 1)  # it survives exec, and ends a program that the harness cannot reach
+def _exec_one_off(command: list[str], timeout_s: float) -> None:
+    """Replace this process with a one-off command, which is killed after its timeout."""
+    signal.alarm(
+        int(timeout_s) + 1
+    )  # the alarm survives exec, so the command ends even if the harness is gone
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     try:
         os.execvp(command[0], command)  # noqa: S606 - the adapter's own command line
@@ -146,7 +155,10 @@ def bypasses_libc(program: Path) -> bool:
 
 
 def _trace_clock(order: Order) -> None:
-    """Let a tracer shift the clock in place of the shim, if a program needs that and this machine has one."""
+    """Switch to shifting the clock with ptrace, if a program bypasses the C library and so also the clock shim.
+
+    The preloaded shim provides the function for that, on the machines that support it.
+    """
     trace = getattr(ctypes.CDLL(None), "splitbrain_trace_clock", None)
     programs = (Path(shutil.which(command[0]) or command[0]) for command in order.commands)
     if trace is not None and (order.calls_kernel or any(map(bypasses_libc, programs))):

@@ -10,6 +10,7 @@ REMEDIES = (
         "modprobe nf_tables nft_compat, or switch the iptables backend: update-alternatives --config iptables",
     ),
     ("qdisc kind is unknown", "load the module or use a kernel that has it: modprobe sch_netem sch_htb"),
+    # Without its first letter, this matches both "Permission" and "permission".
     ("ermission", "run as root, or where user namespaces are allowed"),
     ("permitted", "run as root, or where user namespaces are allowed"),
 )

@@ -23,7 +23,7 @@ LINE_BYTES_MAX = 16 << 20
 
 
 class ShellReach(CommandReach):
-    """A `network.Reach` with one persistent shell for each node."""
+    """A way to run commands on nodes (a `network.Reach`) that keeps one shell running on each node."""
 
     def __init__(self, command: Callable[[str, Sequence[str]], Sequence[str]]) -> None:
         super().__init__(command)
@@ -70,12 +70,16 @@ class ShellReach(CommandReach):
         )
         shell.stdin.write(f"{command}\n{trailer}".encode())
         await shell.stdin.drain()
-        mark = f"\n{self._marker}".encode()
-        out = await shell.stdout.readuntil(mark)
+        end_of_output = f"\n{self._marker}".encode()
+        out = await shell.stdout.readuntil(end_of_output)
         code = int(await shell.stdout.readline())
-        error = await shell.stderr.readuntil(mark)
+        error = await shell.stderr.readuntil(end_of_output)
         await shell.stderr.readline()
-        return code, out.removesuffix(mark).decode(), error.removesuffix(mark).decode().strip()
+        return (
+            code,
+            out.removesuffix(end_of_output).decode(),
+            error.removesuffix(end_of_output).decode().strip(),
+        )
 
     def _stdin_redirect(self, stdin: str) -> str:
         """Return the redirection that feeds `stdin` to a command, as a here-document."""

@@ -8,7 +8,8 @@ a u32 filter on its address; together these are the "skeleton". The leaf qdisc b
     anything else        netem, if the kernel has it
 
 A bandwidth limit is the rate of the class, so it needs no netem. The uniform jitter of a `LinkRule` is an extra delay
-in [0, jitter], whereas netem takes a mean and a deviation to both sides; so both are half of the jitter.
+in [0, jitter]. netem instead takes a mean delay and a deviation to both sides, so half of the jitter is added to the
+mean, and the other half is the deviation.
 
 Invariants
     1. Only traffic to the addresses of peers is shaped. Clients and control connections take the root's direct path.
@@ -34,21 +35,22 @@ from typing import NamedTuple, get_args
 
 import msgspec
 
-from splitbrain.nemesis.jitter import netem_loss, plain
+from splitbrain.nemesis.jitter import netem_loss, without_exponent
 from splitbrain.nemesis.target import Distribution, LinkRule, Ruleset
 
 HANDLE = "5b:"
 FAULT_LEAVES = ("blackhole", "netem")  # the qdiscs that implement faults
 NETEM_FIELDS = ("delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt")
-FIRST_CLASS, CLASSES_MAX = 0x10, 0x100
-FIRST_NETEM = 0x1000
+FIRST_CLASS, CLASSES_MAX = 0x10, 0x100  # the class number of the first peer, and the limit on class numbers
+FIRST_NETEM = 0x1000  # the lowest handle of a netem leaf; see `_handle`
 RATE_UNLIMITED = "10gbit"
 RATE_UNLIMITED_KBIT = 10_000_000
 RATE_BIT_MIN = 8  # htb counts bytes, and rejects a rate below one byte per second
 # netem drops what it cannot hold. About this many full frames are in flight at 300 ms and 300 MB/s.
 NETEM_LIMIT_PACKETS = 100_000
 
-NEIGHBOR_DISCOVERY = (135, 136)  # ICMPv6 types; like ARP they pass, or a one-way fault would cut both ways
+#: The ICMPv6 types of neighbour discovery. Like ARP they must always pass, or a one-way fault would cut both ways.
+NEIGHBOR_DISCOVERY = (135, 136)
 
 Peers = Mapping[str, str | Sequence[str | int]]
 """The address of each node, or all of its addresses and published ports; the node itself may be among them."""
@@ -108,7 +110,7 @@ def change_script(rules: Ruleset, node: str, peers: Peers, device: str) -> str:
     )
 
 
-def is_sick(rules: Ruleset, node: str) -> bool:
+def has_faulty_link(rules: Ruleset, node: str) -> bool:
     """Whether any outgoing link of the node has a fault that tc implements."""
     return any(
         src == node and (rule.blocked or needs_netem(rule) or rule.rate_kbit > 0)
@@ -116,8 +118,11 @@ def is_sick(rules: Ruleset, node: str) -> bool:
     )
 
 
-def rated(rules: Ruleset, node: str) -> frozenset[str]:
-    """Return the peers whose only fault is a bandwidth limit. They keep their healthy leaves, and their counters."""
+def rate_limited_peers(rules: Ruleset, node: str) -> frozenset[str]:
+    """Return the peers whose link has only a bandwidth limit.
+
+    Such a link keeps its healthy leaf, so that leaf's packet counter also includes traffic from before the fault.
+    """
     return frozenset(
         dst
         for (src, dst), rule in rules.links.items()
@@ -141,18 +146,20 @@ class Leaf(NamedTuple):
     packets: int
 
 
-def met(said: str, node: str, peers: Peers, rated_peers: frozenset[str]) -> dict[str, Leaf]:
+def parse_packet_counts(
+    output: str, node: str, peers: Peers, limited_peers: frozenset[str]
+) -> dict[str, Leaf]:
     """Parse the output of `tc -s -j qdisc show` into the counters of the faulty or rate-limited leaves, by peer.
 
-    >>> said = '[{"kind": "blackhole", "handle": "8:", "parent": "5b:10", "packets": 0, "drops": 7}]'
-    >>> met(said, "a", {"a": "", "b": ""}, frozenset())
+    >>> output = '[{"kind": "blackhole", "handle": "8:", "parent": "5b:10", "packets": 0, "drops": 7}]'
+    >>> parse_packet_counts(output, "a", {"a": "", "b": ""}, frozenset())
     {'b': Leaf(handle='8:', packets=7)}
     """
     peer_of = {classid: peer for classid, peer, _ in _classes(node, peers)}
     counts: dict[str, Leaf] = {}
-    for qdisc in msgspec.json.decode(said, type=list[_QdiscStats]):
+    for qdisc in msgspec.json.decode(output, type=list[_QdiscStats]):
         peer = peer_of.get(qdisc.parent)
-        if peer is not None and (qdisc.kind in FAULT_LEAVES or peer in rated_peers):
+        if peer is not None and (qdisc.kind in FAULT_LEAVES or peer in limited_peers):
             counts[peer] = Leaf(qdisc.handle, qdisc.packets + qdisc.drops)
     return counts
 
@@ -197,6 +204,7 @@ def _handle(rule: LinkRule, classid: str) -> str:
     """Return the handle option of a netem leaf; see invariant 4. The kernel numbers the other leaves from 0x8001."""
     if not needs_netem(rule):
         return ""
+    # Pack the settings into one number: the index of the jitter distribution, followed by one bit for each option.
     settings = get_args(Distribution).index(rule.distribution if rule.jitter_ms else "uniform")
     for is_set in (rule.reorder, rule.corrupt, rule.loss and rule.loss_correlation):
         settings = 2 * settings + bool(is_set)
@@ -208,16 +216,16 @@ def _leaf_options(rule: LinkRule) -> str:
         return "blackhole"
     if not needs_netem(rule):
         return "pfifo limit 10000"
-    words = [f"netem limit {NETEM_LIMIT_PACKETS} delay {_delay_options(rule)}"]
+    options = [f"netem limit {NETEM_LIMIT_PACKETS} delay {_delay_options(rule)}"]
     if rule.loss:
-        words.append(f"loss {netem_loss(rule)}")
+        options.append(f"loss {netem_loss(rule)}")
     chances = ((name, getattr(rule, name)) for name in ("duplicate", "reorder", "corrupt"))
-    words += [f"{name} {plain(chance * 100)}%" for name, chance in chances if chance]
-    return " ".join(words)
+    options += [f"{name} {without_exponent(chance * 100)}%" for name, chance in chances if chance]
+    return " ".join(options)
 
 
 def _delay_options(rule: LinkRule) -> str:
     is_uniform = rule.distribution == "uniform"
     mean_ms, deviation_ms = rule.delay_ms + rule.jitter_ms / 2, rule.jitter_ms / (2 if is_uniform else 4)
     shape = f" distribution {rule.distribution}" if not is_uniform and rule.jitter_ms else ""
-    return f"{plain(mean_ms)}ms {plain(deviation_ms)}ms{shape}"
+    return f"{without_exponent(mean_ms)}ms {without_exponent(deviation_ms)}ms{shape}"

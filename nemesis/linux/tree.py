@@ -1,8 +1,10 @@
 """Sends signals to a process and all its descendants, since a database is often more than one process.
 
-1. A stopped process cannot fork. So the tree is first stopped, parents first, until a scan finds no new process.
+1. A process could fork while the tree is scanned, and its child would miss the signal. A stopped process cannot fork.
+   So the tree is first stopped, parents first, until a scan finds no new process.
 2. An orphan is found only if the root process is a subreaper, as the one from `nemesis.linux.programs` is.
-3. The tracer of `tracer/clock_skew.c` is excluded: it must run for the others to pause, and it ends with them.
+3. One descendant is left out: the ptrace helper that shifts the clocks of Go programs (`tracer/clock_skew.c`). The
+   processes that it traces cannot pause unless it keeps running, and it exits by itself when they do.
 """
 
 from __future__ import annotations
@@ -12,9 +14,10 @@ import os
 import signal
 from pathlib import Path
 
-ROUNDS_MAX = 50
-TRACER = "splitbrain-skew"
-#: The same as shell functions, for other machines: `tree PID` prints the pids, and `signal NUMBER PID` signals them.
+ROUNDS_MAX = 50  # the most scans for new processes
+TRACER = "splitbrain-skew"  # the process name of that helper
+#: This module as two shell functions, for other machines: `tree PID` prints the pids, and `signal NUMBER PID` signals
+#: them. 18 is SIGCONT, and 19 is SIGSTOP.
 SHELL = (
     f"tree() {{ grep -qsx {TRACER} /proc/$1/comm && return; echo $1; "
     "for child in $(cat /proc/$1/task/*/children 2>/dev/null); do tree $child; done; }; "

@@ -1,8 +1,8 @@
 """The per-node settings that faults control besides the process itself: disk, clocks, speed and crash point.
 
-Each such "aspect" is desired state, computed from the impacts of the active faults. The rules of several faults on one
-node are combined; of several crash points, the oldest fault's wins. A target that lacks an aspect causes an error only
-if a fault needs it.
+Each such setting is called an *aspect*. Its desired value is computed from the impacts (the concrete effects) of the
+active faults. The rules of several faults on one node are combined; of several crash points, the oldest fault's wins.
+A target (a cluster) that does not support an aspect causes an error only if a fault needs that aspect.
 """
 
 from __future__ import annotations
@@ -39,23 +39,23 @@ class Aspect:
         healthy: its value without faults.
         wanted: computes the desired value for a node from the active impacts.
         protocol: the protocol of the targets that support it.
-        ask: sets the value on such a target.
-        refusal: the error message for other targets.
+        setter: sets the value on such a target; it takes the target, the node and the value.
+        unsupported_message: the error message for other targets.
     """
 
     verb: str
     healthy: Any
     wanted: Callable[[str, Sequence[Impact]], Any]
     protocol: type
-    ask: Callable[[Any, str, Any], Awaitable[None]]
-    refusal: str
+    setter: Callable[[Any, str, Any], Awaitable[None]]
+    unsupported_message: str
 
-    async def make(self, target: Target, node: str, value: Any) -> None:
+    async def apply(self, target: Target, node: str, value: Any) -> None:
         """Set the value on the target; raise `FaultError` if it is unsupported and the value is not the healthy one."""
         if isinstance(target, self.protocol):
-            await self.ask(target, node, value)
+            await self.setter(target, node, value)
         elif value != self.healthy:
-            raise FaultError(self.refusal)
+            raise FaultError(self.unsupported_message)
 
 
 def disk(node: str, impacts: Sequence[Impact]) -> DiskRule:
@@ -92,12 +92,13 @@ CLOCK = Aspect(
     "set_clock", RIGHT_CLOCK, clock, ClockTarget, lambda target, *args: target.set_clock(*args),
     "this cluster cannot shift clocks; remove the fault",
 )  # fmt: skip
-PACE = Aspect(
+SPEED = Aspect(
     "set_slowness", 1.0, slowness, SlowTarget, lambda target, *args: target.set_slowness(*args),
     "this cluster cannot slow processes down; remove the fault 'slow'",
 )  # fmt: skip
 
-# These are set before processes start, so that a node does not meet the disk fault or crash point that killed it.
+# These are set before processes are started. Otherwise a restarting node would run into the very disk fault or crash
+# point that killed it, although that fault has just been healed.
 BEFORE_PROCESSES = (DISK, CRASH)
-WITH_PROCESSES = (CLOCK, PACE)
+WITH_PROCESSES = (CLOCK, SPEED)
 ALL = (*BEFORE_PROCESSES, *WITH_PROCESSES)

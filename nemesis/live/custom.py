@@ -1,9 +1,12 @@
 """Injects, probes and undoes user-defined faults.
 
-1. An injection that raises may still have taken effect. It proves nothing, and is undone like any other.
+The user supplies up to three methods for such a fault: `inject`; `probe`, which checks that it took effect; and `undo`.
+
+1. An injection that raises may still have taken effect. It does not count as confirmed, but is undone like any other.
 2. An undo that raises is retried in the background, since it may need a quorum that another fault has taken away.
    Until it succeeds, that fault is not injected again.
-3. A node that the fault stops stays down until the undo has succeeded, and is wiped only then.
+3. A fault can ask that its node be stopped (`CustomTraits`). The node then stays down until the undo has succeeded.
+   If the fault also asks that its files be wiped, that happens only after the undo.
 """
 
 from __future__ import annotations
@@ -21,11 +24,11 @@ RETRY_PAUSE_S = 0.3
 SETTLE_S_MAX = 30.0
 
 
-class _Call(NamedTuple):
+class _Injection(NamedTuple):
     """One injection on one node."""
 
-    event: str
-    name: str
+    event: str  # the id of the fault event in the plan
+    name: str  # the name of the user-defined fault
     node: str
 
 
@@ -46,76 +49,95 @@ class CustomDriver:
     ) -> None:
         self._target = target
         self._hold, self._release = hold, release
-        self._active: dict[_Call, dict[str, Any]] = {}  # with their arguments
-        self._retries: dict[_Call, asyncio.Task[None]] = {}
-        self._errors: dict[_Call, str] = {}  # the error of the last failed undo
+        self._active: dict[_Injection, dict[str, Any]] = {}  # with their arguments
+        self._retries: dict[_Injection, asyncio.Task[None]] = {}
+        self._errors: dict[_Injection, str] = {}  # the error of the last failed undo
 
     async def inject(self, event: str, impact: Impact) -> dict[str, dict[str, str]]:
-        """Call the fault for each node; return a line for each under `done`, `refused` or `refuted`."""
+        """Inject the fault on each of its nodes, and return a message for each node, grouped by outcome.
+
+        The outcomes are `done` (it was confirmed, or has no probe), `refuted` (its probe finds no effect) and
+        `refused` (it was skipped, or one of its methods raised or timed out).
+        """
         details: dict[str, dict[str, str]] = {}
-        calls = [_Call(event, name, node) for node, (name, _) in impact.custom.items()]
-        results = await asyncio.gather(*(self._inject(call, impact.custom[call.node][1]) for call in calls))
-        for call, (outcome, line) in zip(calls, results, strict=True):
-            details.setdefault(outcome, {})[call.node] = line
+        injections = [_Injection(event, name, node) for node, (name, _) in impact.custom.items()]
+        results = await asyncio.gather(
+            *(self._inject(injection, impact.custom[injection.node][1]) for injection in injections)
+        )
+        for injection, (outcome, message) in zip(injections, results, strict=True):
+            details.setdefault(outcome, {})[injection.node] = message
         return details
 
-    async def _inject(self, call: _Call, arguments: dict[str, Any]) -> tuple[str, str]:
+    async def _inject(self, injection: _Injection, arguments: dict[str, Any]) -> tuple[str, str]:
+        """Inject a fault on one node, and return the outcome and its message."""
         if any(
-            other.name == call.name and (other.node == call.node or other in self._retries)
+            other.name == injection.name and (other.node == injection.node or other in self._retries)
             for other in self._active
         ):
-            return "refused", f"an earlier {call.name} has not been undone yet"
-        traits = self._target.custom_traits(call.name)
-        self._active[call] = arguments
+            return "refused", f"an earlier {injection.name} has not been undone yet"
+        traits = self._target.custom_traits(injection.name)
+        self._active[injection] = arguments
         try:
-            await self._target.call_custom(call.name, "inject", call.node, arguments)
-            result = await self._probe(call) if traits.has_probe else ("done", f"{call.name} returned")
+            await self._target.call_custom(injection.name, "inject", injection.node, arguments)
+            result = (
+                await self._probe(injection) if traits.has_probe else ("done", f"{injection.name} returned")
+            )
         except Exception as error:  # noqa: BLE001 - rule 1
-            result = "refused", f"{call.name} raised {error}"
+            result = "refused", f"{injection.name} raised {error}"
         if traits.stops:
-            await self._hold(call.node)
+            await self._hold(injection.node)
         return result
 
-    async def _probe(self, call: _Call) -> tuple[str, str]:
+    async def _probe(self, injection: _Injection) -> tuple[str, str]:
         """Probe until the fault is confirmed, which may take an election; otherwise the last attempt decides."""
-        result = "refused", f"the probe of {call.name} did not return"
+        result = "refused", f"the probe of {injection.name} did not return"
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(PROBING_S_MAX):
                 for _ in range(PROBES_MAX):
                     try:
-                        if await self._target.call_custom(call.name, "probe", call.node, self._active[call]):
-                            return "done", f"the probe of {call.name} confirmed it"
-                        result = "refuted", f"{call.name} returned, but its probe finds no effect"
+                        if await self._target.call_custom(
+                            injection.name, "probe", injection.node, self._active[injection]
+                        ):
+                            return "done", f"the probe of {injection.name} confirmed it"
+                        result = "refuted", f"{injection.name} returned, but its probe finds no effect"
                     except Exception as error:  # noqa: BLE001 - a probe that fails proves nothing
-                        result = "refused", f"the probe of {call.name} raised {error}"
+                        result = "refused", f"the probe of {injection.name} raised {error}"
                     await asyncio.sleep(PROBE_PAUSE_S)
         return result
 
     async def heal(self, event: str | None = None) -> None:
         """Try once to undo the faults of an event, or all faults; retry failures in the background."""
-        calls = [call for call in self._active if event in (None, call.event) and call not in self._retries]
-        for call, is_undone in zip(calls, await asyncio.gather(*map(self._undo, calls)), strict=True):
+        injections = [
+            injection
+            for injection in self._active
+            if event in (None, injection.event) and injection not in self._retries
+        ]
+        for injection, is_undone in zip(
+            injections, await asyncio.gather(*map(self._undo, injections)), strict=True
+        ):
             if not is_undone:
-                self._retries[call] = asyncio.create_task(self._retry(call))
+                self._retries[injection] = asyncio.create_task(self._retry(injection))
 
-    async def _undo(self, call: _Call) -> bool:
-        traits = self._target.custom_traits(call.name)
+    async def _undo(self, injection: _Injection) -> bool:
+        traits = self._target.custom_traits(injection.name)
         try:
             if traits.has_undo:
-                await self._target.call_custom(call.name, "undo", call.node, self._active[call])
+                await self._target.call_custom(
+                    injection.name, "undo", injection.node, self._active[injection]
+                )
         except Exception as error:  # noqa: BLE001 - rule 2
-            self._errors[call] = str(error)
+            self._errors[injection] = str(error)
             return False
         if traits.stops:
-            await self._release(call.node, traits.wipes)
-        del self._active[call]
+            await self._release(injection.node, traits.wipes)
+        del self._active[injection]
         return True
 
-    async def _retry(self, call: _Call) -> None:
-        while True:  # until `settle`
+    async def _retry(self, injection: _Injection) -> None:
+        while True:  # `settle` cancels this task at the end of the run
             await asyncio.sleep(RETRY_PAUSE_S)
-            if await self._undo(call):
-                del self._retries[call]
+            if await self._undo(injection):
+                del self._retries[injection]
                 return
 
     async def settle(self) -> list[tuple[str, str]]:
@@ -130,13 +152,16 @@ class CustomDriver:
                 task.cancel()
             self._retries.clear()
             remaining, self._active = list(self._active), {}
-        for call in remaining:
-            if self._target.custom_traits(call.name).stops:
-                await self._release(call.node, False)
+        for injection in remaining:
+            if self._target.custom_traits(injection.name).stops:
+                await self._release(injection.node, False)
         return [
             (
-                call.node,
-                f"{call.name} was not undone within {SETTLE_S_MAX:g} s: {self._errors.get(call, 'no answer')}",
+                injection.node,
+                (
+                    f"{injection.name} was not undone within {SETTLE_S_MAX:g} s: "
+                    f"{self._errors.get(injection, 'no answer')}"
+                ),
             )
-            for call in remaining
+            for injection in remaining
         ]

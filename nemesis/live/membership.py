@@ -6,8 +6,8 @@ ends when the view matches it.
 1. The driver requests one step at a time, and the next only when the leader reports that no change is in progress.
 2. A joining node is a learner first, so that it catches up without delaying commits, and then a voter.
 3. A node that is to be replaced is wiped only after the cluster's own view shows that it has left.
-4. A "hasty" fault requests a second change right after the first. The outcome is ignored: a correct system rejects it,
-   and the next step starts from the cluster's view in any case.
+4. A fault with `is_hasty` tests overlapping changes: it requests a second change right after the first. The outcome is
+   ignored, since a correct system rejects that request, and the next step starts from the cluster's view in any case.
 5. If the leader is unreachable or rejects a step, the driver retries, since a partition may be active. It is an error
    if the membership has not settled `SETTLE_S_MAX` after all other faults were healed.
 """
@@ -31,7 +31,7 @@ class MembershipDriver:
     Args:
         target: the cluster.
         nodes: all of its nodes.
-        make_anew: wipes a removed node and restarts it.
+        wipe_and_restart: wipes a removed node and restarts it.
         leader: returns the current leader.
 
     Attributes:
@@ -43,22 +43,25 @@ class MembershipDriver:
         self,
         target: MembershipTarget,
         nodes: Sequence[str],
-        make_anew: Callable[[str], Awaitable[None]],
+        wipe_and_restart: Callable[[str], Awaitable[None]],
         leader: Callable[[], Awaitable[str | None]],
     ) -> None:
         self.steps: list[str] = []
         self.voters = frozenset(nodes)
         self._target = target
         self._nodes = tuple(nodes)
-        self._make_anew = make_anew
+        self._wipe_and_restart = wipe_and_restart
         self._leader = leader
         self._wanted = self._nodes
-        self._is_hasty = self._shrinks_further = False
+        self._is_hasty = False
+        self._shrinks_further = False  # alternates between the two variants of `_change_again`
         self._to_wipe: set[str] = set()
         self._task: asyncio.Task[None] | None = None
         self._last_problem = ""  # the latest obstacle, for the message after a timeout
 
-    def want(self, removed: Collection[str], wiped: Collection[str], *, is_hasty: bool = False) -> None:
+    def set_desired(
+        self, removed: Collection[str], wiped: Collection[str], *, is_hasty: bool = False
+    ) -> None:
         """Make all nodes but `removed` the desired voters. The `wiped` ones will return as new nodes."""
         self._is_hasty = is_hasty
         wanted = tuple(node for node in self._nodes if node not in removed)
@@ -113,13 +116,13 @@ class MembershipDriver:
         for node in self._nodes:
             if node in self._to_wipe and node not in (*view.voters, *view.learners):
                 self._to_wipe.discard(node)
-                await self._make_anew(node)
+                await self._wipe_and_restart(node)
                 self.steps.append(f"{node} made anew")
                 return False
         joining = [node for node in wanted if node not in view.voters]
-        if joining and any(node not in view.learners for node in joining):
+        if joining and any(node not in view.learners for node in joining):  # first add them as learners
             await self._change(view.voters, joining)
-        elif set(view.voters) != set(wanted) or view.learners:
+        elif set(view.voters) != set(wanted) or view.learners:  # promote learners, and remove unwanted nodes
             await self._change(wanted, ())
         else:
             # A removal that was withdrawn before it happened leaves nothing to wipe.
@@ -149,14 +152,14 @@ class MembershipDriver:
         """
         self._shrinks_further = not self._shrinks_further
         with contextlib.suppress(Exception):  # rule 4
-            if self._shrinks_further:
+            if self._shrinks_further:  # drop one voter, but not the leader
                 leader = await self._leader()
                 next_voters = sorted(voters, key=lambda node: (node != leader, node))[
                     : max(1, len(voters) - 1)
                 ]
-            else:
-                others = [node for node in self._nodes if node not in voters]
-                next_voters = [*others, *sorted(voters)[len(others) + 1 :]] or list(voters)
+            else:  # bring in all non-voters, and drop one more voter than that
+                non_voters = [node for node in self._nodes if node not in voters]
+                next_voters = [*non_voters, *sorted(voters)[len(non_voters) + 1 :]] or list(voters)
             await self._target.change_members(next_voters, ())
             self.voters &= frozenset(next_voters)
             self.steps.append(f"voters {' '.join(sorted(next_voters))}, at once")

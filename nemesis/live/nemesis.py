@@ -1,15 +1,18 @@
 """Injects and heals faults on a cluster (the "target") by reconciling it with the set of active faults.
 
-After each change of that set, `_reconcile` compares the desired state of every node with its known state, and asks the
-target for the difference, on all nodes concurrently. After a failed action ("verb") the node's state is unknown, and
-the next change tries again.
+A fault's `Impact` is its concrete effect: which nodes are down, which links are blocked, and so on. The impacts of all
+active faults determine the desired state. After each injection or heal, `_reconcile` compares the desired state of
+every node with its known state, and asks the target for the difference, on all nodes concurrently. After a failed
+action (a "verb", such as `kill`) the node's state is unknown, and the next reconciliation tries again.
+
+An *aspect* is a per-node setting besides the process state: disk, clock, speed or crash point (`nemesis.live.aspects`).
 
 Invariants
     1. The desired state of the network, the processes and the membership is derived only from the set of active
        faults. There are no reference counts, so nothing can be left over.
     2. The network is always written as a whole, composed of all active network faults.
-    3. A node that several faults hold is released when the last of them heals. Kill takes precedence over pause: a
-       paused node can be killed, and a node that restarts during a pause is paused again.
+    3. A node that several faults keep down or paused runs again when the last of them heals. Kill takes precedence over
+       pause: a paused node can be killed, and a node that restarts during a pause is paused again.
     4. Healing is idempotent. `heal_all` ignores the known state: it heals the network, and resumes, starts and resets
        every node, even if that fails on other nodes.
     5. A disk fault or a crash point may have stopped a node, so its nodes are started again when it heals.
@@ -65,7 +68,9 @@ _TRANSITIONS: Mapping[tuple[State, State], tuple[str, ...]] = {
     ("unknown", "paused"): ("start", "pause"),
     ("unknown", "down"): ("kill",),
 }
-_UNKNOWN: Any = object()
+_UNKNOWN: Any = (
+    object()
+)  # in place of an aspect's value; it differs from every desired value, so it is set again
 
 
 class NemesisError(msgspec.Struct, frozen=True):
@@ -120,14 +125,17 @@ class Nemesis:
             (aspect.verb, node): aspect.healthy for aspect in aspects.ALL for node in target.nodes
         }
         self._network: Ruleset | None = HEALTHY  # the rules that the target has confirmed; None if unknown
-        self._composed: tuple[list[Ruleset], Ruleset] = [], HEALTHY  # caches `rules` for the probes
+        #: A cache for `rules`: the rulesets of the active faults, and their combination.
+        self._composed: tuple[list[Ruleset], Ruleset] = [], HEALTHY
         self._lock = asyncio.Lock()
-        self._members: MembershipDriver | None = None
+        self._membership_driver: MembershipDriver | None = None
         if isinstance(target, MembershipTarget):
-            self._members = MembershipDriver(target, target.nodes, self._wipe_and_restart, target.leader)
-        self._unreported: list[NemesisError] = []  # from the background; `heal_all` returns them
+            self._membership_driver = MembershipDriver(
+                target, target.nodes, self._wipe_and_restart, target.leader
+            )
+        self._unreported: list[NemesisError] = []  # errors of background tasks, which `heal_all` returns
         self._held: list[str] = []  # nodes that user-defined faults keep down
-        self._custom = (
+        self._custom_driver = (
             CustomDriver(target, self._hold, self._release) if isinstance(target, CustomTarget) else None
         )
 
@@ -139,7 +147,7 @@ class Nemesis:
     @property
     def members(self) -> frozenset[str]:
         """The current voters, taking into account only the membership changes that the nemesis made."""
-        return self._members.voters if self._members else frozenset(self._target.nodes)
+        return self._membership_driver.voters if self._membership_driver else frozenset(self._target.nodes)
 
     @property
     def rules(self) -> Ruleset:
@@ -156,7 +164,7 @@ class Nemesis:
 
     def holds(self, node: str) -> bool:
         """Whether an active fault keeps the node's process down or paused."""
-        return wanted(node, self._impacts()) != "running"
+        return desired_state(node, self._impacts()) != "running"
 
     def wanted(self, aspect: Aspect, node: str) -> Any:
         """Return the desired value of an aspect on a node."""
@@ -174,13 +182,13 @@ class Nemesis:
             trigger: for a reactive fault, the node that triggered it.
         """
         first_error = len(self.errors)
-        stopped = await self._shut_down(event, trigger) if isinstance(event.fault, Stop) else None
+        stop_impact = await self._shut_down(event, trigger) if isinstance(event.fault, Stop) else None
         stop_errors = tuple(error for error in self._errors_since(first_error) if error.event == event.id)
         async with self._lock:
             first_error = len(self.errors)
             is_new = event.id not in self._active
             try:
-                impact = stopped or await self._resolve(event, trigger)
+                impact = stop_impact or await self._resolve(event, trigger)
             except FaultError as error:
                 self._record_error(event, "resolve", None, error)
                 return Injected(
@@ -196,8 +204,8 @@ class Nemesis:
             if is_new:
                 details |= await self._act_once(event, impact)
             errors = self._errors_since(first_error)
-        if is_new and impact.custom and self._custom:
-            details |= await self._custom.inject(event.id, impact)
+        if is_new and impact.custom and self._custom_driver:
+            details |= await self._custom_driver.inject(event.id, impact)
         return Injected(event.id, impact.description, details, stop_errors + errors, impact)
 
     async def heal(self, event: FaultEvent) -> Injected:
@@ -209,12 +217,13 @@ class Nemesis:
             if impact:
                 await self._kill_nodes(event, impact.dies_at_end)
                 del self._active[event.id]
+                # The fault may have made these nodes exit (invariant 5), so they get a `start` in any case.
                 self._states |= dict.fromkeys(impact.touched, "unknown")
             await self._reconcile(event)
             description = impact.description if impact else name_of(event.fault)
             errors = self._errors_since(first_error)
-        if impact and impact.custom and self._custom:
-            await self._custom.heal(event.id)
+        if impact and impact.custom and self._custom_driver:
+            await self._custom_driver.heal(event.id)
         return Injected(event.id, f"healed {description}", {}, errors)
 
     async def heal_all(self) -> tuple[NemesisError, ...]:
@@ -228,11 +237,11 @@ class Nemesis:
                 if isinstance(self._target, aspect.protocol):
                     self._aspect_values |= {(aspect.verb, node): _UNKNOWN for node in self._target.nodes}
             await self._reconcile(None)
-        if self._members:
-            error = await self._members.settle()
+        if self._membership_driver:
+            error = await self._membership_driver.settle()
             if error:
                 self._record_error(None, "change_members", None, FaultError(error))
-        for node, message in await self._custom.settle() if self._custom else ():
+        for node, message in await self._custom_driver.settle() if self._custom_driver else ():
             self._record_error(None, "undo", node, FaultError(message))
         unreported, self._unreported = self._unreported, []
         return (
@@ -241,7 +250,10 @@ class Nemesis:
         )
 
     async def _shut_down(self, event: FaultEvent, trigger: str | None) -> Impact | None:
-        """Ask the nodes of a graceful stop to exit. Other faults need not wait for the end of the grace period."""
+        """Ask the nodes of a graceful stop to exit, and return the fault's impact; None if it cannot be resolved.
+
+        This runs outside the lock, so that other faults need not wait for the end of the grace period.
+        """
         target = self._target
         try:
             impact = await self._resolve(event, trigger)
@@ -274,6 +286,7 @@ class Nemesis:
             self._unreported += self._errors_since(first_error)
 
     async def _release(self, node: str, wipes: bool) -> None:  # noqa: FBT001 - a callback
+        """Let a node start again after `_hold`; with `wipes`, erase its disk first."""
         async with self._lock:
             first_error, target = len(self.errors), self._target
             if wipes and isinstance(target, MembershipTarget):
@@ -306,17 +319,17 @@ class Nemesis:
             if not isinstance(event.fault, Partition) and event.fault.aim == "others":
                 nodes = event.targets
         keeps_clients = isinstance(event.fault, Partition) and event.fault.keeps_clients
-        serving = (
+        client_nodes = (
             self._target.client_nodes if keeps_clients and isinstance(self._target, ServerTarget) else ()
         )
-        return resolve(event.fault, nodes, Now(leader, primaries, trigger, members, tuple(serving)))
+        return resolve(event.fault, nodes, Now(leader, primaries, trigger, members, tuple(client_nodes)))
 
     async def _act_once(self, event: FaultEvent, impact: Impact) -> dict[str, Any]:
         """Perform a fault's one-time actions, and return details that include any rejections."""
         details: dict[str, Any] = {}
         if impact.transfer_to is not None:
             details |= await self._transfer(event, impact.transfer_to)
-        if impact.custom and not self._custom:
+        if impact.custom and not self._custom_driver:
             self._record_error(event, "inject", None, FaultError("this cluster has no user-defined faults"))
         damaged: dict[str, str] = {}
         for node, damage in impact.damages.items():
@@ -365,7 +378,7 @@ class Nemesis:
         steps += [
             self._reconcile_node(event, node, verbs, state)
             for node in self._target.nodes
-            if (verbs := _TRANSITIONS.get((self._states[node], state := wanted(node, impacts)), ()))
+            if (verbs := _TRANSITIONS.get((self._states[node], state := desired_state(node, impacts)), ()))
         ]
         for aspect in aspects.WITH_PROCESSES:
             steps += self._aspect_steps(event, aspect, impacts)
@@ -384,9 +397,11 @@ class Nemesis:
 
     def _reconcile_members(self, event: FaultEvent | None, impacts: Sequence[Impact]) -> None:
         removed = {node for impact in impacts for node in impact.removed}
-        if self._members:
+        if self._membership_driver:
             wiped = {node for impact in impacts for node in impact.wiped}
-            self._members.want(removed, wiped, is_hasty=any(impact.is_hasty for impact in impacts))
+            self._membership_driver.set_desired(
+                removed, wiped, is_hasty=any(impact.is_hasty for impact in impacts)
+            )
         elif removed:
             error = FaultError(
                 "this cluster does not support membership changes; remove the fault 'membership'"
@@ -402,8 +417,8 @@ class Nemesis:
         self, event: FaultEvent | None, node: str, verbs: Sequence[str], state: State
     ) -> None:
         self._states[node] = "unknown"
-        done = [await self._attempt(event, verb, node, self._verb(verb, node)) for verb in verbs]
-        if all(done):
+        successes = [await self._attempt(event, verb, node, self._verb(verb, node)) for verb in verbs]
+        if all(successes):
             self._states[node] = state
 
     async def _reconcile_aspect(
@@ -411,10 +426,11 @@ class Nemesis:
     ) -> None:
         key = (aspect.verb, node)
         self._aspect_values[key] = _UNKNOWN
-        if await self._attempt(event, aspect.verb, node, lambda: aspect.make(self._target, node, value)):
+        if await self._attempt(event, aspect.verb, node, lambda: aspect.apply(self._target, node, value)):
             self._aspect_values[key] = value
 
     def _verb(self, verb: str, node: str) -> Callable[[], Awaitable[None]]:
+        """Return a function that performs the action with this name on a node."""
         verbs = {
             "kill": self._target.kill,
             "start": self._target.start,
@@ -449,7 +465,7 @@ class Nemesis:
         return tuple(self.errors[first:])
 
 
-def wanted(node: str, impacts: Sequence[Impact]) -> State:
+def desired_state(node: str, impacts: Sequence[Impact]) -> State:
     """Return the desired state of a node's process while these impacts are active."""
     if any(node in impact.killed for impact in impacts):
         return "down"

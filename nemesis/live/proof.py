@@ -4,11 +4,14 @@ Each fault gets a verdict. `proved`: a probe found the requested effect. `refute
 was not active and the run is not valid. `unproved`: there is no evidence either way, and the lines give the reason.
 
 1. Probes use the machine, the operating system and the disk, rather than the system under test.
-2. A probe sees the combined effect of all active faults, and is compared with that. If the set of active faults
-   changes during a probe, the result does not count against the fault.
+2. A probe sees the combined effect of all active faults, so it is compared with their combined rules. If the set of
+   active faults changes during a probe, the result does not count against the fault.
 3. Only a fixed sample of a fault's links is probed.
 4. An observation that would be the same without the fault proves nothing.
-5. On real servers, only the system's own traffic proves a network fault. A probe can only refute it.
+5. On real servers, a network fault is proved only if the system's own packets crossed a faulty link, since a fault on
+   an unused link tests nothing. There, a probe of a link can only refute the fault.
+
+An `Impact` is a fault's concrete effect on the cluster. A link is *masked* for a fault if another fault blocks it.
 
 >>> merge([Evidence("proved", ("n1 is down",)), Evidence("unproved", ("n2 was not looked at",))]).verdict
 'proved'
@@ -50,18 +53,19 @@ from splitbrain.nemesis.target import (
 Verdict = Literal["proved", "refuted", "unproved"]
 
 LINKS_PROBED_MAX = 3
-PROBES_OF_CHANCE = 20  # probes per link that loses packets at random
-PROBES_OF_DELAY = 3  # probes per link that only delays them
+PROBES_PER_LOSSY_LINK = 20  # probes per link that loses packets at random
+PROBES_PER_SLOW_LINK = 3  # probes per link that only delays them
 DELAY_SHARE_MIN = 0.9  # the fraction of a requested delay or clock jump that counts as proof
 CLOCK_TOLERANCE_MS = 50.0
 DRIFT_SHARE_MIN = 0.5  # the fraction of a requested drift that counts as proof
 DRIFT_MS_CERTAIN = 5.0  # a drift this large always counts: it exceeds any error in reading a clock
-LAST_LOOK_S_MAX = 0.6  # the longest that probes may delay a heal
-STATE_LOOKS_MAX, STATE_PAUSE_S = 40, 0.02  # polls of a process; in total as long as a sync on a busy disk
+FINAL_PROBES_S_MAX = 0.6  # the longest that probes may delay a heal
+#: How often the state of a process is polled, and the pause between polls. The total outlasts a sync on a busy disk.
+STATE_POLLS_MAX, STATE_PAUSE_S = 40, 0.02
 CLOCK_SAMPLES_MAX = 20
-LINES_MAX = 8
+LINES_MAX = 8  # the most observations that are kept for one fault
 #: The noun for each counter of `ProbeTarget.probe_troubles`.
-_COUNTERS: Mapping[str, str] = {
+_COUNTER_NOUNS: Mapping[str, str] = {
     "sync_delay_ms": "delayed fsync",
     "sync_error": "failed fsync",
     "write_error": "failed write",
@@ -87,30 +91,30 @@ class Evidence(msgspec.Struct, frozen=True):
 NOTHING = Evidence("unproved")
 
 
-def merge(found: Iterable[Evidence]) -> Evidence:
+def merge(evidence: Iterable[Evidence]) -> Evidence:
     """Combine evidence: refuted if any part is, else proved if any is. The deciding lines come first."""
-    parts = list(found)
-    verdicts = {part.verdict for part in parts}
+    pieces = list(evidence)
+    verdicts = {part.verdict for part in pieces}
     verdict: Verdict = "unproved"
     if "refuted" in verdicts:
         verdict = "refuted"
     elif "proved" in verdicts:
         verdict = "proved"
-    deciding_first = sorted(parts, key=lambda part: part.verdict != verdict)
+    deciding_first = sorted(pieces, key=lambda part: part.verdict != verdict)
     lines = [line for part in deciding_first for line in part.lines]
     return Evidence(verdict, tuple(dict.fromkeys(lines))[:LINES_MAX])
 
 
 @dataclass(slots=True)
-class Begun:
+class PendingProof:
     """The state of one fault's proof, from its injection to its heal.
 
     Attributes:
         impact: the injected effect.
         at_ms: the time of the injection.
-        found: the evidence so far.
-        troubles: each node's counters of fault effects, at the injection.
-        met: each link's count of affected packets, at the injection.
+        evidence: the results of the probes.
+        fault_counts: for each node, how often disk faults and slowdowns had taken effect before the injection.
+        packets_before: for each link, how many packets faults had affected before the injection.
         probing: the background task that probes after the injection.
         masked: the fault's links that another fault blocked both after the injection and before the heal.
         used_links: after the heal, the fault's links that carried traffic.
@@ -118,9 +122,9 @@ class Begun:
 
     impact: Impact
     at_ms: float
-    found: list[Evidence] = field(default_factory=list)
-    troubles: dict[str, Mapping[str, int]] = field(default_factory=dict)
-    met: Mapping[Link, int] = field(default_factory=dict)
+    evidence: list[Evidence] = field(default_factory=list)
+    fault_counts: dict[str, Mapping[str, int]] = field(default_factory=dict)
+    packets_before: Mapping[Link, int] = field(default_factory=dict)
     probing: asyncio.Task[None] | None = None
     masked: frozenset[Link] = frozenset()
     used_links: tuple[Link, ...] = ()
@@ -135,7 +139,7 @@ class Begun:
     @property
     def is_proved(self) -> bool:
         """Whether the evidence so far proves the fault."""
-        return merge(self.found).verdict == "proved"
+        return merge(self.evidence).verdict == "proved"
 
 
 Probe = Callable[[ProbeTarget], Awaitable[Evidence]]
@@ -157,66 +161,67 @@ class Prover:
         self._nemesis = nemesis
         self._now_ms = now_ms
 
-    def begin(self, impact: Impact) -> Begun:
+    def begin(self, impact: Impact) -> PendingProof:
         """Start probing a fault that was just injected, in the background."""
-        begun = Begun(impact, self._now_ms(), masked=self._masked(impact))
+        proof = PendingProof(impact, self._now_ms(), masked=self._masked(impact))
         if self._probes:
-            begun.probing = asyncio.get_running_loop().create_task(self._probe(self._probes, begun))
-        return begun
+            proof.probing = asyncio.get_running_loop().create_task(self._probe(self._probes, proof))
+        return proof
 
-    async def before_heal(self, begun: Begun) -> None:
+    async def before_heal(self, proof: PendingProof) -> None:
         """Briefly probe the effects that will disappear when the fault heals."""
         if self._probes is None:
             return
-        if begun.probing is not None:
-            begun.probing.cancel()
-            await asyncio.gather(begun.probing, return_exceptions=True)
-        begun.masked &= self._masked(begun.impact)
-        final_probes = self._final_probes(begun)
+        if proof.probing is not None:
+            proof.probing.cancel()
+            await asyncio.gather(proof.probing, return_exceptions=True)
+        proof.masked &= self._masked(proof.impact)
+        final_probes = self._final_probes(proof)
         try:
-            async with asyncio.timeout(LAST_LOOK_S_MAX):
+            async with asyncio.timeout(FINAL_PROBES_S_MAX):
                 for probe in final_probes:
-                    begun.found.append(await self._run_probe(probe))
+                    proof.evidence.append(await self._run_probe(probe))
         except TimeoutError:
-            begun.found.append(Evidence("unproved", ("the last probe timed out",)))
+            proof.evidence.append(Evidence("unproved", ("the last probe timed out",)))
 
-    async def after_heal(self, begun: Begun) -> Evidence:
+    async def after_heal(self, proof: PendingProof) -> Evidence:
         """Read the counters of the fault's effects, and return all its evidence merged."""
         if self._probes is None:
             return Evidence("unproved", ("this cluster cannot be probed",))
-        if begun.impact.rules.links:
-            traffic = await self._run_probe(lambda probes: self._probe_traffic(probes, begun))
+        if proof.impact.rules.links:
+            traffic = await self._run_probe(lambda probes: self._probe_traffic(probes, proof))
             if self._needs_traffic and traffic.verdict != "proved":
-                return merge([traffic, *(found for found in begun.found if found.verdict != "proved")])
-            begun.found.append(traffic)
-        for node in begun.impact.versions:
-            begun.found.append(await self._run_probe(functools.partial(_probe_version, node)))
-        for node, before in begun.troubles.items():
-            begun.found.append(await self._run_probe(functools.partial(_probe_counters, node, before)))
-        for node, rule in begun.impact.disks.items():
+                return merge([traffic, *(piece for piece in proof.evidence if piece.verdict != "proved")])
+            proof.evidence.append(traffic)
+        for node in proof.impact.versions:
+            proof.evidence.append(await self._run_probe(functools.partial(_probe_version, node)))
+        for node, before in proof.fault_counts.items():
+            proof.evidence.append(await self._run_probe(functools.partial(_probe_counters, node, before)))
+        for node, rule in proof.impact.disks.items():
+            if not rule.lose_unsynced:
+                continue
+            doubt = await self._run_probe(functools.partial(_probe_incomplete_loss, node, rule))
             if (
-                rule.lose_unsynced
-                and (
-                    doubt := await self._run_probe(functools.partial(_probe_incomplete_loss, node, rule))
-                ).lines
-            ):
-                return merge([doubt, *(found for found in begun.found if found.verdict == "refuted")])
-        return merge(begun.found)
+                doubt.lines
+            ):  # the power loss was incomplete, so nothing proves it, but it can still be refuted
+                return merge([doubt, *(piece for piece in proof.evidence if piece.verdict == "refuted")])
+        return merge(proof.evidence)
 
-    async def _probe(self, probes: ProbeTarget, begun: Begun) -> None:
-        impact = begun.impact
+    async def _probe(self, probes: ProbeTarget, proof: PendingProof) -> None:
+        """Record the counters as a baseline, and run the probes that follow the injection."""
+        impact = proof.impact
         for node in (*impact.disks, *impact.slowed):
-            begun.troubles[node] = await probes.probe_troubles(node)
+            proof.fault_counts[node] = await probes.probe_troubles(node)
         if impact.rules.links:
-            begun.met = await probes.probe_met()
+            proof.packets_before = await probes.probe_met()
         for link in _sample_links(
-            [link for link in impact.rules.links if link not in begun.masked and CLIENTS not in link]
+            [link for link in impact.rules.links if link not in proof.masked and CLIENTS not in link]
         ):
-            begun.found.append(
-                await self._run_probe(functools.partial(self._probe_link, link=link, begun=begun))
+            proof.evidence.append(
+                await self._run_probe(functools.partial(self._probe_link, link=link, proof=proof))
             )
         for node in _power_loss_nodes(impact):
-            begun.found.append(_describe_power_loss(node, begun.troubles[node]))
+            proof.evidence.append(_describe_power_loss(node, proof.fault_counts[node]))
         for expected, nodes in (("down", impact.killed), ("paused", impact.paused)):
             for node in nodes:
                 evidence = await self._run_probe(
@@ -224,10 +229,10 @@ class Prover:
                 )
                 if node in (*impact.damages, *impact.versions) and evidence.verdict == "proved":
                     evidence = NOTHING  # that the process is down proves neither damage nor a new version
-                begun.found.append(evidence)
+                proof.evidence.append(evidence)
         for node, rule in impact.clocks.items():
-            begun.found.append(
-                await self._run_probe(functools.partial(self._probe_clock, node=node, rule=rule, begun=begun))
+            proof.evidence.append(
+                await self._run_probe(functools.partial(self._probe_clock, node=node, rule=rule, proof=proof))
             )
 
     async def _run_probe(self, probe: Probe) -> Evidence:
@@ -249,31 +254,31 @@ class Prover:
             if not rule.blocked and link in active and active[link].blocked
         )
 
-    async def _probe_link(self, probes: ProbeTarget, *, link: Link, begun: Begun) -> Evidence:
+    async def _probe_link(self, probes: ProbeTarget, *, link: Link, proof: PendingProof) -> Evidence:
         """Probe a link. Proof requires that the result fits both the combined rules and the fault's own."""
         src, dst = link
         rules, was_written = self._nemesis.rules.links, self._nemesis.is_network_written
-        there, back = _both_ways(rules, link)
-        own_rules = _both_ways(begun.impact.rules.links, link)
-        if (there.blocked or back.blocked) and not any(rule.blocked for rule in own_rules):
+        forward, backward = _both_ways(rules, link)
+        this_fault_rules = _both_ways(proof.impact.rules.links, link)
+        if (forward.blocked or backward.blocked) and not any(rule.blocked for rule in this_fault_rules):
             return Evidence("unproved", (f"another fault blocked the probe from {src} to {dst}",))
-        count = _probe_count(there, back)
+        count = _probe_count(forward, backward)
         result = await probes.probe_link(src, dst, count)
         if self._nemesis.rules.links != rules or not (was_written and self._nemesis.is_network_written):
             return Evidence(
                 "unproved",
                 (f"the set of active faults changed while the link from {src} to {dst} was probed",),
             )
-        combined = judge_link(link, there, back, result)
+        combined = judge_link(link, forward, backward, result)
         if combined.verdict != "proved":
             return combined
-        alone = judge_link(link, *own_rules, result)
+        alone = judge_link(link, *this_fault_rules, result)
         return alone if alone.verdict == "proved" else NOTHING
 
     # -- processes and clocks ---------------------------------------------------------------------------------
 
     async def _probe_process(self, probes: ProbeTarget, *, node: str, expected: str) -> Evidence:
-        for _ in range(STATE_LOOKS_MAX):
+        for _ in range(STATE_POLLS_MAX):
             state = await probes.probe_process(node)
             if state == expected or (state == "down" and expected == "paused"):
                 return Evidence("proved", (f"{node} is {state}",))
@@ -283,8 +288,9 @@ class Prover:
         return Evidence("refuted", (f"{node} should be {expected} but is {state}",))
 
     async def _probe_clock(
-        self, probes: ProbeTarget, *, node: str, rule: ClockRule, begun: Begun
+        self, probes: ProbeTarget, *, node: str, rule: ClockRule, proof: PendingProof
     ) -> Evidence:
+        """Compare a node's clock with the combined rule of all active faults; `rule` is that of this fault alone."""
         wanted: ClockRule = self._nemesis.wanted(aspects.CLOCK, node)
         ahead_ms = await probes.probe_clock(node)
         if rule.strobe_period_ms:
@@ -292,11 +298,13 @@ class Prover:
         if not rule.offset_ms:
             return NOTHING  # a drift shows only over time; it is probed before the heal
         line = f"the clock of {node} is {'behind' if ahead_ms < 0 else 'ahead'} by {abs(ahead_ms):g} ms"
-        off_ms = abs(ahead_ms - wanted.offset_ms)
-        moved_ms = abs(wanted.strobe_ms) + abs(wanted.drift_ppm) * (self._now_ms() - begun.at_ms) / 1_000_000
-        if off_ms <= CLOCK_TOLERANCE_MS + moved_ms:
-            without_ms = abs(ahead_ms - wanted.offset_ms + rule.offset_ms)
-            return Evidence("proved" if without_ms > max(off_ms, moved_ms) else "unproved", (line,))
+        error_ms = abs(ahead_ms - wanted.offset_ms)
+        # How far strobes and drifts may have moved the clock away from its offset.
+        moved_ms = abs(wanted.strobe_ms) + abs(wanted.drift_ppm) * (self._now_ms() - proof.at_ms) / 1_000_000
+        if error_ms <= CLOCK_TOLERANCE_MS + moved_ms:
+            # The reading proves this fault only if it would fit worse without this fault's offset (rule 4).
+            error_without_ms = abs(ahead_ms - wanted.offset_ms + rule.offset_ms)
+            return Evidence("proved" if error_without_ms > max(error_ms, moved_ms) else "unproved", (line,))
         if moved_ms or self._nemesis.wanted(aspects.CLOCK, node) != wanted:
             return NOTHING
         return Evidence("refuted", (f"{line}, but its offset should be {wanted.offset_ms:g} ms",))
@@ -305,7 +313,7 @@ class Prover:
         self, probes: ProbeTarget, node: str, wanted: ClockRule, first_ms: float
     ) -> Evidence:
         """Sample the clock until it is seen to jump."""
-        pause_s = wanted.strobe_period_ms / 1000 / 2.7
+        pause_s = wanted.strobe_period_ms / 1000 / 2.7  # an uneven fraction, so that samples hit both phases
         for _ in range(CLOCK_SAMPLES_MAX):
             await asyncio.sleep(pause_s)
             jump_ms = abs(await probes.probe_clock(node) - first_ms)
@@ -317,10 +325,10 @@ class Prover:
 
     # -- accumulated effects ----------------------------------------------------------------------------------
 
-    def _final_probes(self, begun: Begun) -> Iterator[Probe]:
+    def _final_probes(self, proof: PendingProof) -> Iterator[Probe]:
         """Yield the probes to run just before the heal."""
-        impact = begun.impact
-        if not begun.found:  # the fault was too short for the first probes
+        impact = proof.impact
+        if not proof.evidence:  # the fault was too short for the first probes
             for expected, nodes in (("down", impact.killed), ("paused", impact.paused)):
                 for node in [name for name in nodes if name not in (*impact.damages, *impact.versions)][:1]:
                     yield functools.partial(self._probe_process, node=node, expected=expected)
@@ -330,29 +338,29 @@ class Prover:
             yield functools.partial(_probe_crash, node)
         for node, rule in impact.clocks.items():
             if rule.drift_ppm:
-                yield functools.partial(self._probe_drift, node=node, rule=rule, begun=begun)
+                yield functools.partial(self._probe_drift, node=node, rule=rule, proof=proof)
         if impact.removed or impact.transfer_to is not None:
             yield lambda _: self._probe_membership(impact)
 
-    async def _probe_traffic(self, probes: ProbeTarget, begun: Begun) -> Evidence:
+    async def _probe_traffic(self, probes: ProbeTarget, proof: PendingProof) -> Evidence:
         """Count the packets that a network fault affected, and record the links that carried them."""
         counts = await probes.probe_met()
-        links = begun.impact.rules.links.keys() - begun.masked
+        links = proof.impact.rules.links.keys() - proof.masked
         if not links:
             return Evidence("unproved", ("another fault blocked all of its links",))
-        begun.used_links = tuple(
-            link for link in sorted(links) if counts.get(link, 0) > begun.met.get(link, 0)
+        proof.used_links = tuple(
+            link for link in sorted(links) if counts.get(link, 0) > proof.packets_before.get(link, 0)
         )
-        if packets := sum(counts[link] - begun.met.get(link, 0) for link in begun.used_links):
+        if packets := sum(counts[link] - proof.packets_before.get(link, 0) for link in proof.used_links):
             return Evidence("proved", (f"it affected {packets} packet{'s' * (packets != 1)}",))
         return Evidence("unproved", ("the system sent nothing on its links",))
 
     async def _probe_drift(
-        self, probes: ProbeTarget, *, node: str, rule: ClockRule, begun: Begun
+        self, probes: ProbeTarget, *, node: str, rule: ClockRule, proof: PendingProof
     ) -> Evidence:
         wanted: ClockRule = self._nemesis.wanted(aspects.CLOCK, node)
         gained_ms = await probes.probe_clock(node) - wanted.offset_ms
-        expected_ms = (self._now_ms() - begun.at_ms) * rule.drift_ppm / 1_000_000
+        expected_ms = (self._now_ms() - proof.at_ms) * rule.drift_ppm / 1_000_000
         # Each change of a clock's rule restarts its drift, so it may have gained less than requested.
         certain_ms = min(DRIFT_MS_CERTAIN, DRIFT_SHARE_MIN * abs(expected_ms)) + abs(wanted.strobe_ms)
         is_seen = abs(expected_ms) >= 0.2 and gained_ms * expected_ms > 0 and abs(gained_ms) >= certain_ms
@@ -403,26 +411,29 @@ async def _probe_power_loss(node: str, probes: ProbeTarget) -> Evidence:
     return _describe_power_loss(node, await probes.probe_troubles(node))
 
 
-def _describe_power_loss(node: str, troubles: Mapping[str, int]) -> Evidence:
+def _describe_power_loss(node: str, fault_counts: Mapping[str, int]) -> Evidence:
     """Describe the data that a node's power losses discarded. The proof itself is that its process is down."""
-    if not troubles.get(POWER_LOSSES):
+    if not fault_counts.get(POWER_LOSSES):
         return NOTHING
-    line = f"{node} lost power {troubles[POWER_LOSSES]} times so far, and {troubles[BYTES_LOST]} unsynced bytes with it"
-    line += "".join(f"; {name}: {troubles[name]}" for name in (NAMES_LOST, WRITE_BACKS) if troubles.get(name))
+    power_losses, lost_bytes = fault_counts[POWER_LOSSES], fault_counts[BYTES_LOST]
+    line = f"{node} lost power {power_losses} times so far, and {lost_bytes} unsynced bytes with it"
+    line += "".join(
+        f"; {name}: {fault_counts[name]}" for name in (NAMES_LOST, WRITE_BACKS) if fault_counts.get(name)
+    )
     return Evidence("unproved", (line,))
 
 
 async def _probe_incomplete_loss(node: str, rule: DiskRule, probes: ProbeTarget) -> Evidence:
-    """Report why a power loss did not do what was asked. That voids all other proof of it."""
-    troubles = await probes.probe_troubles(node)
-    if files := [name.removeprefix(BYPASSED) for name in troubles if name.startswith(BYPASSED)]:
+    """Return the reason why a power loss did not do what was asked; evidence without lines if it did."""
+    fault_counts = await probes.probe_troubles(node)
+    if files := [name.removeprefix(BYPASSED) for name in fault_counts if name.startswith(BYPASSED)]:
         others = f" and {len(files) - 1} more files" if len(files) > 1 else ""
         line = (
             f"the unsynced writes of {node} to {files[0]}{others} could not be discarded; mmap and programs "
             "without libc need --disk-backend fuse"
         )
         return Evidence("unproved", (line,))
-    if rule.before_sync and troubles.get(SYNC_MISSED):
+    if rule.before_sync and fault_counts.get(SYNC_MISSED):
         return Evidence("unproved", (f"{node} did not reach sync {rule.before_sync} in time",))
     return NOTHING
 
@@ -434,13 +445,13 @@ async def _probe_counters(node: str, before: Mapping[str, int], probes: ProbeTar
     if not grown:
         return Evidence("unproved", (f"{node} made no call that the fault affects",))
     shown = ", ".join(
-        f"{count} {_COUNTERS[name]}{'s' * (count != 1)}" if name in _COUNTERS else f"{name} {count}"
+        f"{count} {_COUNTER_NOUNS[name]}{'s' * (count != 1)}" if name in _COUNTER_NOUNS else f"{name} {count}"
         for name, count in grown.items()
     )
     return Evidence("proved", (f"on {node}, {shown}",))
 
 
-def judge_link(link: Link, there: LinkRule, back: LinkRule, found: LinkProbe) -> Evidence:
+def judge_link(link: Link, forward: LinkRule, backward: LinkRule, result: LinkProbe) -> Evidence:
     """Judge a probe's result against the rules of the link's forward and reverse directions.
 
     >>> judge_link(("a", "b"), LinkRule(delay_ms=50), LinkRule(), LinkProbe(1, 1, (50.4,)))
@@ -449,23 +460,23 @@ def judge_link(link: Link, there: LinkRule, back: LinkRule, found: LinkProbe) ->
     'refuted'
     """
     src, dst = link
-    if there.blocked or back.blocked:
-        if found.answered:
+    if forward.blocked or backward.blocked:
+        if result.answered:
             return Evidence(
                 "refuted", (f"the link from {src} to {dst} should be blocked, but a probe got through",)
             )
         return Evidence("proved", (f"a probe from {src} to {dst} was not answered",))
-    lost = found.sent - found.answered
-    can_lose = any(rule.loss or rule.corrupt or rule.reset for rule in (there, back))
+    lost = result.sent - result.answered
+    can_lose = any(rule.loss or rule.corrupt or rule.reset for rule in (forward, backward))
     if lost and can_lose:
-        return Evidence("proved", (f"{lost} of {found.sent} probes from {src} to {dst} were not answered",))
-    expected_ms = there.delay_ms + back.delay_ms
-    if expected_ms and found.rtt_ms and not (there.reorder or back.reorder):
-        slowest_ms = max(found.rtt_ms)
+        return Evidence("proved", (f"{lost} of {result.sent} probes from {src} to {dst} were not answered",))
+    expected_ms = forward.delay_ms + backward.delay_ms
+    if expected_ms and result.rtt_ms and not (forward.reorder or backward.reorder):
+        slowest_ms = max(result.rtt_ms)
         line = f"a round trip between {src} and {dst} took {slowest_ms:.1f} ms"
         if slowest_ms >= DELAY_SHARE_MIN * expected_ms:
             return Evidence("proved", (line,))
-        if _has_minimum_delay(there) and _has_minimum_delay(back):
+        if _has_minimum_delay(forward) and _has_minimum_delay(backward):
             return Evidence("refuted", (f"{line}, and should take {expected_ms:g} ms",))
     return NOTHING
 
@@ -480,12 +491,12 @@ def _has_minimum_delay(rule: LinkRule) -> bool:
     return rule.distribution == "uniform"
 
 
-def _probe_count(there: LinkRule, back: LinkRule) -> int:
-    if there.blocked or back.blocked:
+def _probe_count(forward: LinkRule, backward: LinkRule) -> int:
+    if forward.blocked or backward.blocked:
         return 1
-    if any(rule.loss or rule.corrupt or rule.reset for rule in (there, back)):
-        return PROBES_OF_CHANCE
-    return PROBES_OF_DELAY
+    if any(rule.loss or rule.corrupt or rule.reset for rule in (forward, backward)):
+        return PROBES_PER_LOSSY_LINK
+    return PROBES_PER_SLOW_LINK
 
 
 def _sample_links(links: Sequence[Link]) -> Sequence[Link]:

@@ -1,13 +1,16 @@
-"""Reactive faults, which are armed for a period and injected when a matching cluster event occurs.
+"""Reactive faults, which are *armed* for a period and injected when a matching cluster event occurs.
+
+Two kinds of event appear here. A `ClusterEvent` is something that happened in the system, such as an election. A
+`FaultEvent` is an entry of the plan: a fault, its period, and in `when` its `Trigger`.
 
 1. Cluster events arrive in order. Each triggers every matching armed fault that has injections left. Each injection is
    a `FaultEvent` of its own, named after the planned one: `kill-in-snapshot-2.1`.
-2. A triggered fault lasts for its trigger's `hold_ms`, but is healed when the planned event ends. With `until_next`, it
-   is skipped if the next event comes during its delay.
+2. A triggered fault lasts for its trigger's `hold_ms`, but is healed at the latest when the armed period ends. With
+   `until_next`, the next matching cluster event heals it, or cancels it if it is still waiting for its delay.
 3. The simulator delivers events instantly and deterministically, so a seed always triggers the same faults at the same
    times. Real clusters report events slightly late.
-4. A thread that triggers a fault at a site (`nemesis.sites`) is held there until the fault is injected, or for a `hold`
-   fault until it heals.
+4. A trigger can also wait for a *visit* of a *site*: a thread that is about to make a certain call (`nemesis.sites`).
+   That thread is held (suspended) until the fault is injected, or for a `Hold` fault until it heals.
 """
 
 from __future__ import annotations
@@ -33,7 +36,7 @@ class SiteHit(NamedTuple):
     """The visit of a site that triggered a fault.
 
     Attributes:
-        pinned: an equivalent event without random choices, which this same visit would trigger.
+        pinned: a plan entry for replays, which exactly this visit would trigger, without random sampling.
         release: the future that holds the thread; cancelling it lets the thread continue.
     """
 
@@ -54,8 +57,8 @@ class _Armed:
     event: FaultEvent
     when: Trigger
     random: Random | None = None  # for a trigger with a rate
-    seen: int = 0  # matching events, including skipped ones
-    count: int = 0  # times triggered
+    match_count: int = 0  # matching events, including skipped ones
+    injection_count: int = 0  # times triggered
     next_event: asyncio.Future[None] | None = None  # with `until_next`, completed by the next matching event
     tasks: list[asyncio.Task[None]] = field(default_factory=list)
 
@@ -98,25 +101,25 @@ class Reactor:
         for task in armed.tasks:
             task.cancel()
         await asyncio.gather(*armed.tasks, return_exceptions=True)
-        return armed.count
+        return armed.injection_count
 
     async def disarm_all(self) -> None:
         for armed in tuple(self._armed.values()):
             await self.disarm(armed.event)
 
-    def on_event(self, happened: ClusterEvent) -> None:
+    def on_event(self, cluster_event: ClusterEvent) -> None:
         """Trigger the faults that wait for this kind of event, without blocking."""
         for armed in tuple(self._armed.values()):
-            if armed.when.on == happened.kind:
-                self._trigger(armed, happened.node)
+            if armed.when.on == cluster_event.kind:
+                self._trigger(armed, cluster_event.node)
 
     def on_visit(self, visit: Visit) -> asyncio.Future[None] | None:
-        """Trigger at most one fault; this is a `nemesis.sites.SiteListener`."""
+        """Trigger at most one fault. Return a future that holds the thread if one was triggered, and otherwise None."""
         now_ms = self._now_ms()
         if not self.census.add(visit, now_ms):
             return None
         for armed in self._armed.values():
-            if armed.count >= armed.when.times or not (
+            if armed.injection_count >= armed.when.times or not (
                 armed.event.may_hit(visit.node) and _matches(armed, visit)
             ):
                 continue
@@ -125,9 +128,12 @@ class Reactor:
             ):
                 continue
             self._trigger(armed, visit.node)
-            if armed.seen > armed.when.skip:
+            if (
+                armed.match_count > armed.when.skip
+            ):  # the visit was not skipped, so `_trigger` started an injection
                 pinned, release = self._pinned(armed, visit), asyncio.get_running_loop().create_future()
                 self.hits[pinned.id] = SiteHit(visit, pinned, release)
+                # However the injection's task ends, the thread must not stay held.
                 armed.tasks[-1].add_done_callback(lambda _, release=release: release.cancel())  # type: ignore[misc]
                 return release
         return None
@@ -137,10 +143,10 @@ class Reactor:
         event, fault, when = armed.event, armed.event.fault, armed.when
         if not isinstance(fault, Partition) and fault.aim == "trigger" and len(fault.nodes) == 1:
             fault = msgspec.structs.replace(fault, aim="named", nodes=(visit.node,))
-        start_ms, skip = self.census.address_of(visit)
+        start_ms, skip = self.census.replay_position(visit)
         return msgspec.structs.replace(
             event,
-            id=f"{event.id}.{armed.count}",
+            id=f"{event.id}.{armed.injection_count}",
             fault=fault,
             start_ms=start_ms,
             stop_ms=max(event.stop_ms, int(self._now_ms() + when.delay_ms) + 2),
@@ -153,13 +159,13 @@ class Reactor:
             return
         if armed.next_event is not None and not armed.next_event.done():
             armed.next_event.set_result(None)
-        armed.seen += 1
-        if armed.seen > armed.when.skip and armed.count < armed.when.times:
-            armed.count += 1
+        armed.match_count += 1
+        if armed.match_count > armed.when.skip and armed.injection_count < armed.when.times:
+            armed.injection_count += 1
             loop = asyncio.get_running_loop()
             armed.next_event = loop.create_future() if armed.when.until_next else None
             armed.tasks.append(
-                loop.create_task(self._inject_and_heal(armed, armed.count, node, armed.next_event))
+                loop.create_task(self._inject_and_heal(armed, armed.injection_count, node, armed.next_event))
             )
 
     async def _inject_and_heal(

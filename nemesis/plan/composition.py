@@ -27,25 +27,25 @@ from typing import Literal, TypeAlias, cast, get_args
 from splitbrain.nemesis.plan.fault_base import FaultError
 from splitbrain.nemesis.plan.kinds import FaultKind, kind
 
-Manner = Literal["any", "mix", "phases"]
-DEPTH_MAX = 8
+Operator = Literal["any", "mix", "phases"]
+DEPTH_MAX = 8  # the deepest nesting of operators
 _TOKEN = re.compile(r"\s*([A-Za-z][A-Za-z0-9-]*(?::[\w.+/-]*)?|[(),])\s*")
 _REMEDY = "write a kind of fault, or combine kinds with any(...), mix(...) or phases(...)"
 
 
 @dataclass(frozen=True, slots=True)
-class Together:
-    """A combination of parts by the operator `manner`."""
+class Combination:
+    """An operator applied to its parts, such as `mix(kill,pause)`."""
 
-    manner: Manner
+    operator: Operator
     parts: tuple[Composition, ...]
 
     def __str__(self) -> str:
         """Return the expression in the syntax that `parse` reads."""
-        return f"{self.manner}({','.join(map(str, self.parts))})"
+        return f"{self.operator}({','.join(map(str, self.parts))})"
 
 
-Composition: TypeAlias = str | Together
+Composition: TypeAlias = str | Combination  # a parsed expression; a string is the name of one kind
 
 
 def parse(text: str, kinds: Mapping[str, FaultKind] | None = None) -> Composition:
@@ -63,6 +63,7 @@ def names_in(texts: Iterable[str]) -> tuple[str, ...]:
 
 
 def _parse(text: str, check_name: Callable[[str], str]) -> Composition:
+    """Parse an expression. `check_name` returns the name of a kind, or raises `FaultError` if it is unknown."""
     tokens = _tokens(text, check_name)
     composition = _parse_tokens(tokens, text, 0, check_name)
     if tokens:
@@ -105,7 +106,7 @@ def _parse_tokens(tokens: list[str], text: str, depth: int, check_name: Callable
     name = _pop_token(tokens, text)
     if not (tokens and tokens[-1] == "("):
         return check_name(name)
-    if name not in get_args(Manner):
+    if name not in get_args(Operator):
         raise FaultError(f"fault {text!r}: {name!r} takes no parts; {_REMEDY}")
     tokens.pop()
     parts: list[Composition] = []
@@ -118,7 +119,7 @@ def _parse_tokens(tokens: list[str], text: str, depth: int, check_name: Callable
         raise FaultError(f"fault {text!r}: mix(...) takes kinds, at least one; write mix(kill,pause)")
     if name == "phases" and not parts:
         raise FaultError(f"fault {text!r}: phases() without parts; write phases(kill,pause)")
-    return Together(cast("Manner", name), tuple(parts))
+    return Combination(cast("Operator", name), tuple(parts))
 
 
 def _pop_token(tokens: list[str], text: str) -> str:

@@ -13,19 +13,23 @@ from typing import Any, NamedTuple
 from splitbrain.nemesis.plan import faults
 from splitbrain.nemesis.plan.faults import Fault, Partition, name_of
 
-#: For each direction: the phrase for all links of the nodes, and for their links to other nodes only.
+#: For each direction of a link fault, two phrases: for all links of the nodes, and for only their links to other nodes.
+#: The fault's `is_between` chooses the second.
 _DIRECTIONS: Mapping[str, tuple[str, str]] = {
     "both": ("to and from {}", "between {} and the other nodes"),
     "in": ("to {}", "from the other nodes to {}"),
     "out": ("from {}", "from {} to the other nodes"),
 }
+#: The same for a link fault that names its peers: {0} are the nodes hit, and {1} the peers.
 _DIRECTIONS_WITH_PEERS = {"both": "between {0} and {1}", "in": "from {1} to {0}", "out": "from {0} to {1}"}
 
 _RESTART = "{nodes} {are} allowed to restart"
 
 _CLOCK_RESET = "the clock fault on {nodes} ends"
 
-#: For each kind of fault, the phrases for its injection and its heal.
+#: For each kind of fault, the templates for its injection and its heal. `_describe` fills in the placeholders:
+#: {nodes} the nodes hit, {leader} " (the leader)" or nothing, {are} "is" or "are", {messages} the affected traffic,
+#: and {more} the result of `_optional_phrase`.
 _PHRASES: Mapping[str, tuple[str, str]] = {
     "kill": ("{nodes}{leader} {are} killed", _RESTART),
     "stop": ("{nodes}{leader} {are} stopped gracefully", _RESTART),
@@ -88,7 +92,7 @@ _CRASH_POINTS = {
     "snapshot": "while writing or receiving a snapshot",
     "membership": "during a membership change",
 }
-#: For each kind of cluster event: the phrase for a trigger, and for counts of one and of several.
+#: For each kind of cluster event: a clause that says it happens, and its noun in the singular and in the plural.
 _EVENTS: Mapping[str, tuple[str, str, str]] = {
     "started": ("a node starts", "node start", "node starts"),
     "stopped": ("a node stops", "node stop", "node stops"),
@@ -110,7 +114,7 @@ _EVENTS: Mapping[str, tuple[str, str, str]] = {
     ),
 }  # fmt: skip
 
-_PROOFS: Mapping[str, str] = {
+_PROOF_PHRASES: Mapping[str, str] = {
     "proved": "the fault was confirmed",
     "unproved": "the fault could not be confirmed",
     "refuted": "the fault did not take effect",
@@ -126,29 +130,33 @@ class FaultText(NamedTuple):
     nodes: frozenset[str] = frozenset()
 
     def heal_among(self, active: Iterable[FaultText]) -> str:
-        """Describe the heal, without calling anything healed that one of the `active` faults keeps broken."""
-        staying = [
+        """Describe the heal while the `active` faults remain.
+
+        If one of them is a fault of the same name on the same nodes (or any partition, for a partition), the usual
+        sentence would be wrong, since those nodes are not healthy yet. The result then names what remains.
+        """
+        still_active = [
             other.injection
             for other in active
             if other.name == self.name and (self.name == "partition" or self.nodes & other.nodes)
         ]
-        return f'"{self.injection}" is over, but {", and ".join(staying)}' if staying else self.heal
+        return f'"{self.injection}" is over, but {", and ".join(still_active)}' if still_active else self.heal
 
 
 def describe(fault: Fault, details: Mapping[str, Any]) -> FaultText:
     """Describe a fault; `details` are those of its `nemesis.plan.impacts.Impact`."""
     text = _describe(fault, details)
     return (
-        text._replace(injection=text.injection + _site(details["site"], text.nodes))
+        text._replace(injection=text.injection + _describe_site(details["site"], text.nodes))
         if "site" in details
         else text
     )
 
 
-def _site(site: Mapping[str, Any], hit: frozenset[str]) -> str:
-    """Describe where the thread that triggered a fault was held.
+def _describe_site(site: Mapping[str, Any], hit: frozenset[str]) -> str:
+    """Describe the call (the "site") at which a thread triggered a fault, as a suffix for the injection's sentence.
 
-    >>> _site({"node": "n2", "call": "rename(a, b)", "functions": ["save"], "held_ms": 0}, frozenset(["n2"]))
+    >>> _describe_site({"node": "n2", "call": "rename(a, b)", "functions": ["save"], "held_ms": 0}, frozenset(["n2"]))
     ' before rename(a, b), in save'
     """
     text = f" before {site['call']}" + ("" if hit == {site["node"]} else f" on {site['node']}")
@@ -162,7 +170,9 @@ def _site(site: Mapping[str, Any], hit: frozenset[str]) -> str:
 def _describe(fault: Fault, details: Mapping[str, Any]) -> FaultText:
     name, hit = name_of(fault), details.get("hit", fault.nodes)
     if isinstance(fault, Partition):
-        return FaultText(_partition(fault, hit, details.get("grudge", {})), "the partition ends", name)
+        return FaultText(
+            _describe_partition(fault, hit, details.get("grudge", {})), "the partition ends", name
+        )
     variant, nodes, messages = name, ", ".join(hit), ""
     match fault:
         case faults.Membership():
@@ -184,14 +194,14 @@ def _describe(fault: Fault, details: Mapping[str, Any]) -> FaultText:
             leader=leader,
             are=_are(hit),
             messages=messages,
-            more=_particulars(fault),
+            more=_optional_phrase(fault),
         )
         for phrase in _PHRASES[variant]
     )
     return FaultText(injection, heal, name, frozenset(hit))
 
 
-def _particulars(fault: Fault) -> str:
+def _optional_phrase(fault: Fault) -> str:
     """Return the part of a phrase that depends on optional fields."""
     match fault:
         case faults.Crash():
@@ -205,10 +215,10 @@ def _particulars(fault: Fault) -> str:
             return ", and so do its timers"
         case faults.Custom() if fault.arguments:
             return f", with {', '.join(f'{name}={value}' for name, value in fault.arguments.items())}"
-    return _disk_particulars(fault)
+    return _optional_disk_phrase(fault)
 
 
-def _disk_particulars(fault: Fault) -> str:
+def _optional_disk_phrase(fault: Fault) -> str:
     match fault:
         case faults.Disk():
             effects = (
@@ -230,7 +240,8 @@ def _disk_particulars(fault: Fault) -> str:
     return ""
 
 
-def _partition(fault: Partition, group: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> str:
+def _describe_partition(fault: Partition, group: Sequence[str], grudge: Mapping[str, Sequence[str]]) -> str:
+    """Describe a partition. `group` are the nodes hit, and `grudge` maps each node to the senders that it ignores."""
     involved = dict.fromkeys((*grudge, *(node for senders in grudge.values() for node in senders)))
     rest = [node for node in involved if node not in group]
     if not any(grudge.values()):
@@ -293,6 +304,6 @@ def describe_proof(proof: str, evidence: Sequence[str]) -> str:
     >>> describe_proof("proved", ["n3 is down", "n1 is down"])
     'the fault was confirmed (for example, n3 is down)'
     """
-    verdict = _PROOFS.get(proof, proof)
+    verdict = _PROOF_PHRASES.get(proof, proof)
     example = "for example, " if proof == "proved" and len(evidence) > 1 else ""
     return f"{verdict} ({example}{evidence[0]})" if evidence else verdict

@@ -1,7 +1,11 @@
-"""Schedules for `failpoint` and its variants, whose faults are injected just before a call of the program.
+"""Schedules for the fault kind `failpoint` and its variants, which inject faults just before a call of the program.
 
-Such a call is a site (`nemesis.sites`). A run is divided into windows, and the faults of a window are armed together.
-In each, threads are held at random sites, and a visit of a site may trigger a kill or a pause.
+Such a call is a *site* (`nemesis.sites`), and a *visit* is a thread's arrival at one. These faults are reactive: while
+a fault is *armed*, a visit that matches its `Trigger` injects it. The trigger's `delay_ms` is how long the thread is
+held (suspended) before the injection, and its `hold_ms` is how long the fault then lasts.
+
+A run is divided into consecutive *windows*, and the faults of a window are armed together. In a typical window, threads
+are held briefly at random sites, and one visit triggers a kill or a pause.
 """
 
 from __future__ import annotations
@@ -14,25 +18,33 @@ from splitbrain.nemesis.draws import chance, deck, integer, log_uniform
 from splitbrain.nemesis.plan.faults import Disk, Fault, Hold, Kill, Pause, PowerLoss
 from splitbrain.nemesis.plan.trigger import Trigger
 
+#: The faults of one window, each with its trigger. A fault without a trigger is injected when the window begins.
 Window = list[tuple[Fault, Trigger | None]]
 
 HOLDS_MS = (2.0, 150.0)  # the range of times for which a thread is held
-HOLDS_HZ = 3.0
+HOLDS_HZ = 3.0  # how many threads are held per second
 DOWN_MS = (5.0, 100.0)  # the range of times for which a killed node stays down
 ERROR_MS = 200.0  # how long a disk returns errors
-KILLS_PER_WINDOW = 3.0  # the rate at which visits are chosen; a short window uses only the first
-#: Slow failovers make windows long. Most kills of one node cause no failover, so a window has one kill per interval.
+#: The expected number of visits per window that are chosen for a kill. In a short window, only the first one kills.
+KILLS_PER_WINDOW = 3.0
+#: A system with slow failovers gets long windows. But most kills of a single node cause no failover, so a long window
+#: may kill once in each interval of this length.
 KILL_INTERVAL_MS = 2500
 PAUSE_SHARE = 0.6  # the length of a pause, as a fraction of its window
-RECOVERY_CRASH_CHANCE = 0.5  # more would keep a server in its start-up
+#: The probability that a window also kills a node during its restart. More would keep servers from ever serving.
+RECOVERY_CRASH_CHANCE = 0.5
+#: The main action of each window is dealt from one of these decks; repeating an entry makes it more frequent.
+#: "hold and kill" holds the thread for a while before the kill. The second deck needs several nodes.
 ACTIONS = ("kill", "kill", "hold and kill", "hold and kill", "hold and kill")
 CLUSTER_ACTIONS = (*ACTIONS, "kill all", "pause", "failover", "failover", "failover")
-#: An election makes few file changes, so one of the first few is chosen. The hold lets two polls see the new leader.
-FAILOVER_SITES, FAILOVER_HOLDS_MS = 5, (250.0, 400.0)
+#: An election changes few files, so the site for a "failover" is one of this many first file changes.
+FAILOVER_SITES = 5
+#: The thread is held there long enough for the harness to poll the nodes twice, and so to notice the new leader.
+FAILOVER_HOLDS_MS = (250.0, 400.0)
 
 
 def draw_holds(nodes: Sequence[str], _random: Random) -> Iterator[Fault]:
-    """Yield `Hold` faults, of which every window has one."""
+    """Yield `Hold` faults, of which every window has one. The triggering node replaces `nodes[0]` at injection."""
     while True:
         yield Hold(aim="trigger", nodes=(nodes[0],))
 
@@ -45,7 +57,7 @@ def draw_windows(
     Frequent kills prevent rare work such as snapshots. With `rare`, nodes are killed or paused only at rare calls.
     """
     at_site = partial(Trigger, on="site", seed=integer(random, 0, 1 << 30), recovering=False)
-    ending = partial(at_site, rare=rare, rate_hz=round(1000 * KILLS_PER_WINDOW / length_ms, 3))
+    outage_trigger = partial(at_site, rare=rare, rate_hz=round(1000 * KILLS_PER_WINDOW / length_ms, 3))
     kill, holds = Kill(aim="trigger", nodes=(nodes[0],)), draw_holds(nodes, random)
 
     def draw_ms(limits: tuple[float, float]) -> float:
@@ -55,19 +67,25 @@ def draw_windows(
         if action == "failover":
             yield _draw_failover(nodes, random, length_ms)
             continue
-        times = 1 + round(HOLDS_HZ * length_ms / 1000)
-        window: Window = [(next(holds), at_site(hold_ms=draw_ms(HOLDS_MS), rate_hz=HOLDS_HZ, times=times))]
+        hold_count = 1 + round(HOLDS_HZ * length_ms / 1000)
+        window: Window = [
+            (next(holds), at_site(hold_ms=draw_ms(HOLDS_MS), rate_hz=HOLDS_HZ, times=hold_count))
+        ]
         if action == "pause":
-            window.append((Pause(aim="trigger", nodes=(nodes[0],)), ending(hold_ms=PAUSE_SHARE * length_ms)))
+            window.append(
+                (Pause(aim="trigger", nodes=(nodes[0],)), outage_trigger(hold_ms=PAUSE_SHARE * length_ms))
+            )
         else:
             fault = Kill(aim="all", nodes=tuple(nodes)) if action == "kill all" else kill
             delay_ms = 0.0 if action == "kill" else draw_ms(HOLDS_MS)
-            kills = max(1, int(length_ms // KILL_INTERVAL_MS)) if fault is kill and len(nodes) > 2 else 1
-            when = ending(hold_ms=draw_ms(DOWN_MS), delay_ms=delay_ms, effects=("file",), times=kills)
-            window.append((fault, when))
+            kill_count = max(1, int(length_ms // KILL_INTERVAL_MS)) if fault is kill and len(nodes) > 2 else 1
+            trigger = outage_trigger(
+                hold_ms=draw_ms(DOWN_MS), delay_ms=delay_ms, effects=("file",), times=kill_count
+            )
+            window.append((fault, trigger))
         if chance(random, RECOVERY_CRASH_CHANCE):
             in_recovery = partial(
-                ending, seed=integer(random, 0, 1 << 30), effects=("file",), recovering=True
+                outage_trigger, seed=integer(random, 0, 1 << 30), effects=("file",), recovering=True
             )
             window.append((kill, in_recovery(hold_ms=draw_ms(DOWN_MS))))
         yield window
@@ -94,14 +112,17 @@ def _draw_failover(nodes: Sequence[str], random: Random, length_ms: float) -> Wi
 
 def draw_disk_windows(nodes: Sequence[str], random: Random, length_ms: float) -> Iterator[Window]:
     """Yield one power loss or disk error at a site for each window."""
-    here, rate_hz = (nodes[0],), round(1000 * KILLS_PER_WINDOW / length_ms, 3)
+    placeholder, rate_hz = (nodes[0],), round(1000 * KILLS_PER_WINDOW / length_ms, 3)
     at_site = partial(Trigger, on="site", seed=integer(random, 0, 1 << 30), recovering=False, rate_hz=rate_hz)
-    outage, error = at_site(hold_ms=DOWN_MS[1], effects=("file", "sync")), partial(at_site, hold_ms=ERROR_MS)
+    power_trigger, error_trigger = (
+        at_site(hold_ms=DOWN_MS[1], effects=("file", "sync")),
+        partial(at_site, hold_ms=ERROR_MS),
+    )
     choices: Window = [
-        (PowerLoss(aim="all", nodes=tuple(nodes)), outage),
-        (PowerLoss(aim="all", nodes=tuple(nodes), torn_write=1.0), outage),
-        (PowerLoss(aim="trigger", nodes=here), outage),
-        (Disk(aim="trigger", nodes=here, sync_error=0.5), error(effects=("sync",))),
-        (Disk(aim="trigger", nodes=here, write_error=1.0), error(effects=("file",))),
+        (PowerLoss(aim="all", nodes=tuple(nodes)), power_trigger),
+        (PowerLoss(aim="all", nodes=tuple(nodes), torn_write=1.0), power_trigger),
+        (PowerLoss(aim="trigger", nodes=placeholder), power_trigger),
+        (Disk(aim="trigger", nodes=placeholder, sync_error=0.5), error_trigger(effects=("sync",))),
+        (Disk(aim="trigger", nodes=placeholder, write_error=1.0), error_trigger(effects=("file",))),
     ]
     return ([choice] for choice in deck(random, choices))

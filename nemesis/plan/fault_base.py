@@ -1,7 +1,7 @@
 """The base classes of faults, and helpers to validate their fields.
 
 A fault validates itself on construction. So a mistake in a plan that was edited by hand is rejected with a message that
-names the field, its value and the remedy. In the helpers, `what` is the fault's name for that message.
+names the field, its value and the remedy. In the helpers, `label` names the fault and `name` the field in that message.
 """
 
 from __future__ import annotations
@@ -11,9 +11,21 @@ from typing import Any, Literal
 
 import msgspec
 
+#: A target selector: how the nodes of a fault are chosen. Plans store these values.
 Aim = Literal[
-    "named", "one", "minority-third", "minority", "majority", "all", "leader", "primaries", "trigger", "others",
-]  # fmt: skip
+    # These only record how `Aimed.nodes` was chosen when the plan was made.
+    "named",  # specific nodes
+    "one",  # one random node
+    "minority-third",  # fewer than a third of the nodes, but at least one
+    "minority",  # one node fewer than a majority, but at least one
+    "majority",  # a bare majority
+    "all",
+    # These are resolved at injection. `Aimed.nodes` is used unchanged if the node in question is unknown then.
+    "leader",  # the current leader replaces the first of the nodes
+    "primaries",  # all nodes that claim to be leader
+    "trigger",  # the node whose event triggered the fault replaces the first of the nodes
+    "others",  # all nodes except the one whose event triggered the fault
+]
 
 
 DAY_MS = 86_400_000
@@ -32,9 +44,7 @@ class Aimed(AnyFault, frozen=True, kw_only=True):
     """A fault that hits a set of nodes.
 
     Attributes:
-        aim: the target selector, which records how `nodes` was chosen. Four are resolved at injection: `leader`
-            replaces the first node with the current leader, and `trigger` with the node that triggered the fault;
-            `primaries` selects all nodes that claim to be leader, and `others` all but the triggering node.
+        aim: how the nodes are selected; see `Aim`.
         nodes: the names of the nodes to hit.
     """
 
@@ -50,48 +60,48 @@ def name_of(fault: Any) -> str:
     return str(fault.__struct_config__.tag)
 
 
-def check_names(what: str, names: Iterable[str], cluster: Sequence[str]) -> None:
+def check_names(label: str, names: Iterable[str], cluster: Sequence[str]) -> None:
     """Raise `FaultError` if a name is not a node of the cluster."""
     for name in names:
         if name not in cluster:
             raise FaultError(
-                f"{what} names node {name!r}, which the cluster does not have; "
+                f"{label} names node {name!r}, which the cluster does not have; "
                 f"its nodes are {', '.join(cluster)}"
             )
 
 
-def require_nodes(what: str, nodes: Sequence[str]) -> None:
+def require_nodes(label: str, nodes: Sequence[str]) -> None:
     """Raise `FaultError` if the list of nodes is empty or has a duplicate."""
     if not nodes:
-        raise FaultError(f"{what} names no node; list at least one in 'nodes'")
+        raise FaultError(f"{label} names no node; list at least one in 'nodes'")
     if len(frozenset(nodes)) != len(nodes):
-        raise FaultError(f"{what} names a node twice: {', '.join(nodes)}; list each once")
+        raise FaultError(f"{label} names a node twice: {', '.join(nodes)}; list each once")
 
 
-def require_not_negative(what: str, name: str, value: float) -> None:
+def require_not_negative(label: str, name: str, value: float) -> None:
     """Raise `FaultError` unless the value is a duration in milliseconds, from 0 to one day."""
     if not 0 <= value <= DAY_MS:
         raise FaultError(
-            f"{what}: {name} is {value:g}; it must be a number of milliseconds, from 0 to {DAY_MS}, a day"
+            f"{label}: {name} is {value:g}; it must be a number of milliseconds, from 0 to {DAY_MS}, a day"
         )
 
 
-def require_above_zero(what: str, name: str, value: float) -> None:
+def require_above_zero(label: str, name: str, value: float) -> None:
     """Raise `FaultError` unless the value is positive and finite."""
     if not 0 < value < float("inf"):
-        raise FaultError(f"{what}: {name} is {value:g}; it must be a number above 0")
+        raise FaultError(f"{label}: {name} is {value:g}; it must be a number above 0")
 
 
-def require_probability(what: str, value: float, name: str = "probability") -> None:
+def require_probability(label: str, value: float, name: str = "probability") -> None:
     """Raise `FaultError` unless the value is between 0 and 1."""
     if not 0 <= value <= 1:
-        raise FaultError(f"{what}: {name} is {value:g}; it must lie between 0 and 1")
+        raise FaultError(f"{label}: {name} is {value:g}; it must lie between 0 and 1")
 
 
-def require_number(what: str, name: str, value: float) -> None:
+def require_number(label: str, name: str, value: float) -> None:
     """Raise `FaultError` unless the value is a clock offset of at most a century, which fits 64-bit nanoseconds."""
     if not abs(value) <= CENTURY_MS:
         raise FaultError(
-            f"{what}: {name} is {value:g}; it must be a number of milliseconds, positive or negative, at most "
+            f"{label}: {name} is {value:g}; it must be a number of milliseconds, positive or negative, at most "
             f"{CENTURY_MS}, a century"
         )

@@ -1,11 +1,15 @@
 """The faults, as plain values. `nemesis.plan.impacts` computes their effect on a given cluster.
 
-1. A fault is immutable and round-trips through JSON, so a plan can be saved, edited by hand and replayed. Its tag is
-   the field `fault`.
-2. A fault contains all its random choices: `nodes` was drawn together with the plan.
-3. The leader, and the node that triggers a reactive fault, are known only at injection. If a fault aims at such a
-   node, that node replaces the first of `nodes`, unless it is already among them or there is no such node. So the
-   fault hits the same number of nodes with and without a leader.
+A fault is first *drawn* (chosen at random, as part of a plan) before the run. During the run it is *injected*, and
+later *healed*. A *reactive* fault is injected when an event occurs on some node, which is called the triggering node.
+Most faults extend `Aimed`, which has two fields: `nodes`, the nodes to hit, and `aim`, how those nodes were selected.
+
+1. A fault is immutable and round-trips through JSON, so a plan can be saved, edited by hand and replayed. The JSON
+   field `fault` names its class. Stored plans contain all field names and literal values, so these cannot change.
+2. A fault contains all its random choices, including `nodes`.
+3. The leader and the triggering node are known only at injection. If a fault aims at such a node, that node replaces
+   the first of `nodes`, unless it is already among them or there is no such node. So the fault hits the same number
+   of nodes with and without a leader.
 
 >>> encode(Partition(topology="leader", nodes=("n2",)))
 '{"fault":"partition","topology":"leader","nodes":["n2"]}'
@@ -43,46 +47,58 @@ from splitbrain.nemesis.target import (
 
 __all__ = ["FAULT_TYPES", "Aim", "Fault", "FaultError", "LinkFault", "encode", "name_of", "wants_leader"]
 
+#: The shapes of a partition. "The group" is `Partition.nodes`.
 Topology = Literal[
-    "halves", "one", "minority-third", "majorities-ring", "bridge", "leader", "leader-in-minority",
-    "leader-in-majority", "leader-unheard", "leader-with-new", "leader-with-strangers", "primaries", "trigger",
-    "custom",
-]  # fmt: skip
-Hearing = Literal["none", "deaf", "mute"]
-Direction = Literal["both", "in", "out"]
-Change = Literal["remove", "replace", "transfer"]
+    "halves",  # the group, usually half of the nodes, is cut off from the rest
+    "one",  # the group is a single node, which is cut off
+    "minority-third",  # the group, fewer than a third of the nodes (but at least one), is cut off
+    "majorities-ring",  # all nodes form a ring, in which each reaches a different majority
+    "bridge",  # the group's first node reaches both sides; the rest of the group is one side
+    "leader",  # the leader is cut off, alone or with one follower
+    "leader-in-minority",  # the leader's side is one node short of a majority
+    "leader-in-majority",  # the leader's side is a bare majority
+    "leader-unheard",  # only the messages from the leader to the rest of the group are dropped
+    "leader-with-new",  # the leader's side is a bare majority of the voters, with newly added voters preferred
+    "leader-with-strangers",  # the leader's side is the leader and the "strangers": all nodes that are not voters
+    "primaries",  # each node that claims to be leader is isolated, also from the other such nodes
+    "trigger",  # the group, which includes the triggering node, is cut off
+    "custom",  # the links in `Partition.grudge` are blocked
+]
+#: Whether a partition is one-way.
+Hearing = Literal[
+    "none",  # it is not: traffic is blocked in both directions
+    "deaf",  # the group can send to the other nodes, but receives nothing from them
+    "mute",  # the group receives from the other nodes, but cannot send to them
+]
+Direction = Literal["both", "in", "out"]  # see `Degrading.direction`
+Change = Literal["remove", "replace", "transfer"]  # see `Membership.change`
 
+#: The topologies that simply cut the group off from the rest. Only these can be made one-way with `hearing`.
 GROUP_TOPOLOGIES = (
     "halves", "one", "minority-third", "leader", "leader-in-minority", "leader-in-majority", "trigger",
 )  # fmt: skip
+#: The topologies whose group includes the current leader.
 LEADER_TOPOLOGIES = (
     "leader", "leader-in-minority", "leader-in-majority", "leader-unheard", "leader-with-new", "leader-with-strangers",
 )  # fmt: skip
-#: The topologies that depend on the membership, which is known only at injection.
+#: The topologies whose group is computed at injection from the voters: the members that count towards a quorum. During
+#: a membership change, these topologies use the voters of the new membership.
 MEMBER_TOPOLOGIES = ("leader-with-new", "leader-with-strangers")
-DRIFT_PPM_MAX = 1_000_000_000
+DRIFT_PPM_MAX = 1_000_000_000  # parts per million; such a clock runs about a thousand times too fast
 
 
 class Partition(AnyFault, frozen=True, kw_only=True, tag_field="fault", tag="partition"):
     """A network partition, which blocks the links between some nodes.
 
+    For example, `Partition(topology="one", nodes=("n2",), hearing="deaf")` drops all that the other nodes send to n2.
+
     Attributes:
-        topology: the shape of the partition.
-            `halves`, `one`, `minority-third`, `leader`, `leader-in-minority`, `leader-in-majority` and `trigger` cut
-            `nodes` off from the rest. The name records how `nodes` was chosen; the current leader or the triggering
-            node is among them if the name says so.
-            `primaries` isolates each node that claims to be leader.
-            `majorities-ring` arranges all nodes in a ring, so that each reaches a different majority.
-            `bridge` lets the first of `nodes` reach both sides; the rest of `nodes` form one side.
-            `leader-unheard` drops only the messages from the leader (or the first of `nodes`) to the rest of `nodes`.
-            `leader-with-new` cuts off the leader and enough others for a majority of the voters after a membership
-            change, new voters first; `leader-with-strangers` cuts off the leader and all non-voters after that change.
-            `custom` blocks the links in `grudge`.
-        nodes: the names of the chosen nodes.
-        hearing: `none` blocks both directions between `nodes` and the rest; `deaf` blocks only the traffic to `nodes`,
-            and `mute` only the traffic from them.
-        grudge: for `custom`, a mapping from each node to the nodes whose messages it drops.
-        keeps_clients: if none of `nodes` serves clients, the nodes that do still reach both sides.
+        topology: the shape of the partition; `Topology` explains each value.
+        nodes: the group of nodes to which the topology applies. Most topologies cut this group off from the rest.
+        hearing: `deaf` or `mute` makes the partition one-way; see `Hearing`.
+        grudge: for `custom`, a mapping from each node to the nodes whose messages it drops, as in Jepsen.
+        keeps_clients: whether the nodes that serve clients, such as proxies, stay connected to both sides. It has
+            no effect if one of those nodes is in the group.
     """
 
     topology: Topology
@@ -97,8 +113,8 @@ class Partition(AnyFault, frozen=True, kw_only=True, tag_field="fault", tag="par
                 f"partition {self.topology}: a grudge is required for the topology 'custom', and allowed only there; "
                 "set topology to 'custom' or remove the grudge"
             )
-        for node, lost in (self.grudge or {}).items():
-            if node in lost:
+        for node, blocked_senders in (self.grudge or {}).items():
+            if node in blocked_senders:
                 raise FaultError(
                     f"partition custom: {node!r} is listed as blocking {node!r}, but a node cannot block "
                     "itself; remove it from its own list"
@@ -125,7 +141,11 @@ class Pause(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="pause"):
 
 
 class Hold(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="hold"):
-    """A fault that keeps one thread before a system call, while the others run. It needs a trigger on a site."""
+    """A fault that suspends one thread just before a system call, while the other threads keep running.
+
+    It must be reactive, with a trigger on a *site*: a place in the program where it makes such a call, for example
+    the rename of a certain file (see `nemesis.sites`). The thread that reaches the site is the one that is suspended.
+    """
 
 
 class Slow(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="slow"):
@@ -140,18 +160,23 @@ class Slow(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="slow"):
 
 
 class Crash(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="crash"):
-    """A fault that kills each process when it next reaches `point`. The process is restarted when the fault heals."""
+    """A fault that kills each process when it next reaches `point` in its work, such as `before-sync`.
+
+    The process is restarted when the fault heals. `nemesis.target.CrashPoint` lists the points.
+    """
 
     point: CrashPoint
 
 
 class Degrading(Aimed, frozen=True, kw_only=True):
-    """A fault that degrades the links of the nodes, in one or both directions.
+    """The base of the faults that make the links of `nodes` slow or unreliable, without blocking them.
 
     Attributes:
         direction: `in` for what the nodes receive from others, `out` for what they send, or `both`.
-        is_between: whether the links among `nodes` stay healthy, as if those nodes were in one region.
-        peers: the other ends of the links, which may include `clients`; empty for all nodes.
+        is_between: if true, only the links between `nodes` and the other nodes are degraded. The links among `nodes`
+            stay healthy, as if those nodes were in one region.
+        peers: if not empty, only the links between `nodes` and these peers are degraded. The name `clients` stands
+            for the clients of the test.
     """
 
     direction: Direction = "both"
@@ -193,8 +218,8 @@ class Latency(Degrading, frozen=True, kw_only=True, tag_field="fault", tag="late
         )
 
 
-class Chance(Degrading, frozen=True, kw_only=True):
-    """A link fault that affects each message with the same probability."""
+class ProbabilisticLinkFault(Degrading, frozen=True, kw_only=True):
+    """The base of the link faults that affect each message at random, with the given `probability` (0 to 1)."""
 
     probability: float
 
@@ -203,7 +228,7 @@ class Chance(Degrading, frozen=True, kw_only=True):
         require_probability(name_of(self), self.probability)
 
 
-class Loss(Chance, frozen=True, kw_only=True, tag_field="fault", tag="loss"):
+class Loss(ProbabilisticLinkFault, frozen=True, kw_only=True, tag_field="fault", tag="loss"):
     """A fault that drops messages. `correlation` groups the losses into bursts without changing the loss rate."""
 
     correlation: float = 0.0
@@ -217,7 +242,7 @@ class Loss(Chance, frozen=True, kw_only=True, tag_field="fault", tag="loss"):
         return LinkRule(loss=self.probability, loss_correlation=self.correlation)
 
 
-class Duplicate(Chance, frozen=True, kw_only=True, tag_field="fault", tag="duplicate"):
+class Duplicate(ProbabilisticLinkFault, frozen=True, kw_only=True, tag_field="fault", tag="duplicate"):
     """A fault that delivers messages twice."""
 
     def rule(self) -> LinkRule:
@@ -225,7 +250,7 @@ class Duplicate(Chance, frozen=True, kw_only=True, tag_field="fault", tag="dupli
         return LinkRule(duplicate=self.probability)
 
 
-class Reorder(Chance, frozen=True, kw_only=True, tag_field="fault", tag="reorder"):
+class Reorder(ProbabilisticLinkFault, frozen=True, kw_only=True, tag_field="fault", tag="reorder"):
     """A fault that delays messages by `delay_ms`; with `probability`, one skips the delay and overtakes others."""
 
     delay_ms: float = 20.0
@@ -240,7 +265,7 @@ class Reorder(Chance, frozen=True, kw_only=True, tag_field="fault", tag="reorder
         return LinkRule(delay_ms=self.delay_ms, reorder=self.probability)
 
 
-class Corrupt(Chance, frozen=True, kw_only=True, tag_field="fault", tag="corrupt"):
+class Corrupt(ProbabilisticLinkFault, frozen=True, kw_only=True, tag_field="fault", tag="corrupt"):
     """A fault that flips a bit in messages. Over TCP or UDP, such a packet fails its checksum and is dropped."""
 
     def rule(self) -> LinkRule:
@@ -248,7 +273,7 @@ class Corrupt(Chance, frozen=True, kw_only=True, tag_field="fault", tag="corrupt
         return LinkRule(corrupt=self.probability)
 
 
-class Reset(Chance, frozen=True, kw_only=True, tag_field="fault", tag="reset"):
+class Reset(ProbabilisticLinkFault, frozen=True, kw_only=True, tag_field="fault", tag="reset"):
     """A fault that resets the connection that carries a message, with `probability` for each message."""
 
     def rule(self) -> LinkRule:
@@ -310,7 +335,12 @@ class ClockStrobe(ClockFault, frozen=True, kw_only=True, tag_field="fault", tag=
 
 
 class ClockDrift(ClockFault, frozen=True, kw_only=True, tag_field="fault", tag="clock-drift"):
-    """A fault that speeds up the wall clocks by `drift_ppm`, or slows them if negative; with `timers`, timeouts too."""
+    """A fault that makes the wall clocks run fast or slow.
+
+    Attributes:
+        drift_ppm: the microseconds that a clock gains per second; negative if it loses time.
+        timers: whether the monotonic clock drifts too, so that timeouts end early or late.
+    """
 
     drift_ppm: float
     timers: bool = False
@@ -329,9 +359,16 @@ class ClockDrift(ClockFault, frozen=True, kw_only=True, tag_field="fault", tag="
 
 
 class Disk(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="disk"):
-    """A fault that delays or fails syncs, fails writes as on a full disk, stalls the disk, or misdirects writes.
+    """A fault that makes the disks slow or faulty.
 
     A node may exit when its disk fails, which is correct behavior. It is restarted when the fault heals.
+
+    Attributes:
+        sync_delay_ms: the extra time that each fsync takes.
+        sync_error: the probability that an fsync fails.
+        write_error: the probability that a write fails, as on a full disk.
+        stalled: whether writes and fsyncs hang until the fault heals.
+        misdirect: the probability that a write lands in the wrong place and overwrites older data.
     """
 
     sync_delay_ms: float = 0.0
@@ -386,9 +423,10 @@ class PowerLoss(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="power-
 
 
 class LyingDisk(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="lying-disk"):
-    """A fault that makes syncs report success without persisting data. When it heals, the nodes lose power and restart.
+    """A fault that makes each sync, with `probability`, report success without persisting any data.
 
-    No system that relies on its disks survives this on enough nodes; the fault shows what a system relies on.
+    When the fault heals, the nodes lose power and restart, so that data is lost. No system that relies on its disks
+    survives this on enough nodes; the fault shows what a system relies on.
     """
 
     probability: float = 1.0
@@ -427,7 +465,7 @@ class DiskDamage(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="disk-
                 f"disk-damage: {self.amount} bits and {len(self.places)} places; give one place for each bit"
             )
 
-    def what(self) -> Damage:
+    def to_damage(self) -> Damage:
         """Return the damage to apply to each affected disk."""
         return Damage(self.damage, self.amount, self.places, self.path)
 
@@ -436,9 +474,13 @@ class Membership(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="membe
     """A change of the membership or leadership of a running cluster.
 
     Attributes:
-        change: `remove` removes the nodes, and adds them again when the fault heals; `replace` also wipes their disks
-            in between, so that they return as new nodes; `transfer` transfers leadership to the first of `nodes`, once.
-        is_hasty: whether to request a second change while the first is pending. A correct system rejects it.
+        change: one of
+            `remove`: remove the nodes from the cluster, and add them again when the fault heals.
+            `replace`: the same, but wipe their disks in between, so that they return as new nodes.
+            `transfer`: ask the leader, once, to transfer leadership to the first of `nodes`.
+        is_hasty: whether to test overlapping reconfigurations. Right after each request to change the membership, the
+            nemesis then sends a second one, without waiting for the first change to finish. A correct system rejects
+            the second request, since two concurrent changes can create two majorities that do not overlap.
     """
 
     change: Change
@@ -446,17 +488,19 @@ class Membership(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="membe
 
 
 class Upgrade(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="upgrade"):
-    """A fault that shuts the nodes down. When it heals, they restart with the `new` or `old` version, and keep it."""
+    """A fault that shuts the nodes down. When it heals, they restart with the version `to`, and keep that version."""
 
     to: Version = "new"
 
 
 class Custom(Aimed, frozen=True, kw_only=True, tag_field="fault", tag="custom"):
-    """A fault defined by the system's adapter. It is injected on each of `nodes`, and undone when it heals.
+    """A user-defined fault, which is a method of the adapter: the user's class that runs the system under test.
+
+    The method is called for each of `nodes`, and its effect is undone when the fault heals.
 
     Attributes:
         name: the name of the fault, as in `--fault`.
-        arguments: the arguments of the adapter's method that follow the node.
+        arguments: the arguments that the method gets after the node.
     """
 
     name: str

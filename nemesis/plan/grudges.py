@@ -69,8 +69,8 @@ def one_way(deaf: Sequence[str], mute: Sequence[str]) -> Grudge:
     >>> one_way(("n1",), ("n2", "n3"))
     {'n1': ('n2', 'n3')}
     """
-    lost = {node: tuple(other for other in mute if other != node) for node in deaf}
-    return {node: others for node, others in lost.items() if others}
+    blocked_senders = {node: tuple(other for other in mute if other != node) for node in deaf}
+    return {node: others for node, others in blocked_senders.items() if others}
 
 
 def bridge(middle: str, left: Sequence[str], right: Sequence[str]) -> Grudge:
@@ -105,11 +105,12 @@ def invert(hears: Mapping[str, Iterable[str]], nodes: Sequence[str]) -> Grudge:
 
 def to_ruleset(grudge: Mapping[str, Sequence[str]]) -> Ruleset:
     """Convert a grudge into a ruleset of blocked links."""
-    links: dict[Link, LinkRule] = {(src, dst): BLOCKED for dst, lost in grudge.items() for src in lost}
+    links: dict[Link, LinkRule] = {(src, dst): BLOCKED for dst, senders in grudge.items() for src in senders}
     return Ruleset(links)
 
 
 def _perfect_ring(nodes: Sequence[str]) -> Grudge:
+    """Let each node hear exactly a bare majority: the run of consecutive nodes on the ring that is centred on it."""
     size, count = majority(len(nodes)), len(nodes)
     hears = {
         nodes[(start + size // 2) % count]: [nodes[(start + step) % count] for step in range(size)]
@@ -119,6 +120,7 @@ def _perfect_ring(nodes: Sequence[str]) -> Grudge:
 
 
 def _stochastic_ring(nodes: Sequence[str], random: Random) -> Grudge:
+    """Connect nodes at random until each hears a different majority; fall back on a regular ring if that fails."""
     for _ in range(RING_ATTEMPTS_MAX):
         hears = _connect_least_connected(nodes, random)
         if len({frozenset(heard) for heard in hears.values()}) == len(nodes):

@@ -1,6 +1,8 @@
 """Resolution of a fault (`nemesis.plan.faults`) into an `Impact`: its concrete effect on the nodes of a cluster.
 
 `resolve` is pure. Facts that are known only at injection, such as the current leader, are passed in as `Now`.
+A fault's `nodes` were drawn in advance; `hit` (for a partition, `group`) are the nodes after that adjustment.
+As in Jepsen, a grudge maps each node to the nodes whose messages it drops.
 
 >>> from splitbrain.nemesis.plan.faults import Kill, Partition
 >>> cluster = ("n1", "n2", "n3")
@@ -89,6 +91,7 @@ class Now:
 NOTHING_KNOWN = Now()
 
 
+# The decorator keeps calls working that pass positional arguments in the order of an earlier release.
 @init_accepts_old_order(
     "description rules killed paused slowed crash_points clocks disks dies_at_end damages removed wiped",
     "transfer_to details",
@@ -99,7 +102,8 @@ class Impact:
     """The concrete effect of a fault on a cluster. Unless noted, each part lasts while the fault is active.
 
     Attributes:
-        description: a short label. Histories store it, so it never changes; `descriptions` has the sentences.
+        description: a short label. Histories store it, so its wording is fixed. Reports use the full sentences of
+            `nemesis.plan.descriptions` instead.
         rules: the network faults.
         killed: the nodes whose process is down.
         paused: the nodes whose process is suspended.
@@ -116,7 +120,7 @@ class Impact:
         details: JSON for the history: the nodes hit, the leader, the grudge.
         versions: the version that a killed node runs after its restart.
         custom: the name and the arguments of the user-defined fault that is injected on a node.
-        stopped: those of `killed` that are first asked to exit.
+        stopped: the nodes in `killed` that are first asked to exit gracefully.
     """
 
     description: str
@@ -165,21 +169,19 @@ def check(fault: Fault, cluster: Sequence[str]) -> None:
 def partition_grudge(fault: Partition, group: Sequence[str], cluster: Sequence[str]) -> Grudge:
     """Return the grudge of a partition, given the resolved `group` that stands for `fault.nodes`."""
     if fault.grudge is not None:
-        return {node: tuple(lost) for node, lost in fault.grudge.items() if lost}
+        return {node: tuple(senders) for node, senders in fault.grudge.items() if senders}
     rest = tuple(node for node in cluster if node not in group)
     if fault.topology == "majorities-ring":
         return grudges.majorities_ring((*group, *rest))
     if fault.topology == "bridge":
         return grudges.bridge(group[0], group[1:], rest)
-    alone = fault.topology == "primaries"
-    if fault.topology == "leader-unheard" or fault.hearing == "deaf":
-        is_partial = fault.topology == "leader-unheard"
-        return grudges.one_way(
-            deaf=group[1:] if is_partial else group, mute=group[:1] if is_partial else rest
-        )
-    if fault.hearing == "mute":
-        return grudges.one_way(deaf=rest, mute=group)
-    return grudges.complete((*((node,) for node in group), rest) if alone else (group, rest))
+    if fault.topology == "leader-unheard":  # the leader is the first of the group
+        return grudges.one_way(deaf=group[1:], mute=group[:1])
+    if fault.hearing != "none":
+        receivers, senders = (group, rest) if fault.hearing == "deaf" else (rest, group)
+        return grudges.one_way(deaf=receivers, mute=senders)
+    isolates_each = fault.topology == "primaries"
+    return grudges.complete((*((node,) for node in group), rest) if isolates_each else (group, rest))
 
 
 def _resolve_partition(fault: Partition, cluster: Sequence[str], now: Now) -> Impact:
@@ -192,11 +194,12 @@ def _resolve_partition(fault: Partition, cluster: Sequence[str], now: Now) -> Im
     if fault.topology == "leader-unheard" and now.leader and now.leader in group:
         group = (now.leader, *(node for node in group if node != now.leader))
     if fault.keeps_clients and set(group).isdisjoint(now.client_nodes):
-        behind = [node for node in cluster if node not in now.client_nodes]
-        cluster = behind if len(behind) > len(group) else cluster
+        # Leave the nodes that serve clients out of the partition, unless the group would then have no other side.
+        backend_nodes = [node for node in cluster if node not in now.client_nodes]
+        cluster = backend_nodes if len(backend_nodes) > len(group) else cluster
     grudge = partition_grudge(fault, group, cluster)
     details: dict[str, Any] = {"grudge": grudge} | _aim_details(aim, now)
-    if len(details) > 1:
+    if len(details) > 1:  # the group depends on `now`, so the fault alone does not tell which nodes were hit
         details["hit"] = group
     return Impact(
         description=f"{label}: {_describe_partition(fault, group, cluster)}",
@@ -208,8 +211,9 @@ def _resolve_partition(fault: Partition, cluster: Sequence[str], now: Now) -> Im
 def _leader_side(topology: str, leader: str, cluster: Sequence[str], members: Members) -> tuple[str, ...]:
     """Return the leader's side of a partition that follows the membership. The other side always has a voter."""
     others = [node for node in cluster if node != leader]
-    if topology == "leader-with-strangers":
+    if topology == "leader-with-strangers":  # the leader and all non-voters
         return (leader, *(node for node in others if node not in members.voters))
+    # "leader-with-new": a bare majority of the voters. `outgoing` are the old voters, so those are sorted last.
     new_first = sorted((node for node in others if node in members.voters), key=members.outgoing.__contains__)
     return (leader, *new_first[: grudges.majority(len(members.voters)) - (leader in members.voters)])
 
@@ -217,7 +221,9 @@ def _leader_side(topology: str, leader: str, cluster: Sequence[str], members: Me
 def _describe_partition(fault: Partition, group: Sequence[str], cluster: Sequence[str]) -> str:
     rest = [node for node in cluster if node not in group]
     if fault.grudge is not None:
-        return ", ".join(f"{node} does not hear {' '.join(lost)}" for node, lost in fault.grudge.items())
+        return ", ".join(
+            f"{node} does not hear {' '.join(senders)}" for node, senders in fault.grudge.items()
+        )
     if fault.topology == "majorities-ring":
         return " ".join((*group, *rest))
     if fault.topology == "bridge":
@@ -233,6 +239,7 @@ def _describe_partition(fault: Partition, group: Sequence[str], cluster: Sequenc
 def _resolve_aimed(
     fault: Any, cluster: Sequence[str], hit: tuple[str, ...], details: Mapping[str, Any]
 ) -> Impact:
+    """Return the impact of any fault but a partition, on the nodes `hit`."""
     label = f"{name_of(fault)} {fault.aim}: {' '.join(hit)}"
     match fault:
         case Kill() | Stop() | Pause() | Hold() | Slow() | Crash():
@@ -304,7 +311,7 @@ def _resolve_disk(
         description = (
             f"{label} {fault.damage} {fault.amount} {'bits' if fault.damage == 'bit-flip' else 'bytes'}"
         )
-        return Impact(description, killed=hit, damages=dict.fromkeys(hit, fault.what()), details=details)
+        return Impact(description, killed=hit, damages=dict.fromkeys(hit, fault.to_damage()), details=details)
     disks = dict.fromkeys(hit, fault.rule())
     match fault:
         case Disk():
@@ -344,6 +351,7 @@ def _resolve_membership(fault: Membership, hit: tuple[str, ...], details: Mappin
 def _resolve_degrading(
     fault: LinkFault, cluster: Sequence[str], hit: tuple[str, ...], details: Mapping[str, Any]
 ) -> Impact:
+    """Return the impact of a fault that makes links slow or unreliable: its rule, on each link that it selects."""
     rule = fault.rule()
     links: dict[Link, LinkRule] = {}
     check_names(name_of(fault), names_of(fault), cluster)
@@ -387,10 +395,10 @@ def _resolve_nodes(aim: str, drawn: tuple[str, ...], cluster: Sequence[str], now
         return primaries or drawn
     if aim == "others" and now.trigger is not None:
         return tuple(node for node in cluster if node != now.trigger) or drawn
-    first = {"leader": now.leader, "trigger": now.trigger}.get(aim)
-    if first is None or first in drawn or first not in cluster:
+    aimed_at = {"leader": now.leader, "trigger": now.trigger}.get(aim)
+    if aimed_at is None or aimed_at in drawn or aimed_at not in cluster:
         return drawn
-    return (first, *drawn[1:])
+    return (aimed_at, *drawn[1:])
 
 
 def _aim_details(aim: str, now: Now) -> dict[str, Any]:
@@ -408,7 +416,7 @@ def _aim_details(aim: str, now: Now) -> dict[str, Any]:
 
 def _names_in(fault: Partition) -> list[str]:
     grudge = fault.grudge or {}
-    return [*fault.nodes, *grudge, *(node for lost in grudge.values() for node in lost)]
+    return [*fault.nodes, *grudge, *(node for senders in grudge.values() for node in senders)]
 
 
 def names_of(fault: Fault) -> tuple[str, ...]:

@@ -1,10 +1,15 @@
 """The catalogue of fault kinds, which are the names that `--fault` accepts.
 
-A kind defines how its faults are drawn (`nemesis.plan.variants`), their rhythm, the trigger of a reactive fault, and a
-colour for plots. `nemesis.plan.schedule` decides when they happen, and `nemesis.live.nemesis` injects and heals them.
+A kind defines how its faults are drawn at random (`nemesis.plan.variants`), their rhythm, and a colour for plots.
+`nemesis.plan.schedule` decides when they happen, and `nemesis.live.nemesis` injects and heals them.
 
-A kind's faults come in episodes. An episode is a single fault, a burst of short ones ("flaps"), or a "storm": a series
-with a rhythm that is specific to the kind.
+A kind's faults come in *episodes*, with fault-free gaps between them. An episode has one of three forms:
+    - a single fault;
+    - a *burst* of a few short faults, each of which is called a *flap*;
+    - a *storm*: a series of faults with a rhythm that is specific to the kind.
+
+The faults of a *reactive* kind are not injected at a planned time. They are *armed* for the length of an episode, and
+injected when their `Trigger` matches a cluster event, such as an election.
 
 >>> from random import Random
 >>> faults = FAULTS["kill"].draw(("n1", "n2", "n3"), Random(3))
@@ -40,13 +45,14 @@ from splitbrain.nemesis.plan.variants import (
     cut_leader,
     cut_off_trigger,
     draw_bit_flips,
-    draw_bursts,
     draw_changes,
     draw_clocks,
     draw_corruptions,
     draw_crashes,
+    draw_delays_then_cuts,
     draw_disks,
     draw_distances,
+    draw_disturbed_transfers,
     draw_drifts,
     draw_duplicates,
     draw_hasty_changes,
@@ -54,9 +60,10 @@ from splitbrain.nemesis.plan.variants import (
     draw_kills,
     draw_late_responses,
     draw_latencies,
-    draw_lies,
+    draw_loss_bursts,
     draw_losses,
     draw_lost_responses,
+    draw_lying_disks,
     draw_misdirections,
     draw_moving_majorities,
     draw_partitions,
@@ -73,9 +80,7 @@ from splitbrain.nemesis.plan.variants import (
     draw_stragglers,
     draw_strobes,
     draw_timer_drifts,
-    draw_troubled_transfers,
     draw_truncations,
-    draw_two_steps,
     draw_upgrades,
     kill_trigger,
 )
@@ -91,7 +96,7 @@ HUES: Mapping[Category, tuple[float, float]] = {
     "membership": (95.0, 150.0),
 }
 # Stepping by the golden ratio gives distant hues to neighbouring kinds, which often share a run.
-GOLDEN = 0.618034
+GOLDEN_RATIO_STEP = 0.618034
 LIGHTNESSES, SATURATION = (0.78, 0.68, 0.85), 0.62
 
 
@@ -111,43 +116,46 @@ class Series(NamedTuple):
     nested: tuple[float, float] | None = None
 
 
-class Moves(NamedTuple):
+class PartitionSeries(NamedTuple):
     """The rhythm of back-to-back partitions, each of which ends with a kill. Each field is a range to draw from.
 
     Attributes:
         counts: the number of partitions.
         shares: the length of each, as a fraction of the mean time between episodes.
-        deaths_ms: the length of the kill, which ends together with the partition.
+        kill_lengths_ms: the length of the kill, which ends together with the partition.
     """
 
     counts: tuple[int, int]
     shares: tuple[float, float]
-    deaths_ms: tuple[float, float]
+    kill_lengths_ms: tuple[float, float]
 
 
-# A flap outlasts the election that it causes.
+# The rhythms below suit the project's reference Raft, which elects a leader in about 200 ms.
+# A burst. Each flap outlasts the election that it causes.
 FLAPS = Series(counts=(2, 4), lengths_ms=(150.0, 800.0), gaps_ms=(150.0, 700.0))
-# These kills are shorter than an election. Most hit the next election; some gaps leave time to observe the outcome.
-CRASHES = Series(counts=(4, 8), lengths_ms=(5.0, 60.0), gaps_ms=(80.0, 1500.0))
-# Two nested faults, of which the second outlasts the election that it causes.
-STEPS = Series(counts=(2, 2), lengths_ms=(400.0, 1200.0), gaps_ms=(0.0, 0.0), nested=(0.4, 0.9))
+# Kills that are shorter than an election. Most hit the next election; some gaps leave time to observe the outcome.
+QUICK_KILLS = Series(counts=(4, 8), lengths_ms=(5.0, 60.0), gaps_ms=(80.0, 1500.0))
+# Two faults that end together. The second starts later, and outlasts the election that it causes.
+NESTED_PAIR = Series(counts=(2, 2), lengths_ms=(400.0, 1200.0), gaps_ms=(0.0, 0.0), nested=(0.4, 0.9))
 # Two simultaneous faults: a leadership transfer, and a fault that disturbs it.
-AT_ONCE = Series(counts=(2, 2), lengths_ms=(150.0, 600.0), gaps_ms=(0.0, 0.0), nested=(1.0, 1.0))
+SIMULTANEOUS_PAIR = Series(counts=(2, 2), lengths_ms=(150.0, 600.0), gaps_ms=(0.0, 0.0), nested=(1.0, 1.0))
 # Cuts off a leader for about the length of an election, and then immediately its successor.
-HUNT = Series(counts=(8, 16), lengths_ms=(130.0, 260.0), gaps_ms=(1.0, 1.0))
+LEADER_CHASE = Series(counts=(8, 16), lengths_ms=(130.0, 260.0), gaps_ms=(1.0, 1.0))
 # Rotates leadership, so that clients get responses from the state of every node.
 HANDOVERS = Series(counts=(5, 8), lengths_ms=(30.0, 60.0), gaps_ms=(40.0, 120.0))
-# Most majorities last long enough to elect a leader and write something. Killed nodes are back for the next one.
-MAJORITIES = Moves(counts=(4, 8), shares=(0.12, 0.45), deaths_ms=(1.0, 60.0))
+# Most of these partitions last long enough for their majority to elect a leader and write something. The killed nodes
+# restart in time for the next partition.
+MOVING_MAJORITIES = PartitionSeries(counts=(4, 8), shares=(0.12, 0.45), kill_lengths_ms=(1.0, 60.0))
 
 
 class Storm(NamedTuple):
     """A series of faults with a rhythm that is specific to its kind."""
 
     draw: DrawFaults
-    series: Series | Moves
+    series: Series | PartitionSeries
 
 
+# The decorator keeps calls working that pass positional arguments in the order of an earlier release.
 @init_accepts_old_order(
     "name summary draw draw_flap storm nodes_min category survivable only_flaps",
     "draw_trigger",
@@ -169,15 +177,18 @@ class FaultKind:
         only_flaps: whether every episode is a burst, or a storm if the kind has storms.
         is_lasting: whether an episode takes most of a short run, so that other faults happen during it.
         draw_trigger: for a reactive kind, draws the event that triggers a fault while it is armed.
-        only_with: another kind, without which the trigger never occurs.
-        draw_script: for a reactive kind with related faults, draws all of an episode's; they are armed together.
-        draw_first: draws the first fault of a run that is fitted to a system's timing; by default `draw_flap` does.
-        draw_restarts: for a kill of all nodes in a run that is fitted to a system: two restarts, after each of which
-            another minority stays down while the rest serves clients. The second majority then depends on what the
-            nodes that it shares with the first one have stored.
-        rolls: for a rolling restart or upgrade, how many times an episode visits each node.
-        draw_windows: for a kind that is always armed, yields the faults of consecutive windows of a given length.
-        targets: the only nodes that it may hit; empty for all. See `nemesis.plan.targeting`.
+        only_with: the name of another kind that the run must have too, or this kind's trigger would never occur.
+        draw_script: for a reactive kind whose faults depend on each other: draws all faults of one episode, each
+            with its trigger (see `nemesis.plan.succession`).
+        draw_first: draws the kind's first fault, if the schedule is scaled to a system's measured recovery times
+            (`nemesis.plan.timing`). By default `draw_flap` draws it.
+        draw_restarts: in such a schedule, draws two restarts of all nodes. After each restart a different minority
+            stays down while the rest serves clients. So the second majority knows the writes of the first only
+            from the disks of the nodes that are in both.
+        rolls: for a rolling restart or upgrade, how many times an episode visits each node; otherwise 0.
+        draw_windows: for a kind that is armed throughout the run: divides the run into windows of the given length,
+            and yields the faults of each (see `nemesis.plan.failpoints`).
+        targets: the only nodes that its faults may hit; empty for all. See `nemesis.plan.targeting`.
     """
 
     name: str
@@ -213,7 +224,7 @@ class FaultKind:
         """
         siblings = [other.name for other in KINDS.values() if other.category == self.category]
         first, last = HUES[self.category]
-        hue = first + (last - first) * (siblings.index(self.base_name) * GOLDEN % 1)
+        hue = first + (last - first) * (siblings.index(self.base_name) * GOLDEN_RATIO_STEP % 1)
         lightness = LIGHTNESSES[siblings.index(self.base_name) % len(LIGHTNESSES)]
         red, green, blue = colorsys.hls_to_rgb(hue / 360 % 1, lightness, SATURATION)
         return f"#{round(red * 255):02x}{round(green * 255):02x}{round(blue * 255):02x}"
@@ -277,6 +288,7 @@ def _draw_membership_trigger(random: Random) -> Trigger:
 
 
 def _succession(name: str, summary: str, script: succession.DrawScript, category: Category) -> FaultKind:
+    """Return a reactive kind of leader churn, whose script hits one newly elected leader after another."""
     return FaultKind(
         name, summary, succession.faults_of(script), nodes_min=3, category=category, is_lasting=True,
         draw_script=script, draw_trigger=_triggers("leader", (1, 1), (150, 700)),
@@ -293,7 +305,7 @@ _GENERAL: tuple[FaultKind, ...] = (
         ("a partition of a random shape, such as two halves, a ring, a bridge or an isolated leader"),
         draw_partitions(TOPOLOGIES),
         draw_flap=cut_leader,
-        storm=Storm(cut_leader, HUNT),
+        storm=Storm(cut_leader, LEADER_CHASE),
         nodes_min=2,
     ),
     FaultKind("latency", "messages take 5 to 300 ms longer, with jitter", draw_latencies, nodes_min=2),
@@ -305,7 +317,7 @@ _GENERAL: tuple[FaultKind, ...] = (
         ),
         draw_kills(KILL_AIMS),
         draw_flap=draw_kills(("leader",)),
-        storm=Storm(draw_kills(STORM_AIMS), CRASHES),
+        storm=Storm(draw_kills(STORM_AIMS), QUICK_KILLS),
         category="process",
     ),
     FaultKind(
@@ -344,7 +356,7 @@ _PARTITIONS: tuple[FaultKind, ...] = (
         "the current leader is cut off, alone or with a minority; sometimes several times in a row",
         draw_partitions(("leader",)),
         draw_flap=cut_leader,
-        storm=Storm(cut_leader, HUNT),
+        storm=Storm(cut_leader, LEADER_CHASE),
         nodes_min=2,
     ),
     _partition_kind("partition-primaries", "each node that claims to be leader is cut off", "primaries", 2),
@@ -375,7 +387,7 @@ _PARTITIONS: tuple[FaultKind, ...] = (
             "the nodes in the overlap restart between partitions"
         ),
         draw_moving_majorities,
-        storm=Storm(draw_moving_majorities, MAJORITIES),
+        storm=Storm(draw_moving_majorities, MOVING_MAJORITIES),
         nodes_min=3,
         only_flaps=True,
     ),
@@ -388,13 +400,13 @@ _LINKS: tuple[FaultKind, ...] = (
         draw_jitters,
         nodes_min=2,
     ),
-    FaultKind("loss-bursts", "5 to 40 % of messages are lost, in bursts", draw_bursts, nodes_min=2),
+    FaultKind("loss-bursts", "5 to 40 % of messages are lost, in bursts", draw_loss_bursts, nodes_min=2),
     FaultKind(
         "delay-then-cut",
         "the leader's messages are delayed by 10 to 250 ms; meanwhile a partition (usually one-way) "
         "isolates the leader",
-        draw_two_steps,
-        storm=Storm(draw_two_steps, STEPS),
+        draw_delays_then_cuts,
+        storm=Storm(draw_delays_then_cuts, NESTED_PAIR),
         nodes_min=2,
         only_flaps=True,
     ),
@@ -422,7 +434,7 @@ _PROCESSES: tuple[FaultKind, ...] = (
     ),
     FaultKind(
         "kill-all", "all processes are killed at once; sometimes several times in a row", draw_kills(("all",)),
-        storm=Storm(draw_kills(("all",)), CRASHES), draw_restarts=draw_quorum_restarts, category="process",
+        storm=Storm(draw_kills(("all",)), QUICK_KILLS), draw_restarts=draw_quorum_restarts, category="process",
     ),
     FaultKind(
         "pause-leader", "the current leader is paused", draw_pauses(("leader",)), category="process"
@@ -483,7 +495,7 @@ _DISKS: tuple[FaultKind, ...] = (
         draw_power_losses(KILL_AIMS, torn=True), draw_first=draw_power_losses(("all",), torn=True), category="disk",
     ),
     FaultKind(
-        "lying-disk", "a minority of nodes silently skip syncs, then lose power", draw_lies,
+        "lying-disk", "a minority of nodes silently skip syncs, then lose power", draw_lying_disks,
         category="disk", survivable=False,
     ),
     FaultKind(
@@ -524,8 +536,8 @@ _MEMBERSHIP: tuple[FaultKind, ...] = (
             "leadership is transferred while messages to the leader are delayed, or while the target node is "
             "killed or cut off"
         ),
-        draw_troubled_transfers, storm=Storm(draw_troubled_transfers, AT_ONCE), nodes_min=3, category="membership",
-        only_flaps=True,
+        draw_disturbed_transfers, storm=Storm(draw_disturbed_transfers, SIMULTANEOUS_PAIR), nodes_min=3,
+        category="membership", only_flaps=True,
     ),
 )  # fmt: skip
 
@@ -582,6 +594,7 @@ _SUCCESSIONS: tuple[FaultKind, ...] = (
     ),
 )  # fmt: skip
 
+#: The kinds that the simulator supports. `KINDS` below has all built-in kinds.
 FAULTS: Mapping[str, FaultKind] = _registry(
     (
         *_GENERAL, *_PARTITIONS, *_LINKS, *_PROCESSES, *_CLOCKS, *_DISKS, *_MEMBERSHIP, *_REACTIVE, *_SUCCESSIONS,
@@ -601,7 +614,7 @@ UPGRADES: Mapping[str, FaultKind] = _registry(
         ),
     )
 )  # fmt: skip
-#: These need a virtual cluster.
+#: The three failpoint kinds need the `virtual` cluster, which traces the system calls of real programs.
 FAILPOINT = FaultKind(
     "failpoint", "just before a file change, sync or send, a thread is held, or nodes are killed or paused",
     failpoints.draw_holds, category="process", draw_windows=failpoints.draw_windows,
@@ -639,9 +652,9 @@ KINDS: Mapping[str, FaultKind] = {
 DEFAULT_MIX = ("partition", "latency", "kill", "pause")
 
 
-def without(abilities: Container[str]) -> Mapping[str, FaultKind]:
-    """Return the kinds for a system that lacks these abilities: `crash` draws none of the points that it lacks."""
-    points = tuple(point for point in CRASH_POINTS if f"crash-{point}" not in abilities)
+def supported_kinds(missing_abilities: Container[str]) -> Mapping[str, FaultKind]:
+    """Return the catalogue for a system that lacks some capabilities: `crash` omits the unsupported crash points."""
+    points = tuple(point for point in CRASH_POINTS if f"crash-{point}" not in missing_abilities)
     if points == CRASH_POINTS:
         return KINDS
     return {**KINDS, "crash": replace(KINDS["crash"], draw=partial(draw_crashes, allowed=points))}

@@ -25,15 +25,15 @@ def combine(one: LinkRule, other: LinkRule) -> LinkRule:
         blocked=one.blocked or other.blocked,
         delay_ms=one.delay_ms + other.delay_ms,
         jitter_ms=one.jitter_ms + other.jitter_ms,
-        loss=either(one.loss, other.loss),
-        duplicate=either(one.duplicate, other.duplicate),
-        reorder=either(one.reorder, other.reorder),
-        corrupt=either(one.corrupt, other.corrupt),
+        loss=probability_of_either(one.loss, other.loss),
+        duplicate=probability_of_either(one.duplicate, other.duplicate),
+        reorder=probability_of_either(one.reorder, other.reorder),
+        corrupt=probability_of_either(one.corrupt, other.corrupt),
         rate_kbit=min(filter(None, (one.rate_kbit, other.rate_kbit)), default=0.0),
         distribution=other.distribution if one.distribution == "uniform" else one.distribution,
         delay_correlation=max(one.delay_correlation, other.delay_correlation),
         loss_correlation=max(one.loss_correlation, other.loss_correlation),
-        reset=either(one.reset, other.reset),
+        reset=probability_of_either(one.reset, other.reset),
     )
 
 
@@ -41,13 +41,13 @@ def combine_disks(one: DiskRule, other: DiskRule) -> DiskRule:
     """Return the combined effect of two rules on one disk."""
     return DiskRule(
         sync_delay_ms=one.sync_delay_ms + other.sync_delay_ms,
-        sync_error=either(one.sync_error, other.sync_error),
-        write_error=either(one.write_error, other.write_error),
+        sync_error=probability_of_either(one.sync_error, other.sync_error),
+        write_error=probability_of_either(one.write_error, other.write_error),
         stalled=one.stalled or other.stalled,
-        misdirect=either(one.misdirect, other.misdirect),
-        lying_sync=either(one.lying_sync, other.lying_sync),
+        misdirect=probability_of_either(one.misdirect, other.misdirect),
+        lying_sync=probability_of_either(one.lying_sync, other.lying_sync),
         lose_unsynced=one.lose_unsynced or other.lose_unsynced,
-        torn_write=either(one.torn_write, other.torn_write),
+        torn_write=probability_of_either(one.torn_write, other.torn_write),
         before_sync=one.before_sync or other.before_sync,
         sync_path=one.sync_path if one.before_sync else other.sync_path,
     )
@@ -65,7 +65,7 @@ def combine_clocks(one: ClockRule, other: ClockRule) -> ClockRule:
     )
 
 
-def either(one: float, other: float) -> float:
+def probability_of_either(one: float, other: float) -> float:
     """Return the probability that at least one of two independent events occurs."""
     return 1 - (1 - one) * (1 - other)
 

@@ -9,14 +9,21 @@ Invariants
     4. Times are whole milliseconds since the start of the run. A plan round-trips through JSON, and may be edited.
 
 Episodes
-    Each kind alternates between gaps and episodes. Most episodes are one fault of a few seconds. If the kind supports
-    it, one episode in four is a burst: two to four faults of a few hundred milliseconds, each shortly after a new
-    leader can have been elected. Bugs like that of Figure 8 in the Raft paper need several leaders in a row to fail
-    just after their election. A storm is a series with a rhythm that the kind defines.
+    A *kind* is a name that `--fault` accepts (`nemesis.plan.kinds`). Each kind alternates between gaps and episodes.
+    Most episodes are one fault of a few seconds. If the kind supports it, one episode in four is a *burst*: two to four
+    *flaps*, which are faults of a few hundred milliseconds, each shortly after a new leader can have been elected. Bugs
+    like that of Figure 8 in the Raft paper need several leaders in a row to fail just after their election. A *storm*
+    is a series with a rhythm that the kind defines. A *reactive* fault is only armed during its episode; a cluster
+    event that matches its `Trigger` injects it.
 
-    With a `Timing`, lengths are multiples of the system's failover time. A kind's first episode hits the leader if it
-    can, and the first episodes of the kinds follow one another. Later ones drift, and some overlap. The first power
-    loss hits all nodes, since a replica that stays up hides what the others lose.
+Schedulers
+    `_Drawer` uses lengths that suit the project's reference Raft.
+
+    `_TimedDrawer` uses multiples of a system's measured failover time (`Timing`). A kind's first episode hits the
+    leader if it can, and the first episodes of the kinds follow one another. Later ones drift, and some overlap. The
+    first power loss hits all nodes, since a replica that stays up hides what the others lose.
+
+    `_ApplicationDrawer` is for an *application*: services with different roles, such as an API and its database.
 
 >>> from random import Random
 >>> events = draw(["kill", "partition"], ("n1", "n2", "n3"), 60_000, lambda name: Random(f"7/{name}"))
@@ -37,7 +44,7 @@ from typing import NamedTuple, get_args
 import msgspec
 
 from splitbrain.nemesis.draws import deck, integer, log_uniform, uniform
-from splitbrain.nemesis.plan.composition import Composition, Together, kinds_in, parse
+from splitbrain.nemesis.plan.composition import Combination, Composition, kinds_in, parse
 from splitbrain.nemesis.plan.failpoints import Window
 from splitbrain.nemesis.plan.fault_base import Aim
 from splitbrain.nemesis.plan.faults import (
@@ -54,25 +61,32 @@ from splitbrain.nemesis.plan.faults import (
     wants_leader,
 )
 from splitbrain.nemesis.plan.impacts import check
-from splitbrain.nemesis.plan.kinds import FLAPS, KINDS, FaultKind, Moves, Series, kind
+from splitbrain.nemesis.plan.kinds import FLAPS, KINDS, FaultKind, PartitionSeries, Series, kind
 from splitbrain.nemesis.plan.targeting import DEGRADATIONS, OUTAGES, Layout, aimed
-from splitbrain.nemesis.plan.timing import OUTAGE_LENGTHS_MS, SERVING, UNIT_MS_MIN, Timing, is_disruptive
+from splitbrain.nemesis.plan.timing import (
+    OUTAGE_LENGTHS_MS,
+    SERVING_FACTOR,
+    UNIT_MS_MIN,
+    Timing,
+    is_disruptive,
+)
 from splitbrain.nemesis.plan.trigger import Trigger
 from splitbrain.nemesis.plan.victims import confined
 from splitbrain.nemesis.target import CrashPoint, DamageKind, Distribution, EventKind, Version
 
-Stream = Callable[[str], Random]
+Stream = Callable[[str], Random]  # returns the seeded random number generator with this name
 
 INTERVAL_MS = 9_000.0  # the default mean time between episodes of one kind
-FIRST_SHARE_MAX = 0.6  # the largest fraction of a run that one episode takes
+EPISODE_SHARE_MAX = 0.6  # the largest fraction of a run that one episode takes
 #: The forms of episode, which are dealt from a shuffled deck.
 EPISODES = ("single", "single", "burst", "storm")
 TIMED_EPISODES = ("single", "single", "long", "burst", "storm")
 LENGTH_MS_MIN = 100.0
-WINDOW_MS, WINDOW_MS_MIN = 2_000.0, 600.0  # the length of a window of failpoints
+#: The default and the minimum length of a window: a period in which one set of failpoints is armed.
+WINDOW_MS, WINDOW_MS_MIN = 2_000.0, 600.0
 WINDOW_RESTARTS = 2  # with a `Timing`, a window lasts this many failovers or restarts, whichever take longer
 DOWN_SHARE = 0.1  # the fraction of its turn in a rolling restart that a node is down
-#: The longest outage of an application, as a fraction of the run and of its kind's turn.
+#: The longest outage of an application: as a fraction of the run, and as a fraction of one kind's share of the run.
 OUTAGE_SHARE_MAX, TURN_SHARE_MAX = 0.4, 0.8
 LINK_FAULT_MS = 3_000.0  # the length of a link fault in an application
 LATE_RESPONSE_MS = 10_000.0  # the length of a `late-response` fault, which exceeds any of its delays
@@ -190,7 +204,7 @@ def draw(  # noqa: PLR0913 - options by keyword
     else:
         drawer = _Drawer(nodes, stream, interval_ms, intensity, fault_kinds)
     drawer.length_ms = length_ms
-    events = drawer.events(Together("any", tuple(chosen)), 0.0, end_ms)
+    events = drawer.events(Combination("any", tuple(chosen)), 0.0, end_ms)
     ordered = sorted(events, key=lambda event: (event.start_ms, event.stop_ms, event.id))
     return with_shared_victims(
         ordered, nodes, damaged_nodes, [entry.base_name for entry in fault_kinds if not entry.survivable]
@@ -200,7 +214,11 @@ def draw(  # noqa: PLR0913 - options by keyword
 def with_shared_victims(
     events: Sequence[FaultEvent], nodes: Sequence[str], count: int | None = None, custom: Sequence[str] = ()
 ) -> Plan:
-    """Apply `nemesis.plan.victims.confined` to the faults of these events."""
+    """Move all faults that destroy synced data to the same few nodes; see `nemesis.plan.victims`.
+
+    `count` is the number of those nodes, and `custom` names the user-defined faults that destroy data. An event stays
+    as it is if it may not hit the new nodes.
+    """
     faults = confined((event.fault for event in events), nodes, count, custom)
     return tuple(
         event
@@ -230,7 +248,9 @@ def decode(text: str | bytes) -> Plan:
     try:
         events = msgspec.json.decode(text, type=Plan, strict=False)  # 200.0 is a whole number
     except msgspec.DecodeError as error:  # a validation error is one as well
-        raise FaultError(f"the fault plan cannot be read: {error}{hint(str(error))}") from error
+        raise FaultError(
+            f"the fault plan cannot be read: {error}{allowed_values_hint(str(error))}"
+        ) from error
     _check_ids(events)
     return events
 
@@ -250,17 +270,17 @@ _CHOICES: dict[str, tuple[str, ...]] = {
 }
 
 
-def hint(said: str) -> str:
-    """Return a suffix that lists the allowed values, if the decoding error `said` is about an unknown name.
+def allowed_values_hint(message: str) -> str:
+    """Return a suffix that lists the allowed values, if the decoding error `message` is about an unknown name.
 
-    >>> hint("Invalid enum value 'back' - at `$[0].fault.direction`")
+    >>> allowed_values_hint("Invalid enum value 'back' - at `$[0].fault.direction`")
     '; give one of both, in, out'
     """
-    if said.endswith(".fault.fault`"):
+    if message.endswith(".fault.fault`"):
         return f"; known faults: {', '.join(name_of(fault_type) for fault_type in FAULT_TYPES)}"
-    if said.startswith("Invalid enum value"):
+    if message.startswith("Invalid enum value"):
         for path, choices in _CHOICES.items():
-            if said.endswith(f"{path}`"):
+            if message.endswith(f"{path}`"):
                 return f"; give one of {', '.join(choices)}"
     return ""
 
@@ -311,7 +331,7 @@ class _Drawer:
         intensity: float,
         kinds: Sequence[FaultKind],
     ) -> None:
-        self.length_ms: float | None = None
+        self.length_ms: float | None = None  # the length of each fault, if the user has fixed it
         self._kinds = {fault_kind.name: fault_kind for fault_kind in kinds}
         self._nodes = nodes
         self._stream = stream
@@ -327,16 +347,16 @@ class _Drawer:
         if isinstance(composition, str):
             episodes = self._episodes_of(self._kinds[composition], span_ms)
             yield from self._place(episodes, start_ms, end_ms)
-        elif composition.manner == "any":
+        elif composition.operator == "any":
             for part in composition.parts:
                 yield from self.events(part, start_ms, end_ms)
-        elif composition.manner == "phases":
+        elif composition.operator == "phases":
             length_ms = (end_ms - start_ms) / len(composition.parts)
             for number, part in enumerate(composition.parts):
                 yield from self.events(
                     part, start_ms + number * length_ms, start_ms + (number + 1) * length_ms
                 )
-        else:
+        else:  # "mix"
             yield from self._place(self._mixed_episodes(composition, span_ms), start_ms, end_ms)
 
     def _random(self, name: str) -> Random:
@@ -346,7 +366,7 @@ class _Drawer:
         return self._stream(f"nemesis/{name}" if number == 1 else f"nemesis/{name}#{number}")
 
     def _mixed_episodes(
-        self, composition: Together, span_ms: float
+        self, composition: Combination, span_ms: float
     ) -> Iterator[tuple[FaultKind, _Episode, Random]]:
         """Yield the episodes of the parts of a `mix`, in shuffled turns."""
         names = [str(part) for part in composition.parts]
@@ -364,10 +384,10 @@ class _Drawer:
         singles = fault_kind.draw(self._nodes, random)
         flaps = fault_kind.draw_flap(self._nodes, random) if fault_kind.draw_flap else singles
         storms = fault_kind.storm.draw(self._nodes, random) if fault_kind.storm else flaps
-        for drawn in deck(random, EPISODES):
-            episode = ("storm" if fault_kind.storm else "burst") if fault_kind.only_flaps else drawn
+        for drawn_form in deck(random, EPISODES):
+            form = ("storm" if fault_kind.storm else "burst") if fault_kind.only_flaps else drawn_form
             gap_ms = mean_ms * uniform(random, 0.2, 0.8)
-            if fault_kind.is_lasting:
+            if fault_kind.is_lasting:  # one fault that starts early, and takes most of a short run
                 yield (
                     fault_kind,
                     _Episode(0.1 * gap_ms, [(0.0, mean_ms * uniform(random, 1.8, 2.9))], singles),
@@ -375,10 +395,10 @@ class _Drawer:
                 )
                 continue
             if fault_kind.rolls:
-                faults, times = singles, self._rolling_times(fault_kind, FIRST_SHARE_MAX * span_ms)
-            elif episode == "storm" and fault_kind.storm:
+                faults, times = singles, self._rolling_times(fault_kind, EPISODE_SHARE_MAX * span_ms)
+            elif form == "storm" and fault_kind.storm:
                 faults, times = storms, _series_times(fault_kind.storm.series, random, mean_ms)
-            elif episode != "single" and fault_kind.draw_flap:
+            elif form != "single" and fault_kind.draw_flap:
                 faults, times = flaps, _series_times(FLAPS, random, mean_ms)
             else:
                 faults, times = singles, _single_times(random, mean_ms)
@@ -387,7 +407,7 @@ class _Drawer:
     def _episodes_of(
         self, fault_kind: FaultKind, span_ms: float
     ) -> Iterator[tuple[FaultKind, _Episode, Random]]:
-        """Return the episodes of any kind. Windows follow each other without a pause, and fill the time."""
+        """Return the episodes of any kind: consecutive windows of failpoints, fixed lengths, or drawn lengths."""
         if fault_kind.draw_windows is None:
             length_ms = self._fixed_length_ms(fault_kind, span_ms)
             return (
@@ -491,8 +511,9 @@ class _TimedDrawer(_Drawer):
     ) -> None:
         super().__init__(nodes, stream, interval_ms, intensity, kinds)
         self._timing = timing
-        self._window_ms = WINDOW_RESTARTS * max(timing)
-        self._order = [fault_kind.name for fault_kind in kinds if is_disruptive(fault_kind)]
+        self._window_ms = WINDOW_RESTARTS * max(timing.failover_ms, timing.restart_ms)
+        #: The kinds that can make the system unavailable. Their first episodes are staggered in this order.
+        self._disruptive_kinds = [fault_kind.name for fault_kind in kinds if is_disruptive(fault_kind)]
 
     def _episodes(
         self, fault_kind: FaultKind, span_ms: float
@@ -501,52 +522,59 @@ class _TimedDrawer(_Drawer):
         singles = fault_kind.draw(self._nodes, random)
         flaps = fault_kind.draw_flap(self._nodes, random) if fault_kind.draw_flap else singles
         storms = fault_kind.storm.draw(self._nodes, random) if fault_kind.storm else flaps
-        first = fault_kind.draw_first(self._nodes, random) if fault_kind.draw_first else flaps
+        first_faults = fault_kind.draw_first(self._nodes, random) if fault_kind.draw_first else flaps
         mean_ms = min(self._interval_ms, span_ms) / self._intensity
-        share = (
-            (self._order.index(fault_kind.name) / len(self._order)) if fault_kind.name in self._order else 0.0
+        start_fraction = (
+            (self._disruptive_kinds.index(fault_kind.name) / len(self._disruptive_kinds))
+            if fault_kind.name in self._disruptive_kinds
+            else 0.0
         )
         previous_ms: float | None = None  # the length of the previous episode
-        for drawn in chain(["first"], deck(random, TIMED_EPISODES)):
-            episode = ("storm" if fault_kind.storm else "burst") if fault_kind.only_flaps else drawn
+        for drawn_form in chain(["first"], deck(random, TIMED_EPISODES)):
+            form = ("storm" if fault_kind.storm else "burst") if fault_kind.only_flaps else drawn_form
             if fault_kind.is_lasting or fault_kind.draw_trigger:
                 # Arm it for long enough that its trigger can occur.
                 faults, times = singles, [(0.0, min(timing.slot_ms, mean_ms) * uniform(random, 0.6, 0.9))]
-                if fault_kind.only_with is not None:
+                if fault_kind.only_with is not None:  # it waits for a fault of another kind, which is rarer
                     times = [(0.0, 0.9 * mean_ms)]
             elif fault_kind.rolls:  # for most of the run, so that other faults meet mixed versions
                 faults, times = singles, self._rolling_times(fault_kind, span_ms)
-            elif episode == "storm" and fault_kind.storm:
+            elif form == "storm" and fault_kind.storm:
                 faults, times = storms, self._series_times(fault_kind.storm.series, random)
-            elif fault_kind.draw_restarts and episode != "long" and len(self._nodes) > 2:
+            elif fault_kind.draw_restarts and form != "long" and len(self._nodes) > 2:
                 faults, times = fault_kind.draw_restarts(self._nodes, random), timing.quorum_restarts(random)
-            elif episode in ("burst", "storm") and fault_kind.draw_flap:
+            elif form in ("burst", "storm") and fault_kind.draw_flap:
                 faults, times = flaps, self._series_times(FLAPS, random)
-            elif episode == "long":  # leases and sessions expire, and a follower needs a snapshot
+            elif form == "long":  # leases and sessions expire, and a follower needs a snapshot
                 faults, times = singles, [(0.0, 2 * timing.length_ms(random))]
             else:
-                faults, times = first if episode == "first" else singles, [(0.0, timing.length_ms(random))]
-            # A run that is too short for the system still has each kind once.
-            factor = min(1.0, FIRST_SHARE_MAX * span_ms / sum(map(sum, times)))
-            times = [(gap_ms * factor, length_ms * factor) for gap_ms, length_ms in times]
+                faults, times = (
+                    first_faults if form == "first" else singles,
+                    [(0.0, timing.length_ms(random))],
+                )
+            # If the episode is too long for this run, shrink it, so that each kind still happens once.
+            shrink_factor = min(1.0, EPISODE_SHARE_MAX * span_ms / sum(map(sum, times)))
+            times = [(gap_ms * shrink_factor, length_ms * shrink_factor) for gap_ms, length_ms in times]
             length_ms = sum(map(sum, times))
-            if previous_ms is None:
-                gap_ms = (share + uniform(random, 0.05, 0.15)) * min(mean_ms, span_ms - length_ms)
+            if previous_ms is None:  # the first episode: start at the kind's place in the staggered order
+                gap_ms = (start_fraction + uniform(random, 0.05, 0.15)) * min(mean_ms, span_ms - length_ms)
                 gap_ms = min(gap_ms, 0.99 * (span_ms - length_ms))
             else:
                 gap_ms = max(mean_ms - previous_ms, 0.2 * mean_ms) * uniform(random, 0.6, 1.4)
             previous_ms = length_ms
             yield fault_kind, _Episode(gap_ms, times, faults), random
 
-    def _series_times(self, series: Series | Moves, random: Random) -> list[tuple[float, float]]:
+    def _series_times(self, series: Series | PartitionSeries, random: Random) -> list[tuple[float, float]]:
+        """Draw the (gap, length) of each fault in a series, stretched to the system's failover time."""
         scale = self._timing.scale
-        mean_ms = self._timing.slot_ms / scale if isinstance(series, Moves) else math.inf
+        mean_ms = self._timing.slot_ms / scale if isinstance(series, PartitionSeries) else math.inf
         times = _series_times(series, random, mean_ms)
         return self._timing.shortened([(gap_ms * scale, length_ms * scale) for gap_ms, length_ms in times])
 
     def _script(
         self, fault_kind: FaultKind, episode: _Episode, random: Random, length_ms: float
     ) -> Iterable[tuple[Fault, Trigger | None]]:
+        """Draw the faults as for the reference Raft, and stretch how long each triggered fault lasts."""
         scale = self._timing.scale
         return [
             (fault, when and msgspec.structs.replace(when, hold_ms=round(when.hold_ms * scale)))
@@ -555,16 +583,19 @@ class _TimedDrawer(_Drawer):
 
 
 class _ApplicationDrawer(_TimedDrawer):
-    """A scheduler with one outage at a time. No role can replace another, so overlaps would leave no service."""
+    """A scheduler for an application, with only one outage (a kill, stop, pause or partition) at a time.
+
+    No role can replace another, so overlapping outages would leave no time in which the application serves clients.
+    """
 
     def events(self, composition: Composition, start_ms: float, end_ms: float) -> Iterator[FaultEvent]:
         parts = (composition,) if isinstance(composition, str) else composition.parts
         outages = [part for part in parts if isinstance(part, str) and self._kinds[part].base_name in OUTAGES]
         others = tuple(part for part in parts if part not in outages)
-        manner = "any" if isinstance(composition, str) else composition.manner
-        if outages and (manner == "any" or (manner == "mix" and not others)):
+        operator = "any" if isinstance(composition, str) else composition.operator
+        if outages and (operator == "any" or (operator == "mix" and not others)):
             yield from self._place(self._outages(outages, end_ms - start_ms), start_ms, end_ms)
-            composition = Together("any", others)
+            composition = Combination("any", others)
         yield from super().events(composition, start_ms, end_ms)
 
     def _episodes(
@@ -577,36 +608,38 @@ class _ApplicationDrawer(_TimedDrawer):
         return self._fixed_episodes(fault_kind, length_ms, span_ms, gap_ms_min=self._timing.recovery_ms)
 
     def _outages(self, names: Sequence[str], span_ms: float) -> Iterator[tuple[FaultKind, _Episode, Random]]:
-        """Let the kinds take turns. In a short run the turns are cut, so that each kind has one."""
+        """Yield outages of the named kinds in turns. A short run shortens them, so that each kind has a turn."""
         random, timing, turn_ms = self._random("outages"), self._timing, math.floor(span_ms / len(names)) - 1
         kinds = [self._kinds[name] for name in names]
         faults = {
             fault_kind.name: fault_kind.draw(self._nodes, self._random(fault_kind.name))
             for fault_kind in kinds
         }
-        lengths = {
+        length_ranges = {
             fault_kind.name: deck(random, OUTAGE_LENGTHS_MS[fault_kind.base_name]) for fault_kind in kinds
         }
-        rest_ms, left_ms = timing.recovery_ms, span_ms - 1
+        recovery_gap_ms, remaining_ms = timing.recovery_ms, span_ms - 1
         for turn, fault_kind in enumerate(chain(kinds, deck(random, kinds))):
             fault = next(faults[fault_kind.name])
             is_failover = timing.failover_ms > 0 and wants_leader(fault)
             length_ms = timing.length_ms(random) if is_failover else 0.0
-            length_ms = max(length_ms, uniform(random, *next(lengths[fault_kind.name])))
+            length_ms = max(length_ms, uniform(random, *next(length_ranges[fault_kind.name])))
             length_ms = max(1.0, min(length_ms, TURN_SHARE_MAX * turn_ms, OUTAGE_SHARE_MAX * span_ms))
-            gap_ms = max(rest_ms, self._interval_ms / len(kinds) - length_ms) * uniform(random, 1.0, 1.3)
+            gap_ms = max(recovery_gap_ms, self._interval_ms / len(kinds) - length_ms) * uniform(
+                random, 1.0, 1.3
+            )
             gap_ms = max(
                 0.0, min(gap_ms / self._intensity, turn_ms - length_ms if turn < len(kinds) else span_ms)
             )
             if fixed_ms := self._fixed_length_ms(fault_kind, span_ms):
                 gap_ms, length_ms = min(gap_ms, 0.9 * (span_ms - fixed_ms)), fixed_ms
-            elif left_ms - gap_ms >= UNIT_MS_MIN and not is_failover:
-                length_ms = min(length_ms, left_ms - gap_ms)
-            left_ms -= gap_ms + length_ms
+            elif remaining_ms - gap_ms >= UNIT_MS_MIN and not is_failover:
+                length_ms = min(length_ms, remaining_ms - gap_ms)
+            remaining_ms -= gap_ms + length_ms
             yield fault_kind, _Episode(gap_ms, [(0.0, length_ms)], iter([fault])), random
             # Retries back off during an outage, so the recovery grows with its length.
-            rest_ms = max(
-                SERVING * max(timing.restart_ms, UNIT_MS_MIN), length_ms / (2 if is_failover else 3)
+            recovery_gap_ms = max(
+                SERVING_FACTOR * max(timing.restart_ms, UNIT_MS_MIN), length_ms / (2 if is_failover else 3)
             )
 
 
@@ -615,10 +648,12 @@ def _single_times(random: Random, mean_ms: float) -> list[tuple[float, float]]:
     return [(0.0, max(LENGTH_MS_MIN, mean_ms * uniform(random, 0.1, 0.8)))]
 
 
-def _series_times(series: Series | Moves, random: Random, mean_ms: float) -> list[tuple[float, float]]:
+def _series_times(
+    series: Series | PartitionSeries, random: Random, mean_ms: float
+) -> list[tuple[float, float]]:
     """Draw the (gap, length) of each fault in a series."""
-    if isinstance(series, Moves):
-        return _move_times(series, random, mean_ms)
+    if isinstance(series, PartitionSeries):
+        return _partition_series_times(series, random, mean_ms)
     if series.nested is not None:
         length_ms = min(mean_ms, uniform(random, *series.lengths_ms))
         second_ms = length_ms * uniform(random, *series.nested)
@@ -632,12 +667,14 @@ def _series_times(series: Series | Moves, random: Random, mean_ms: float) -> lis
     ]
 
 
-def _move_times(moves: Moves, random: Random, mean_ms: float) -> list[tuple[float, float]]:
+def _partition_series_times(
+    series: PartitionSeries, random: Random, mean_ms: float
+) -> list[tuple[float, float]]:
     """Draw the (gap, length) of back-to-back partitions, each followed by a kill that overlaps its end."""
     times: list[tuple[float, float]] = []
-    for _ in range(integer(random, *moves.counts)):
-        length_ms = mean_ms * uniform(random, *moves.shares)
-        kill_ms = min(length_ms, log_uniform(random, *moves.deaths_ms))
+    for _ in range(integer(random, *series.counts)):
+        length_ms = mean_ms * uniform(random, *series.shares)
+        kill_ms = min(length_ms, log_uniform(random, *series.kill_lengths_ms))
         times += [(0.0, length_ms), (-kill_ms, kill_ms)]
     return times
 

@@ -25,12 +25,13 @@ from splitbrain.nemesis.plan.variants import DrawFaults, Nodes
 Script = Iterator[tuple[Fault, Trigger]]
 DrawScript = Callable[[Nodes, Random, float], Script]  # the float is the episode's length in milliseconds
 
-TURNS = 12
-CUT_SHARE_MAX = 0.3
-RESTART_MS = 1.0
-FIRST_MS = 250.0  # extra time for the first leader, so that there are writes to lose
-#: When an episode's leaders are cut off: the probability of "immediately", and otherwise the range of delays in ms.
-#: By then a leader has sent nothing, its first messages, or some writes.
+TURNS = 12  # the elections that one script covers
+CUT_SHARE_MAX = 0.3  # the longest partition, as a fraction of the episode
+RESTART_MS = 1.0  # how long a node stays down if it is only to restart
+FIRST_LEADER_EXTRA_MS = 250.0  # extra time for the first leader, so that there are writes to lose
+#: How soon after its election a leader is cut off; each episode picks one entry. An entry is the probability of no
+#: delay, and the range of delays in ms otherwise. Depending on the delay, the leader has sent nothing yet, only its
+#: first messages, or some writes.
 PACES = ((0.5, (10.0, 150.0)), (0.5, (10.0, 150.0)), (0.3, (0.3, 8.0)), (0.0, (30.0, 200.0)))
 
 
@@ -47,27 +48,32 @@ class _Turn:
         self._hold_ms_max = max(1, round(CUT_SHARE_MAX * episode_ms))
 
     def after(self, delay_ms: float, hold_ms: float | None = None) -> Trigger:
-        """Return a trigger `delay_ms` after this turn's election. Without `hold_ms`, the next election heals it."""
+        """Return a trigger that injects a fault `delay_ms` after this turn's election.
+
+        The fault lasts for `hold_ms`, or by default until the next election.
+        """
         return Trigger(
             on="leader",
             skip=self._number,
-            delay_ms=round(delay_ms + (0.0 if self._number else FIRST_MS), 1),
+            delay_ms=round(delay_ms + (0.0 if self._number else FIRST_LEADER_EXTRA_MS), 1),
             hold_ms=self._hold_ms_max if hold_ms is None else round(hold_ms, 1),
             until_next=hold_ms is None,
         )
 
     def cut(self, random: Random) -> Partition:
         """Draw a partition that cuts off the leader: alone, or more often within the largest possible minority."""
-        spare = max(1, len(self.order) - majority(len(self.order)))
-        return Partition(topology="trigger", nodes=self.order[: pick(random, (1, spare, spare))])
+        minority_size = max(1, len(self.order) - majority(len(self.order)))
+        return Partition(
+            topology="trigger", nodes=self.order[: pick(random, (1, minority_size, minority_size))]
+        )
 
 
 def _turns(nodes: Nodes, random: Random, episode_ms: float) -> Iterator[_Turn]:
     return (_Turn(number, shuffled(random, nodes), episode_ms) for number in range(TURNS))
 
 
-def _delay_ms(random: Random, at_once: float, later_ms: tuple[float, float]) -> float:
-    return 0.0 if chance(random, at_once) else log_uniform(random, *later_ms)
+def _delay_ms(random: Random, no_delay_probability: float, range_ms: tuple[float, float]) -> float:
+    return 0.0 if chance(random, no_delay_probability) else log_uniform(random, *range_ms)
 
 
 def cuts(nodes: Nodes, random: Random, episode_ms: float) -> Script:
@@ -87,7 +93,10 @@ def restarts(nodes: Nodes, random: Random, episode_ms: float) -> Script:
 
 
 def unsynced(nodes: Nodes, random: Random, episode_ms: float) -> Script:
-    """Slow the followers' syncs, then cut their power and isolate the leader, so that early acknowledgements fail."""
+    """Slow the followers' syncs, then cut their power and isolate the leader.
+
+    This loses committed writes if followers acknowledge entries before they have synced them.
+    """
     for turn in _turns(nodes, random, episode_ms):
         delay_ms, others = uniform(random, 60, 180), turn.order[1:]
         sync_ms = round(log_uniform(random, 20, 150), 1)
@@ -97,7 +106,11 @@ def unsynced(nodes: Nodes, random: Random, episode_ms: float) -> Script:
 
 
 def unnoticed(nodes: Nodes, random: Random, episode_ms: float) -> Script:
-    """Keep each leader unaware of its successor: pause it, or delay its input while its output is dropped."""
+    """Keep each leader unaware of its successor, in one of three ways.
+
+    `paused` suspends the leader. `mute` delays what it receives, and drops all that it sends. `unheard` delays what it
+    receives, and drops only what it sends to some followers.
+    """
     for turn in _turns(nodes, random, episode_ms):
         delay_ms, leader = uniform(random, 30, 150), turn.order[:1]
         variant = pick(random, ("paused", "paused", "mute", "unheard", "unheard", "unheard"))

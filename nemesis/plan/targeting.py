@@ -1,11 +1,14 @@
-"""Aims a kind of fault at roles, or at the links between them.
+"""Restricts a kind of fault to the nodes with certain roles, or to the links between roles.
+
+A *selector* after the colon in the kind's name says which:
 
     kill:worker          only the nodes with this role, or this node
     pause:api+worker     several roles
     latency:api/db       only the links between two roles
     reset:api/clients    the links between a role and the test's clients
 
-A spared node is never the target of a fault, but its links to the targets can fail.
+`aimed` applies the selector, by wrapping the functions with which the kind draws its faults. It also excludes the nodes
+that the user has *spared* (`--spare`). Such a node is never the target of a fault, but its links to targets can fail.
 
 >>> layout = Layout({"n1": "api", "n2": "api", "n3": "db"})
 >>> layout.select("api"), layout.select("db+n1")
@@ -29,16 +32,19 @@ from splitbrain.nemesis.plan.kinds import KINDS, FaultKind
 from splitbrain.nemesis.plan.variants import DrawFaults, Nodes
 from splitbrain.nemesis.target import CLIENTS
 
-#: These take a role out of service.
+#: The kinds that take a role out of service.
 OUTAGES = ("partition", "kill", "pause", "stop")
+#: The kinds that make links slow or unreliable.
 DEGRADATIONS = (
     "latency", "jitter", "loss", "loss-bursts", "duplicate", "reorder", "corrupt", "rate", "reset",
     "lost-response", "late-response",
 )  # fmt: skip
 LINK_KINDS = ("partition", *DEGRADATIONS)
 WHOLE_ROLE_PROBABILITY = 0.5  # that a fault hits all nodes of a role rather than one
+#: A third of the partitions are one-way ("mute"): the nodes still receive, but cannot send.
 _HEARINGS: tuple[Hearing, ...] = ("none", "none", "mute")
-_DRAWS = ("draw", "draw_flap", "draw_first", "draw_restarts", "draw_script", "draw_windows")
+#: The fields of `FaultKind` that are functions which draw faults for a list of nodes.
+_DRAW_FIELDS = ("draw", "draw_flap", "draw_first", "draw_restarts", "draw_script", "draw_windows")
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -46,9 +52,10 @@ class Layout:
     """The roles of a cluster's nodes.
 
     Attributes:
-        roles: by node.
+        roles: the role of each node.
         spared: the roles and nodes that are never the target of a fault.
-        is_application: each role depends on the others, so faults go from role to role and not by quorums.
+        is_application: whether the nodes are different services that depend on each other, rather than replicas.
+            Faults then hit one role after another, instead of minorities and majorities.
     """
 
     roles: Mapping[str, str]
@@ -56,7 +63,10 @@ class Layout:
     is_application: bool = False
 
     def select(self, names: str) -> tuple[str, ...]:
-        """Return the nodes of roles, nodes or replicated services that are joined by `+`, or raise `FaultError`."""
+        """Return the nodes that a selector such as `api+n3` names, or raise `FaultError`.
+
+        Each name is a role, a node, or a service whose replicas are the nodes `NAME-1`, `NAME-2` and so on.
+        """
         selected = []
         for name in names.split("+"):
             matches = [node for node, role in self.roles.items() if name in (node, role)]
@@ -76,11 +86,11 @@ class Layout:
 
 
 def aimed(kind: FaultKind, layout: Layout, *, has_failover: bool = False) -> FaultKind:
-    """Return the kind as it is drawn for the roles in its name and the spared ones, or raise `FaultError`."""
+    """Return a copy of the kind that hits only the selected nodes that are not spared, or raise `FaultError`."""
     has_selector = kind.name != kind.base_name
     if not (has_selector or layout.spared or layout.is_application):
         return kind
-    targets, peers = _ends(kind, layout)
+    targets, peers = _targets_and_peers(kind, layout)
     is_built_in = kind.base_name in KINDS and kind.draw is KINDS[kind.base_name].draw
     if peers and not (is_built_in and kind.base_name in LINK_KINDS):
         raise FaultError(
@@ -100,31 +110,31 @@ def aimed(kind: FaultKind, layout: Layout, *, has_failover: bool = False) -> Fau
             "aim it at more nodes, or remove it"
         )
     draws: dict[str, Any] = {
-        name: _among(getattr(kind, name), targets) for name in _DRAWS if getattr(kind, name)
+        name: _among(getattr(kind, name), targets) for name in _DRAW_FIELDS if getattr(kind, name)
     }
-    if len(targets) < 3:
+    if len(targets) < 3:  # these restarts keep a minority down, and fewer nodes have none
         draws["draw_restarts"] = None
     storm = kind.storm and kind.storm._replace(draw=_among(kind.storm.draw, targets))
     return dataclasses.replace(kind, storm=storm, **draws)
 
 
 def without_nodes(fault: Fault, nodes: Collection[str]) -> Fault | None:
-    """Return the fault without these among its targets; None if it has no other."""
+    """Return the fault with these nodes removed from its targets; None if no target remains."""
     kept = tuple(node for node in fault.nodes if node not in nodes)
     if kept == fault.nodes or wants_leader(fault):
         return fault
     return replace(fault, nodes=kept) if kept else None
 
 
-def _ends(kind: FaultKind, layout: Layout) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def _targets_and_peers(kind: FaultKind, layout: Layout) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the nodes that a kind may hit, and the other ends of its links if it names them."""
     _, has_selector, selector = kind.name.partition(":")
-    near, is_link, far = selector.partition("/")
-    if near == CLIENTS and is_link:
-        near, far = far, near
+    target_names, is_link, peer_names = selector.partition("/")
+    if target_names == CLIENTS and is_link:
+        target_names, peer_names = peer_names, target_names
     try:
-        chosen = layout.select(near) if has_selector else tuple(layout.roles)
-        peers = () if not is_link else (CLIENTS,) if far == CLIENTS else layout.select(far)
+        chosen = layout.select(target_names) if has_selector else tuple(layout.roles)
+        peers = () if not is_link else (CLIENTS,) if peer_names == CLIENTS else layout.select(peer_names)
     except FaultError as error:
         raise FaultError(f"fault {kind.name!r}: {error}") from None
     try:
@@ -149,11 +159,15 @@ def _among(draw: Callable[..., Any], targets: Nodes) -> Callable[..., Any]:
 def _role_by_role(
     base: DrawFaults, groups: Sequence[tuple[str, ...]], peers: tuple[str, ...], *, has_leader: bool
 ) -> DrawFaults:
-    """Hit one node or all nodes of each group in turn. If there is a leader, every other fault hits it."""
+    """Return a function that draws faults like `base`, but aims them at one group (the nodes of a role) after another.
+
+    A fault hits one node of the group or all of them. With `has_leader`, every other fault hits the leader instead.
+    """
 
     def draw(nodes: Nodes, random: Random) -> Iterator[Fault]:
         turns = deck(random, groups)
-        # Only the parameters of these faults are used, and some kinds cannot be drawn for a single node.
+        # `base` supplies only the parameters, such as a delay; its choice of nodes is replaced below. Some kinds
+        # cannot be drawn for a single node, so such a cluster is padded with a second name.
         for number, fault in enumerate(base(nodes if len(nodes) > 1 else (*nodes, CLIENTS), random)):
             if has_leader and number % 2 == 0:
                 yield _at_leader(
@@ -168,13 +182,16 @@ def _role_by_role(
 
 
 def _at_leader(fault: Fault, fallback: str, *, is_first: bool, random: Random) -> Fault:
+    """Aim a fault at the leader, or at the node `fallback` if there is no leader at injection."""
     if isinstance(fault, Partition):
-        # Behind a proxy, a leader that is cut off completely acknowledges nothing.
+        # If clients reach the leader through a proxy, cutting that link too would keep the isolated leader from
+        # acknowledging any write. So the first partition, and half of the others, keep the proxy connected.
         return Partition(topology="leader", nodes=(fallback,), keeps_clients=is_first or chance(random, 0.5))
     return replace(fault, aim="leader", nodes=(fallback,))
 
 
 def _at_nodes(fault: Fault, nodes: tuple[str, ...], peers: tuple[str, ...], random: Random) -> Fault:
+    """Aim a fault at these nodes; with `peers`, only at their links to those peers."""
     if isinstance(fault, Partition) and peers:
         others = [peer for peer in peers if peer not in nodes] or list(peers)
         sides = [node for node in nodes if node not in others], others

@@ -1,8 +1,9 @@
 """How fast a system reacts to faults, and the fault lengths that follow from that.
 
-The lengths in `nemesis.plan.kinds` suit the reference Raft, which replaces a leader in 0.2 s. A system that needs 10 s
-would never fail over under them, and one that needs 10 s to restart would never be up. A schedule that is drawn with a
-`Timing` has faults that outlast a failover, and pauses in which the system recovers and then serves clients.
+The lengths in `nemesis.plan.kinds` suit our reference Raft, which replaces a leader in 0.2 s. Under such short
+faults, a system that needs 10 s would never fail over, and one that needs 10 s to restart would never be up. So a
+schedule that is drawn with a `Timing` has faults that outlast a failover, and gaps in which the system recovers and
+then serves clients. An *episode* is one fault, or a quick series of faults, between two such gaps.
 
 >>> slow = Timing(failover_ms=10_000, restart_ms=4_000)
 >>> slow.scale, slow.slot_ms
@@ -20,13 +21,20 @@ from splitbrain.nemesis.plan.kinds import FaultKind
 
 REFERENCE_FAILOVER_MS = 200.0
 UNIT_MS_MIN = 1_000.0  # on real nodes, injecting and healing alone take tens of milliseconds
-LENGTHS = (1.5, 2.5)  # the length of a fault, in failovers: the new leader also needs time to accept writes
-SERVING = 1.5  # the time in which clients are served between two episodes, as a multiple of the recovery time
-SERIES_MAX = 4.0  # the longest series of short faults, as a multiple of the recovery time
+FAULT_LENGTH_FACTORS = (
+    1.5,
+    2.5,
+)  # the length of a fault, in failovers: the new leader also needs time to accept writes
+SERVING_FACTOR = (
+    1.5  # the time in which clients are served between two episodes, as a multiple of the recovery time
+)
+SERIES_FACTOR_MAX = 4.0  # the longest series of short faults, as a multiple of the recovery time
 
 _BRIEF, _OVER_5_S, _OVER_10_S, _OVER_30_S = (1_500, 2_500), (6_000, 9_000), (11_000, 17_000), (31_000, 34_000)
-#: The ranges of lengths that an application's outages take in turn, in milliseconds. A closed connection is noticed at
-#: once, but silence only when a timeout ends. Every pause is long, since a request sent during it takes effect later.
+#: For an application (services with different roles): the ranges, in ms, from which each kind of outage takes its
+#: lengths in turn. Peers notice a killed process at once, because its connections close. They notice a pause or a
+#: partition only when a timeout ends, so those outlast common timeouts. No pause is brief, since the interesting case
+#: is a request that times out during the pause and still takes effect afterwards.
 OUTAGE_LENGTHS_MS = {
     "pause": (_OVER_5_S, _OVER_10_S, _OVER_30_S),
     "partition": (_BRIEF, _OVER_5_S, _OVER_10_S, _OVER_30_S),
@@ -64,7 +72,7 @@ class Timing(NamedTuple):
     @property
     def slot_ms(self) -> float:
         """The mean time for one episode: a fault, the recovery, and a time of service."""
-        return sum(LENGTHS) / 2 * self.unit_ms + (1 + SERVING) * self.recovery_ms
+        return sum(FAULT_LENGTH_FACTORS) / 2 * self.unit_ms + (1 + SERVING_FACTOR) * self.recovery_ms
 
     @property
     def role_ms(self) -> float:
@@ -73,19 +81,20 @@ class Timing(NamedTuple):
 
     def length_ms(self, random: Random) -> float:
         """Draw the length of a fault that outlasts a failover."""
-        return self.unit_ms * uniform(random, *LENGTHS)
+        return self.unit_ms * uniform(random, *FAULT_LENGTH_FACTORS)
 
     def quorum_restarts(self, random: Random) -> list[tuple[float, float]]:
-        """Draw the (gap, length) of two kills of all nodes, each followed by those of a minority that stays down.
+        """Draw the (gap, length) of four kills, which restart all nodes twice, each time with one minority kept down.
 
-        The first minority returns with the second restart, so that it has no leader to catch up from.
+        A gap counts from the end of the previous kill, so a negative gap makes two kills overlap. The first minority
+        returns only with the second restart, so that it has no leader to catch up from.
         """
         down_ms, up_ms = self.unit_ms / 2, self.recovery_ms + self.length_ms(random)
         return [
-            (0.0, down_ms),
-            (-down_ms, down_ms + up_ms + down_ms),
-            (-down_ms, down_ms),
-            (-down_ms, down_ms + up_ms),
+            (0.0, down_ms),  # all nodes
+            (-down_ms, down_ms + up_ms + down_ms),  # the first minority, until the end of the next kill
+            (-down_ms, down_ms),  # all nodes again
+            (-down_ms, down_ms + up_ms),  # the second minority
         ]
 
     def shortened(self, times_ms: Sequence[tuple[float, float]]) -> list[tuple[float, float]]:
@@ -94,7 +103,7 @@ class Timing(NamedTuple):
         total_ms = 0.0
         for gap_ms, length_ms in times_ms:
             total_ms += gap_ms + length_ms
-            if len(kept) >= 2 and gap_ms >= 0 and total_ms > SERIES_MAX * self.recovery_ms:
+            if len(kept) >= 2 and gap_ms >= 0 and total_ms > SERIES_FACTOR_MAX * self.recovery_ms:
                 break
             kept.append((gap_ms, length_ms))
         return kept
@@ -103,6 +112,7 @@ class Timing(NamedTuple):
 def is_disruptive(kind: FaultKind) -> bool:
     """Whether a fault of this kind can make a system unavailable until it has recovered."""
     is_degrading = kind.category == "clock" or kind.base_name in _DEGRADING
+    # A kind with `only_with` just accompanies another kind, and one with `draw_windows` is armed throughout the run.
     return not is_degrading and kind.only_with is None and kind.draw_windows is None
 
 

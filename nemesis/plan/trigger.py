@@ -1,4 +1,8 @@
-"""The trigger of a reactive fault, which is injected when a cluster event occurs while the fault is armed."""
+"""The trigger of a reactive fault.
+
+Such a fault is not injected at a planned time. The plan gives a period in which it is *armed*, and it is injected
+whenever a matching cluster event, such as an election, occurs in that period.
+"""
 
 from __future__ import annotations
 
@@ -20,14 +24,17 @@ class Trigger(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
         skip: the number of matching events to ignore first.
         until_next: whether the next matching event ends the fault, if it occurs before `hold_ms` has elapsed.
 
-    The other fields are for `on="site"`. The thread is held at its site during `delay_ms`, and during a `hold` fault.
+    The other fields apply only to `on="site"`. A site is a call in the program, such as the rename of a certain file,
+    and the event is a thread's *visit* of the site (`nemesis.sites`). The thread is suspended there during `delay_ms`,
+    and if the fault is a `Hold`, also during `hold_ms`.
 
-        site: the name of a site, in which `*` stands for any text. It may leave out the part from "after" on.
-        effects: the kinds of call that count; all if it is empty.
-        recovering: whether the node must be recovering from a restart, or must not; None for either.
-        rate_hz: if not 0, only a random sample of visits counts, at about this rate and spread evenly over the sites.
-        rare: with a rate, whether to count only the calls that are rare among those with the same effect.
-        seed: the seed of that sample.
+        site: the name of a site, in which `*` stands for any text. If a name ends with "after" and the thread's
+            previous call, that part may be left out.
+        effects: the kinds of call that match, such as `sync`; empty for all.
+        recovering: True matches only nodes that are starting up after a restart, False only other nodes, None both.
+        rate_hz: if not 0, only a random sample of visits matches: about this many per second, equally for each site.
+        rare: with `rate_hz`, whether only those calls match that are rare among the calls with the same effect.
+        seed: the seed of that random sample.
     """
 
     on: EventKind

@@ -1,9 +1,11 @@
 """The generators that draw the faults of each kind in `nemesis.plan.kinds`.
 
 A `DrawFaults` takes the nodes and a seeded random number generator, and yields faults endlessly. Functions that take
-options instead return a `DrawFaults`. An aim is a target selector, such as `leader` or `minority`.
+options instead return a `DrawFaults`. An *aim* is a target selector, such as `leader` or `minority`. A partition's
+*hearing* makes it one-way: `deaf` nodes receive nothing from the others, and `mute` nodes cannot send to them.
 
-1. A kind deals its variants from a shuffled deck, so that a run of a few minutes visits all of them.
+1. A kind deals its variants from a shuffled `deck`, so that a run of a few minutes visits all of them. A variant that
+   is listed twice is dealt twice as often.
 2. Node names are drawn here. Only the leader and the node that triggers a reactive fault are resolved at injection
    (see `nemesis.plan.faults`).
 3. A kind that destroys synced data always hits the same minority; `nemesis.plan.victims` makes all such kinds of a run
@@ -59,15 +61,15 @@ ONE_WAY_PROBABILITY = 0.4
 TOPOLOGIES: tuple[Topology, ...] = ("halves", "one", "minority-third", "majorities-ring", "bridge", "leader")
 # `leader` appears twice, because most data that can be lost was acknowledged by a leader.
 KILL_AIMS: tuple[Aim, ...] = ("leader", "one", "leader", "minority", "majority", "all")
-STORM_AIMS: tuple[Aim, ...] = ("majority", "all", "minority", "majority")
+STORM_AIMS: tuple[Aim, ...] = ("majority", "all", "minority", "majority")  # for a rapid series of kills
 PAUSE_AIMS: tuple[Aim, ...] = ("leader", "one", "leader", "minority", "majority")
 LINK_AIMS: tuple[Aim, ...] = ("all", "one", "leader", "minority")
 
 
 CRASH_POINTS: tuple[CrashPoint, ...] = get_args(CrashPoint)
-SHAPED: tuple[Distribution, ...] = ("normal", "pareto", "paretonormal", "uniform")  # for jitter
+JITTER_DISTRIBUTIONS: tuple[Distribution, ...] = ("normal", "pareto", "paretonormal", "uniform")  # for jitter
 #: The size of the group that a topology cuts off, given the size of the cluster.
-SIZES: Mapping[Topology, Callable[[int], int]] = {
+GROUP_SIZES: Mapping[Topology, Callable[[int], int]] = {
     "minority-third": minority_third,
     "leader-in-minority": lambda count: max(1, majority(count) - 1),
     "leader-in-majority": majority,
@@ -92,8 +94,8 @@ def draw_partitions(topologies: Sequence[Topology], *, one_way: bool = True) -> 
 
 def _group(topology: Topology, order: tuple[str, ...], random: Random) -> tuple[str, ...]:
     """Choose `Partition.nodes` for a topology from the shuffled nodes."""
-    if topology in SIZES:
-        return order[: SIZES[topology](len(order))]
+    if topology in GROUP_SIZES:
+        return order[: GROUP_SIZES[topology](len(order))]
     match topology:
         case "halves":
             return bisect(order)[0]
@@ -162,11 +164,11 @@ def draw_disks(nodes: Nodes, random: Random) -> Iterator[Fault]:
     variants = deck(random, ("slow", "failing", "full"))
     for aim in deck(random, PAUSE_AIMS):
         hit, variant = _draw_aim(aim, nodes, random), next(variants)
-        amount = uniform(random, 0, 1)
+        severity = uniform(random, 0, 1)
         if variant == "slow":
-            yield Disk(aim=aim, nodes=hit, sync_delay_ms=round(5 * 100**amount, 1))
+            yield Disk(aim=aim, nodes=hit, sync_delay_ms=round(5 * 100**severity, 1))
         elif variant == "failing":
-            yield Disk(aim=aim, nodes=hit, sync_error=round(0.05 + 0.95 * amount, 2))
+            yield Disk(aim=aim, nodes=hit, sync_error=round(0.05 + 0.95 * severity, 2))
         else:
             yield Disk(aim=aim, nodes=hit, write_error=1.0)
 
@@ -183,9 +185,9 @@ def draw_reorderings(nodes: Nodes, random: Random) -> Iterator[Fault]:
 def draw_stragglers(nodes: Nodes, random: Random) -> Iterator[Fault]:
     """Delay a few messages so much that they arrive in a later term or after a snapshot, while the rest are on time."""
     while True:
-        in_time = round(uniform(random, 0.5, 0.9), 2)
+        on_time_share = round(uniform(random, 0.5, 0.9), 2)  # `Reorder` lets this fraction skip the delay
         delay_ms = round(log_uniform(random, 60, 600), 1)
-        yield Reorder(aim="all", nodes=tuple(nodes), probability=in_time, delay_ms=delay_ms)
+        yield Reorder(aim="all", nodes=tuple(nodes), probability=on_time_share, delay_ms=delay_ms)
 
 
 def draw_corruptions(nodes: Nodes, random: Random) -> Iterator[Fault]:
@@ -225,7 +227,7 @@ cut_leader = draw_partitions(("leader",), one_way=False)
 
 def draw_jitters(nodes: Nodes, random: Random) -> Iterator[Fault]:
     """Draw delays with jitter of every distribution, half of them correlated."""
-    shapes = deck(random, SHAPED)
+    distributions = deck(random, JITTER_DISTRIBUTIONS)
     for aim in deck(random, LINK_AIMS):
         delay_ms = round(log_uniform(random, 1, 50), 1)
         yield Latency(
@@ -233,12 +235,12 @@ def draw_jitters(nodes: Nodes, random: Random) -> Iterator[Fault]:
             nodes=_draw_aim(aim, nodes, random),
             delay_ms=delay_ms,
             jitter_ms=round(delay_ms * uniform(random, 1, 4), 1),
-            distribution=next(shapes),
+            distribution=next(distributions),
             correlation=round(uniform(random, 0.1, 0.9), 2) if chance(random, 0.5) else 0.0,
         )
 
 
-def draw_bursts(nodes: Nodes, random: Random) -> Iterator[Fault]:
+def draw_loss_bursts(nodes: Nodes, random: Random) -> Iterator[Fault]:
     """Draw message losses that come in bursts."""
     for aim in deck(random, LINK_AIMS):
         yield Loss(
@@ -322,7 +324,7 @@ def draw_power_losses(aims: Sequence[Aim], *, torn: bool) -> DrawFaults:
     return draw
 
 
-def draw_lies(nodes: Nodes, random: Random) -> Iterator[Fault]:
+def draw_lying_disks(nodes: Nodes, random: Random) -> Iterator[Fault]:
     """Draw disks that skip syncs and then lose power, always within the same minority."""
     victims = _draw_aim("minority", nodes, random)
     while True:
@@ -380,14 +382,15 @@ def draw_distances(nodes: Nodes, random: Random) -> Iterator[Fault]:
     while True:
         is_between = chance(random, 0.7)
         hit = bisect(shuffled(random, nodes))[0] if is_between else tuple(nodes)
-        can_elect = is_between and len(nodes) - len(hit) >= majority(len(nodes))  # in one of the places
-        delay_ms = round(log_uniform(random, 8, 90 if can_elect else 35), 1)
+        # Longer delays are allowed if the other region has a majority, and so can elect a leader by itself.
+        has_majority_region = is_between and len(nodes) - len(hit) >= majority(len(nodes))
+        delay_ms = round(log_uniform(random, 8, 90 if has_majority_region else 35), 1)
         jitter_ms = round(delay_ms * uniform(random, 0, 1), 1)
         aim: Aim = "named" if is_between else "all"
         yield Latency(aim=aim, nodes=hit, delay_ms=delay_ms, jitter_ms=jitter_ms, is_between=is_between)
 
 
-def draw_two_steps(nodes: Nodes, random: Random) -> Iterator[Fault]:
+def draw_delays_then_cuts(nodes: Nodes, random: Random) -> Iterator[Fault]:
     """Draw pairs of faults: a one-way delay on the leader's links, then a partition, mostly in the other direction.
 
     A deposed leader then learns of it late, and responses that were sent earlier still confirm its leadership. Cutting
@@ -397,7 +400,8 @@ def draw_two_steps(nodes: Nodes, random: Random) -> Iterator[Fault]:
         order = shuffled(random, nodes)
         direction: Direction = pick(random, ("in", "in", "in", "out"))
         is_partial = direction == "in" and len(order) >= 3 and chance(random, 0.5)
-        # The old leader keeps its lease only while its heartbeats are answered sooner than that ends.
+        # A partial cut aims at leader leases. The old leader keeps its lease only if its heartbeats are answered
+        # before the lease expires, so the delay is shorter then.
         delay_ms = round(log_uniform(random, *((10, 80) if is_partial else (50, 250))), 1)
         yield Latency(aim="leader", nodes=order[:1], delay_ms=delay_ms, direction=direction)
         if is_partial:
@@ -416,26 +420,27 @@ def draw_moving_majorities(nodes: Nodes, random: Random) -> Iterator[Fault]:
     group = shuffled(random, nodes)[: majority(len(nodes))]
     while True:
         outsiders = shuffled(random, [node for node in nodes if node not in group])
-        following = (group[-1], *outsiders, *group[:-1])[: len(group)]
-        shared = tuple(node for node in group if node in following)
+        next_group = (group[-1], *outsiders, *group[:-1])[: len(group)]
+        overlap = tuple(node for node in group if node in next_group)
         yield Partition(topology="halves", nodes=group)
-        yield Kill(aim="named", nodes=pick(random, (shared, shared, shared, group, tuple(nodes))))
-        group = following
+        # Usually kill just the overlap; sometimes the whole majority, or all nodes.
+        yield Kill(aim="named", nodes=pick(random, (overlap, overlap, overlap, group, tuple(nodes))))
+        group = next_group
 
 
-def draw_troubled_transfers(nodes: Nodes, random: Random) -> Iterator[Fault]:
+def draw_disturbed_transfers(nodes: Nodes, random: Random) -> Iterator[Fault]:
     """Draw pairs of simultaneous faults: a disturbance, and a leadership transfer.
 
     Either the successor misses the request to take over, or it is elected and the old leader learns of that late.
     """
-    for trouble in deck(random, ("late", "deaf", "late", "dead")):
+    for disturbance in deck(random, ("late", "deaf", "late", "dead")):
         successor = _draw_aim("one", nodes, random)
-        if trouble == "late":
+        if disturbance == "late":
             delay_ms = round(log_uniform(random, 30, 250), 1)
             yield Latency(
                 aim="leader", nodes=_draw_aim("one", nodes, random), delay_ms=delay_ms, direction="in"
             )
-        elif trouble == "deaf":
+        elif disturbance == "deaf":
             yield Partition(topology="one", nodes=successor, hearing="deaf")
         else:
             yield Kill(aim="one", nodes=successor)

@@ -29,9 +29,13 @@ def is_destructive(fault: Fault, custom: Container[str] = ()) -> bool:
 def confined(
     faults: Iterable[Fault], nodes: Sequence[str], count: int | None = None, custom: Container[str] = ()
 ) -> Iterator[Fault]:
-    """Yield the faults, with the destructive ones moved to the first nodes that any of them hits.
+    """Yield the faults, with the destructive ones redirected to a shared set of victims.
 
-    These victims are at most a minority, but at least one node. With `count` there are that many, hit in turn.
+    The first nodes that destructive faults hit become the victims, until the set is full. After that, a fault that
+    would hit another node is redirected to the victims in turn.
+
+    By default the set holds the largest minority, but at least one node. With `count`, it is filled to that size as
+    soon as possible, and all later faults hit the victims in turn. `custom` is as for `is_destructive`.
     """
     limit = count or max(1, len(nodes) - majority(len(nodes)))
     victims: list[str] = []
@@ -41,14 +45,14 @@ def confined(
             yield fault
             continue
         hit = []
-        for drawn in fault.nodes:
-            candidates = (drawn, *nodes) if count else (drawn,)
-            new = next((node for node in candidates if node not in victims), None)
-            if new is not None and len(victims) < limit:
-                victims.append(new)
-                hit.append(new)
-            elif drawn in victims and not count:
-                hit.append(drawn)
+        for planned_node in fault.nodes:
+            candidates = (planned_node, *nodes) if count else (planned_node,)
+            new_victim = next((node for node in candidates if node not in victims), None)
+            if new_victim is not None and len(victims) < limit:
+                victims.append(new_victim)
+                hit.append(new_victim)
+            elif planned_node in victims and not count:
+                hit.append(planned_node)
             else:
                 hit.append(victims[turn % len(victims)])
                 turn += 1

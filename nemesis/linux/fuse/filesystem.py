@@ -1,8 +1,11 @@
 """The FUSE operations that mfusepy calls, passed through to a real directory.
 
-On the way, a `Gate` injects faults, and a `Journal` records how to undo each unsynced change.
-File handles are descriptors of the real files. The kernel keeps locks itself, and sends the dirty pages of a mapping
-as ordinary writes: on `msync`, on `fsync`, and when the mapping ends.
+On the way, a `Gate` injects faults, and a `Journal` records how to undo each unsynced change. A `Sentinel` is a hidden
+file whose writeback reveals calls of `sync` and `syncfs`, which the kernel does not pass on to a FUSE server.
+
+Paths arrive as `/name`. The working directory is the real directory, so `f".{path}"` is the real file. `info` is
+libfuse's `fuse_file_info`, and its file handle `fh` is a descriptor of the real file. The kernel keeps locks itself,
+and sends the dirty pages of a mapping as ordinary writes: on `msync`, on `fsync`, and when the mapping ends.
 
 libfuse does not remove a file that is open: it renames it to `.fuse_hiddenN`, and unlinks that later. Such a name would
 keep its directory from being removed, and could survive a power loss. So here the file is removed at once, and the
@@ -24,7 +27,7 @@ from splitbrain.nemesis.linux.fuse.sentinel import NAME as SENTINEL
 from splitbrain.nemesis.linux.fuse.sentinel import Sentinel
 
 HIDDEN = ".fuse_hidden"
-_STATUS = (
+_STAT_FIELDS = (
     "st_mode",
     "st_ino",
     "st_nlink",
@@ -35,7 +38,16 @@ _STATUS = (
     "st_blocks",
     "st_blksize",
 )
-_SPACE = ("f_bsize", "f_frsize", "f_blocks", "f_bfree", "f_bavail", "f_files", "f_ffree", "f_namemax")
+_STATVFS_FIELDS = (
+    "f_bsize",
+    "f_frsize",
+    "f_blocks",
+    "f_bfree",
+    "f_bavail",
+    "f_files",
+    "f_ffree",
+    "f_namemax",
+)
 _UTIME_NOW, _UTIME_OMIT = (1 << 30) - 1, (1 << 30) - 2
 _KEEP_SIZE = 1  # a mode of fallocate
 _RENAME_NOREPLACE = 1  # the kernel enforces it
@@ -69,9 +81,12 @@ class FileSystem:
         self._caller = caller
         self._sentinel = sentinel
         self._inodes: dict[int, int] = {}  # the inode of each handle
-        self._unreported: set[int] = set()  # the handles whose next sync reports the failure of another
+        #: The handles whose next sync must fail, because a sync of the same file failed through another handle.
+        self._pending_sync_errors: set[int] = set()
         self._hidden = {SENTINEL: sentinel.descriptor}  # the descriptor behind each hidden name
-        self._last_hidden: dict[int, NameChange] = {}  # the latest hiding of a file, by thread
+        self._last_hidden: dict[
+            int, NameChange
+        ] = {}  # by thread: the removal that it last made to hide a file
 
     def init(self, _path: str) -> None:
         """Enter the real directory, before any other call. It cannot be done earlier: libfuse changes to `/`."""
@@ -80,24 +95,24 @@ class FileSystem:
     # -- attributes -----------------------------------------------------------------------------------------------
 
     def getattr(self, path: str | None, info: Any = None) -> dict[str, int]:
-        target = self._target(path, info)
+        target = self._real_file(path, info)
         status = os.fstat(target) if isinstance(target, int) else os.lstat(target)
         times = {
             "st_atime": status.st_atime_ns,
             "st_mtime": status.st_mtime_ns,
             "st_ctime": status.st_ctime_ns,
         }
-        return {name: getattr(status, name) for name in _STATUS} | times
+        return {name: getattr(status, name) for name in _STAT_FIELDS} | times
 
     def chmod(self, path: str | None, mode: int) -> None:
-        os.chmod(self._target(path), stat.S_IMODE(mode))
+        os.chmod(self._real_file(path), stat.S_IMODE(mode))
 
     def chown(self, path: str | None, uid: int, gid: int) -> None:
-        target = self._target(path)
+        target = self._real_file(path)
         os.chown(target, uid, gid, follow_symlinks=isinstance(target, int))
 
     def utimens(self, path: str | None, times_ns: tuple[int, int] | None = None) -> None:
-        target = self._target(path)
+        target = self._real_file(path)
         follows = isinstance(target, int)
         if times_ns is None or _UTIME_NOW in times_ns:
             os.utime(target, follow_symlinks=follows)
@@ -110,12 +125,12 @@ class FileSystem:
     def statfs(self, _path: str) -> dict[str, int]:
         space = os.statvfs(".")
         full = {"f_bfree": 0, "f_bavail": 0} if self._gate.is_full else {}
-        return {name: getattr(space, name) for name in _SPACE} | full
+        return {name: getattr(space, name) for name in _STATVFS_FIELDS} | full
 
     def readlink(self, path: str) -> str:
         return os.readlink(f".{path}")
 
-    def _target(self, path: str | None, info: Any = None) -> int | str:
+    def _real_file(self, path: str | None, info: Any = None) -> int | str:
         """Return the descriptor or the real path to which a call refers."""
         if info is not None:
             return int(info.fh)
@@ -129,7 +144,7 @@ class FileSystem:
         return os.open(f".{path}", os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
 
     def readdir(self, _path: None, descriptor: int) -> list[tuple[str, dict[str, int], int]]:
-        # The type stays unknown, so programs ask for it. They skip an entry whose inode is 0.
+        # No file type is returned, so programs call stat for it. The inode is needed: they skip entries with inode 0.
         with os.scandir(descriptor) as entries:
             inodes = {entry.name: entry.inode() for entry in entries}
         inodes = dict.fromkeys((".", ".."), os.fstat(descriptor).st_ino) | inodes
@@ -158,6 +173,7 @@ class FileSystem:
             self._journal.created(f".{path}")
 
     def _make(self, path: str, make: Callable[[str], None]) -> None:
+        """Create a directory entry by calling `make` with its real path, give it to the calling user, and record it."""
         self._gate.before_write()
         uid, gid, _ = self._caller()
         with self.mutex:
@@ -194,7 +210,8 @@ class FileSystem:
                 self._hidden[os.path.basename(new)] = os.open(f".{old}", os.O_RDONLY | os.O_NOFOLLOW)
                 self._last_hidden[thread] = self._journal.remove(f".{old}")
             return
-        # To replace an open file, libfuse hides it and then renames, both in one thread.
+        # To replace an open file, libfuse hides it and then renames, both in one thread. The journal must treat the two
+        # steps as one atomic rename, and the crash point must not fall between them.
         hiding = self._last_hidden.pop(thread, None)
         if hiding is not None and (hiding.path != f".{new}" or os.path.lexists(hiding.path)):
             hiding = None
@@ -202,7 +219,7 @@ class FileSystem:
             self._gate.reach("snapshot")
         with self.mutex:
             self._journal.rename(f".{old}", f".{new}", after=hiding)
-        if hiding is not None:  # half a rename must not be left behind
+        if hiding is not None:  # crash only now, since the old file was already gone before this call
             self._gate.reach("snapshot")
 
     # -- files ----------------------------------------------------------------------------------------------------
@@ -229,7 +246,7 @@ class FileSystem:
             self._locked(self._journal.truncate, info.fh, 0)
 
     def _open(self, path: str | None, access: int) -> int:
-        target = self._target(path)
+        target = self._real_file(path)
         if isinstance(target, int):
             return os.open(f"/proc/self/fd/{target}", access)
         return os.open(target, access | os.O_NOFOLLOW)
@@ -237,7 +254,7 @@ class FileSystem:
     def release(self, _path: None, info: Any) -> None:
         with self.mutex:
             self.writers.discard(info.fh)
-            self._unreported.discard(info.fh)
+            self._pending_sync_errors.discard(info.fh)
             if self._inodes.pop(info.fh, None) is not None:
                 os.close(info.fh)
 
@@ -273,9 +290,10 @@ class FileSystem:
         self._gate.sync(info.fh, lambda: self._commit(info.fh), lambda: self._fail(info.fh))
 
     def _commit(self, handle: int) -> None:
+        """Make a file's changes durable, unless this handle still has to report an earlier failed sync."""
         with self.mutex:
-            if handle in self._unreported:
-                self._unreported.remove(handle)
+            if handle in self._pending_sync_errors:
+                self._pending_sync_errors.remove(handle)
                 raise OSError(errno.EIO, os.strerror(errno.EIO))
             self._journal.sync_file(handle)
 
@@ -283,10 +301,10 @@ class FileSystem:
         """Drop the file's pending writes. Like Linux, report that once to each handle that is open now."""
         with self.mutex:
             if self._journal.fail_sync(handle):
-                self._unreported.update(
+                self._pending_sync_errors.update(
                     other for other, inode in self._inodes.items() if inode == self._inodes[handle]
                 )
-            self._unreported.discard(handle)
+            self._pending_sync_errors.discard(handle)
 
     def _locked(self, call: Callable[..., None], *arguments: Any) -> None:
         with self.mutex:

@@ -1,7 +1,10 @@
-"""Delays, fails or holds the writes and syncs of a FUSE disk, by the same rule file as the `LD_PRELOAD` shim.
+"""Injects faults into the writes and syncs of a FUSE disk: it delays them, fails them, or kills the calling process.
 
-The kernel lets a process neither die nor stop while a FUSE server works on one of its calls. So after a signal the
-harness ends the waiting calls, with `Gate.abort` or `Gate.let_pass`.
+The faults come from the same rule file that the `LD_PRELOAD` shim reads (`nemesis.linux.disk`). In addition, the
+harness can *hold* (block) a chosen sync, in order to cut the power just before that sync completes.
+
+The kernel lets a process neither die nor stop while a FUSE server works on one of its calls. So after sending a signal
+to a node, the harness ends the waiting calls: with `Gate.abort` after a kill, or `Gate.let_pass` after a pause.
 """
 
 from __future__ import annotations
@@ -33,8 +36,8 @@ class Gate:
         self._lock = threading.Lock()
         self._is_aborted = False
         self._passes = 0  # calls of `let_pass`; a change ends the current waits
-        self._syncs_until_hold: int | None = None
-        self._pattern = "*"
+        self._syncs_until_hold: int | None = None  # a countdown during `hold`; otherwise None
+        self._pattern = "*"  # the files whose syncs count for that
         self._is_holding = threading.Event()
 
     # -- the node's calls -----------------------------------------------------------------------------------------
@@ -55,7 +58,11 @@ class Gate:
     def sync(
         self, descriptor: int, commit: Callable[[], None], fail: Callable[[], None] = lambda: None
     ) -> None:
-        """Call `commit`, unless the sync fails or lies; call `fail` before an injected error is raised."""
+        """Perform a sync with its faults.
+
+        `commit` makes the data durable; it is skipped if the sync fails, or "lies" by only reporting success. `fail` is
+        called before an injected error is raised.
+        """
         self.reach("before-sync")
         if self._rule.read().stalled:
             self._stall()
@@ -79,7 +86,7 @@ class Gate:
     def reach(self, point: CrashPoint) -> None:
         """Kill the calling process and fail its call, if this crash point is armed."""
         with self._lock:
-            # 0 is the kernel's own writeback; `kill` would take it for this process group.
+            # The pid is 0 for the kernel's own writeback. `os.kill(0, ...)` would kill our own process group.
             if not self._rule.is_armed(point) or (pid := self._caller()) <= 0:
                 return
             self._rule.disarm()
@@ -89,6 +96,7 @@ class Gate:
         raise OSError(errno.EIO, os.strerror(errno.EIO))
 
     def _happens(self, name: str, probability: float) -> bool:
+        """Decide at random whether the fault with this name takes effect, and count it if so."""
         happens = probability > 0 and self._rng.random() < probability
         if happens:
             self._count(name)
@@ -108,6 +116,7 @@ class Gate:
             time.sleep(POLL_S)
 
     def _is_held(self, descriptor: int) -> bool:
+        """Count this sync towards `hold`, and return whether it must block."""
         with self._lock:
             if self._syncs_until_hold is not None and fnmatch.fnmatchcase(
                 str(Path(f"/proc/self/fd/{descriptor}").readlink()), f"*/{self._pattern}"

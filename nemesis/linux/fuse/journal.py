@@ -1,12 +1,18 @@
-"""An undo log for the files below a directory: it remembers how to undo each change until that is synced.
+"""An undo log for the files below a directory, with which a power loss can be simulated.
 
-1. Syncing a file makes its contents durable, and syncing a directory its entries. Many systems rely on ext4, where
-   syncing a file also commits its name and all name changes before that one; here that takes `NAME_DELAY_NS`. In the
-   ordered model (`nemesis.crash_model`) it takes no time, and syncing any directory makes all name changes durable.
-2. Owners, modes and times are durable at once.
-3. Beyond the limits below, the oldest changes become durable, as when a kernel writes back under memory pressure.
-4. It is not thread-safe; callers hold a lock.
-5. Each context manager records the change that its block makes, unless the block raises `OSError`.
+Changes are applied to the real files at once. The journal remembers how to undo each change while it is *pending*, and
+a change becomes *durable* simply by forgetting that. A *name change* is a creation, rename or removal. The journal
+follows either the strict or the older "ordered" model of `nemesis.crash_model`.
+
+1. Syncing a file makes its contents durable, and syncing a directory its entries.
+2. Many systems rely on ext4, where syncing a file also commits the file's name and all earlier name changes. The strict
+   model does so too, but only `NAME_DELAY_NS` after the sync. The ordered model does so at once, and there syncing any
+   directory makes all name changes durable.
+3. Owners, modes and times are durable at once.
+4. Beyond the limits below, the oldest changes become durable, as when a kernel writes back under memory pressure.
+5. The journal is not thread-safe; callers hold a lock.
+6. Methods such as `write` make a change and record it. The context managers, such as `writing`, only record the change
+   that the caller makes in their block, unless the block raises `OSError`.
 """
 
 from __future__ import annotations
@@ -49,7 +55,7 @@ class _Undo(NamedTuple):
     data: bytes
     size: int
 
-    def under(self, part: Write) -> bytes:
+    def replaced_by(self, part: Write) -> bytes:
         """Return the bytes that a part of the write replaced, with zeros beyond the old end of the file."""
         return self.data[part.at - self.at : part.end - self.at].ljust(len(part.data), b"\0")
 
@@ -83,11 +89,12 @@ class NameChange:
     """A creation, rename or removal.
 
     Attributes:
-        inode: what `path` names afterwards; None for a removal.
-        source: the name that this inode had before, of a rename.
-        removed: what `path` named before.
+        path: the name that was created, removed, or renamed to.
+        inode: the inode that `path` names afterwards; None for a removal.
+        source: for a rename, the old name.
+        removed: the entry that `path` named before, if any.
         is_exchange: whether `path` and `source` were swapped.
-        durable_ns: when the sync of its file takes effect on it.
+        durable_ns: once its file has been synced, the time at which this change becomes durable too (rule 2).
     """
 
     path: str
@@ -134,11 +141,11 @@ class Journal:
         self.is_strict = is_strict
         self._failed: dict[int, _FailedFile] = {}  # by inode
         self._failed_bytes = 0
-        self.last_change_ns = 0
+        self.last_change_ns = 0  # strictly increasing, so that a time identifies one change
         self.write_backs = 0
         self._has_lost_power = False
         self._files: dict[int, _DirtyFile] = {}  # by inode, the oldest first
-        self._names: list[NameChange] = []
+        self._name_changes: list[NameChange] = []
         self._held_bytes = 0
 
     # -- contents -------------------------------------------------------------------------------------------------
@@ -152,7 +159,7 @@ class Journal:
 
     @contextmanager
     def writing(self, descriptor: int, at: int, size: int, written: Callable[[], int]) -> Iterator[None]:
-        """Record a write of up to `size` bytes."""
+        """Record a write of up to `size` bytes at the offset `at`. Afterwards, `written` returns its actual size."""
         status = os.fstat(descriptor)
         old = os.pread(descriptor, min(size, status.st_size - at), at) if at < status.st_size else b""
         yield
@@ -166,7 +173,7 @@ class Journal:
 
     @contextmanager
     def resizing(self, descriptor: int, size: int | None) -> Iterator[None]:
-        """Record a change to this size; for None, one that can only extend the file."""
+        """Record a change of a file's size to `size`. Pass None if the new size is unknown but cannot be smaller."""
         status = os.fstat(descriptor)
         cut_bytes = 0 if size is None else max(0, status.st_size - size)
         old = os.pread(descriptor, min(cut_bytes, PENDING_BYTES_MAX), size or 0).rstrip(b"\0")
@@ -178,7 +185,10 @@ class Journal:
             self._forget_undo(status.st_ino)
 
     def sync_file(self, descriptor: int, until_ns: int | None = None) -> None:
-        """Make the name of a file durable, and its contents up to a `last_change_ns`; by default all."""
+        """Make a file's contents durable, and its name as rule 2 describes.
+
+        `until_ns` is an earlier value of `last_change_ns`. If it is given, later changes stay pending.
+        """
         inode = os.fstat(descriptor).st_ino
         file = self._files.get(inode)
         if file is None or until_ns is None or file.changes[-1].at_ns <= until_ns:
@@ -189,9 +199,9 @@ class Journal:
             del file.changes[:count], file.undo[:count]
             file.held_bytes -= freed
             self._held_bytes -= freed
-        named = next((change for change in reversed(self._names) if change.inode == inode), None)
-        if named is not None and named.durable_ns is None:
-            named.durable_ns = self._now_ns() + (NAME_DELAY_NS if self.is_strict else 0)
+        name_change = next((change for change in reversed(self._name_changes) if change.inode == inode), None)
+        if name_change is not None and name_change.durable_ns is None:
+            name_change.durable_ns = self._now_ns() + (NAME_DELAY_NS if self.is_strict else 0)
             self._commit_due_names()
 
     def fail_sync(self, descriptor: int) -> bool:
@@ -218,7 +228,7 @@ class Journal:
         discards = []
         for inode, (descriptor, dropped) in self._failed.items():
             for part, undo in reversed(dropped.parts()):
-                os.pwrite(descriptor, undo.under(part), part.at)
+                os.pwrite(descriptor, undo.replaced_by(part), part.at)
                 if inode not in self._files and undo.size < part.end == os.fstat(descriptor).st_size:
                     os.ftruncate(descriptor, max(part.at, undo.size))
             discards += dropped.discarded(_name_of(descriptor, self._root))
@@ -228,9 +238,10 @@ class Journal:
         return discards
 
     def _record(self, descriptor: int, change: Change, undo: _Undo) -> None:
+        """Record a change. Dropped writes in the sectors that it touches become pending again, as on Linux."""
         if (failed := self._failed.get(change.inode)) is not None:
             for part, earlier in failed.dropped.revive(change):
-                self._add_pending(descriptor, part, _Undo(part.at, earlier.under(part), undo.size))
+                self._add_pending(descriptor, part, _Undo(part.at, earlier.replaced_by(part), undo.size))
         self._add_pending(descriptor, change, undo)
 
     def _add_pending(self, descriptor: int, change: Change, undo: _Undo) -> None:
@@ -252,6 +263,7 @@ class Journal:
         return self._held_bytes > PENDING_BYTES_MAX or len(self._files) > PENDING_FILES_MAX
 
     def _write_back(self) -> None:
+        """Get back under the limits, by making durable first the deleted files and then the oldest ones."""
         self.write_backs += 1
         for inode in [inode for inode, file in self._files.items() if not os.fstat(file.descriptor).st_nlink]:
             self._forget_undo(inode)
@@ -277,7 +289,7 @@ class Journal:
         """Remove a name."""
         with self.removing(path):
             (os.rmdir if is_directory else os.unlink)(self._real(path))
-        return self._names[-1]
+        return self._name_changes[-1]
 
     @contextmanager
     def removing(self, path: str) -> Iterator[None]:
@@ -301,9 +313,10 @@ class Journal:
             _close(removed)
             return
         change = NameChange(path, inode, source, removed)
-        is_half_durable = after is not None and after not in self._names
+        # If the removal is already durable, the rename must become durable too. Otherwise merge the two changes.
+        is_half_durable = after is not None and after not in self._name_changes
         if after is not None and not is_half_durable and self._is_movable(after):
-            self._names.remove(after)
+            self._name_changes.remove(after)
             change.removed = after.removed
         self._append(change)
         if is_half_durable:
@@ -320,14 +333,14 @@ class Journal:
 
     def _is_movable(self, change: NameChange) -> bool:
         """Whether no later change concerns the same path, or a directory above it."""
-        later = self._names[self._names.index(change) + 1 :]
+        later = self._name_changes[self._name_changes.index(change) + 1 :]
         return not any(
             f"{change.path}/".startswith(f"{path}/") for other in later for path in (other.path, other.source)
         )
 
     def sync_names(self) -> None:
         """Make all name changes durable."""
-        self._commit_names(range(len(self._names)))
+        self._commit_names(range(len(self._name_changes)))
 
     def sync_directory(self, descriptor: int) -> None:
         """Make the entries of a directory durable."""
@@ -336,29 +349,32 @@ class Journal:
             return
         directory = f"./{_name_of(descriptor, self._root)}".removesuffix("/.")
         self._commit_due_names()
-        self._commit_names(crash_names.synced_with(directory, [change.paths for change in self._names]))
+        self._commit_names(
+            crash_names.synced_with(directory, [change.paths for change in self._name_changes])
+        )
 
     def _commit_due_names(self) -> None:
+        """Make durable the latest name change whose `durable_ns` has passed, and all name changes before it."""
         now_ns = self._now_ns()
-        for count in range(len(self._names), 0, -1):
-            if (durable_ns := self._names[count - 1].durable_ns) is not None and durable_ns <= now_ns:
+        for count in range(len(self._name_changes), 0, -1):
+            if (durable_ns := self._name_changes[count - 1].durable_ns) is not None and durable_ns <= now_ns:
                 self._commit_names(range(count))
                 return
 
     def _append(self, change: NameChange) -> None:
         change.at_ns = self._now_ns()
-        self._names.append(change)
-        if len(self._names) > PENDING_NAMES_MAX:
+        self._name_changes.append(change)
+        if len(self._name_changes) > PENDING_NAMES_MAX:
             self.write_backs += 1
             self._commit_names(range(PENDING_NAMES_MAX // 2))
 
     def _commit_names(self, positions: Container[int]) -> None:
-        changes, self._names = self._names, []
+        changes, self._name_changes = self._name_changes, []
         for position, change in enumerate(changes):
             if position in positions:
                 _close(change.removed)
             else:
-                self._names.append(change)
+                self._name_changes.append(change)
 
     # -- the whole disk -------------------------------------------------------------------------------------------
 
@@ -369,7 +385,11 @@ class Journal:
         self.sync_names()
 
     def inject_power_loss(self, torn_write: float, rng: RandomSource, *, is_sync_blocked: bool) -> Discarded:
-        """Apply the fault. The first one reorders only at a sync, so that it exposes a node that never syncs."""
+        """Apply a power-loss fault.
+
+        The first power loss discards all pending writes, which reliably exposes a node that never syncs. Later ones may
+        keep some writes, in any order. So may the first, if it interrupts a sync (`is_sync_blocked`).
+        """
         reorders, self._has_lost_power = self._has_lost_power or is_sync_blocked, True
         return self.lose_power(DiskRule(lose_unsynced=True, torn_write=torn_write), rng, reorders=reorders)
 
@@ -384,12 +404,12 @@ class Journal:
         discards += self.evict()
         self._commit_due_names()
         if self.is_strict:
-            self._commit_names(crash_names.survivors([change.paths for change in self._names], rng))
+            self._commit_names(crash_names.survivors([change.paths for change in self._name_changes], rng))
         else:
-            self._commit_names(range(crash_model.surviving_names(len(self._names), rng)))
-        names = [change.as_discard() for change in self._names]
-        for change in reversed(self._names):
-            _undo(change, self._real)
+            self._commit_names(range(crash_model.surviving_names(len(self._name_changes), rng)))
+        names = [change.as_discard() for change in self._name_changes]
+        for change in reversed(self._name_changes):
+            _undo_name_change(change, self._real)
         self.sync_names()
         byte_count = sum(discard.end - discard.start for discard in discards if discard.end)
         return Discarded(byte_count, len(names), summarize([*discards, *names]))
@@ -457,7 +477,8 @@ def _close(removed: _Removed | None) -> None:
         os.close(removed.content)
 
 
-def _undo(change: NameChange, real: Callable[[str], str]) -> None:
+def _undo_name_change(change: NameChange, real: Callable[[str], str]) -> None:
+    """Reverse a name change; `real` maps a journal path to the real one."""
     path = real(change.path)
     if change.source is not None:
         (_exchange if change.is_exchange else os.rename)(path, real(change.source))
@@ -485,7 +506,8 @@ def _restore(path: str, removed: _Removed) -> None:
 def _restore_file(path: str, descriptor: int) -> None:
     """Link the file again, or copy it: the kernel does not link a file that has no name left."""
     if os.fstat(descriptor).st_nlink:
-        # Only with a directory descriptor does Python call linkat, which can follow the link. This path ignores it.
+        # Only linkat can follow the link in /proc, and Python calls linkat only if it gets a directory descriptor.
+        # Any descriptor will do, since it is ignored for an absolute path.
         os.link(f"/proc/self/fd/{descriptor}", path, src_dir_fd=descriptor, follow_symlinks=True)
         return
     with open(path, "xb") as copy:

@@ -24,6 +24,7 @@ def mount(pid: int, path: str) -> int:
     The caller must have only one thread. Raises `OSError` if the kernel rejects a step.
     """
     device = os.open(DEVICE, os.O_RDWR)
+    # rootmode is octal, and says that the root is a directory.
     options = f"fd={device},rootmode=40000,user_id={os.geteuid()},group_id={os.getegid()},allow_other"
 
     def enter_and_mount() -> None:

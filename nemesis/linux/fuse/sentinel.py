@@ -1,11 +1,12 @@
 """Detects `sync` and `syncfs`, which the kernel does not pass on to a FUSE server.
 
-Both calls make the kernel write back the dirty pages of the mount. So a child process keeps one page of an unlisted
-file dirty, and a write of that page stands for a sync of the whole disk. The kernel also writes the page on its own,
-when it expires and under memory pressure, as it would write unsynced data to a real disk.
+Both calls make the kernel write back the dirty pages of the mount. So a child process maps a hidden file, the
+*sentinel*, and keeps its one page dirty. When the kernel writes that page to the server, the server treats it as a sync
+of the whole disk, and *commits*: it makes all pending changes durable. The kernel also writes the page on its own, when
+it has been dirty for long and under memory pressure, but then it would write unsynced data to a real disk too.
 
-The page is dirtied again before the journal is committed, so the commit also covers the calls that found it clean.
-The mapping needs its own process: a page fault in the server would wait for the server.
+A sync that comes while the page is clean goes unnoticed. So the page is dirtied again before each commit, which then
+covers such syncs too. The mapping needs its own process, since a page fault in the server would wait for the server.
 """
 
 from __future__ import annotations
@@ -31,14 +32,14 @@ class Sentinel:
 
     def __init__(self, mountpoint: str) -> None:
         """Fork the child. The caller must have only one thread, and must not have opened the FUSE device yet."""
-        self._child, parent = socket.socketpair()
+        self._child_socket, parent = socket.socketpair()
         if os.fork() == 0:
-            self._child.close()
+            self._child_socket.close()
             _keep_dirty(f"{mountpoint}/{NAME}", parent)
         parent.close()
         self.descriptor = os.memfd_create(NAME)
         os.ftruncate(self.descriptor, mmap.PAGESIZE)
-        self._is_due = threading.Event()
+        self._is_commit_due = threading.Event()
         self._written_s = 0.0
         self._lock = threading.Lock()
         self._commit: Callable[[], None] = lambda: None
@@ -46,35 +47,36 @@ class Sentinel:
     def start(self, commit: Callable[[], None]) -> None:
         """Wait until the mount is served; from then on, call `commit` after each sync."""
         self._commit = commit
-        self._dirty()
+        self._dirty_page()
         threading.Thread(target=self._watch, daemon=True).start()
 
     def note_write(self) -> None:
         """Note that the kernel has written the sentinel's page."""
         self._written_s = time.monotonic()
-        self._is_due.set()
+        self._is_commit_due.set()
 
     def note_mapped_write(self) -> None:
         """Note that the kernel has written a mapped page of the node."""
         if time.monotonic() < self._written_s + WRITEBACK_S:
-            self._is_due.set()
+            self._is_commit_due.set()
 
     def settle(self) -> None:
         """Complete the commit of every sync that has returned."""
         with self._lock:
-            self._dirty()  # waits for a write of the page that is in flight
-            if self._is_due.is_set():
-                self._is_due.clear()
-                self._dirty()
+            self._dirty_page()  # waits for a write of the page that is in flight
+            if self._is_commit_due.is_set():
+                self._is_commit_due.clear()
+                self._dirty_page()
                 self._commit()
 
     def _watch(self) -> None:
-        while self._is_due.wait():
+        while self._is_commit_due.wait():
             self.settle()
 
-    def _dirty(self) -> None:
-        self._child.sendall(b".")
-        if not self._child.recv(1):
+    def _dirty_page(self) -> None:
+        """Ask the child to dirty the page, and wait until it has done so."""
+        self._child_socket.sendall(b".")
+        if not self._child_socket.recv(1):
             raise EOFError("the process that detects sync and syncfs has ended")
 
 

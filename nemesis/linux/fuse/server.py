@@ -3,8 +3,11 @@
     PID MOUNTPOINT DIRECTORY RULE_FILE SEED MODEL   serve DIRECTORY on MOUNTPOINT, in the mount namespace of PID
     --check                                         print what this machine lacks; nothing if a mount works
 
-It prints `"ready"`. Then it reads one command a line, as a JSON list of a method of `Commands` and its arguments, and
-prints each result as JSON. It exits at the end of its standard input, which makes the mount fail all calls.
+RULE_FILE holds the desired disk faults (`nemesis.linux.disk`), and MODEL is `strict` or another name for the ordered
+model of `nemesis.crash_model`. The package's docstring shows how the file system, gate and journal fit together.
+
+The server prints `"ready"`. Then it reads one command a line, as a JSON list of a method of `Commands` and its
+arguments, and prints each result as JSON. It exits at the end of its standard input; the mount then fails all calls.
 """
 
 from __future__ import annotations
@@ -32,9 +35,9 @@ from splitbrain.nemesis.linux.fuse.sentinel import Sentinel
 from splitbrain.nemesis.linux.power import Loss
 
 CACHE_S = 0.1  # for this long the kernel may reuse names and attributes
-TICK_S = 0.02  # the kernel rounds that time up
+TICK_S = 0.02  # a margin, because the kernel rounds `CACHE_S` up to its clock tick
 CLOSE_TIMEOUT_S = 5.0
-DESCRIPTORS = 1 << 16
+DESCRIPTORS = 1 << 16  # the limit on open files; the journal keeps one open for each unsynced file
 
 
 class Commands:
@@ -78,7 +81,7 @@ class Commands:
             return self._journal.has_dropped_writes()
 
     def evict(self) -> Loss:
-        """Discard those writes, while the node is down."""
+        """Discard the writes that failed syncs have dropped, as if they left the page cache. The node must be down."""
         if is_visible := self.has_dropped_writes():
             self._wait_for_writers()
         with self._files.mutex:
@@ -88,7 +91,7 @@ class Commands:
         return Loss(sum(discard.end - discard.start for discard in discards), discards=summarize(discards))
 
     def sync_all(self) -> None:
-        """Make everything durable, and let the kernel's caches expire: the harness changes the real files."""
+        """Make everything durable and let the kernel's caches expire, so that the harness can change the real files."""
         self._wait_for_writers()
         with self._files.mutex:
             self._journal.sync_all()
@@ -141,15 +144,16 @@ def serve(pid: int, mountpoint: str, directory: str, rule_file: Path, seed: str,
     gate = Gate(MappedRule(rule_file), Random(f"{seed}/gate"), lambda: binding.fuse_get_context()[2])
     # This opens the real directory, which the mount may hide afterwards.
     files = FileSystem(directory, journal, gate, sentinel, binding.fuse_get_context)
-    os.umask(0)  # the kernel has applied the caller's
+    os.umask(0)  # the kernel has already applied the calling process's umask to each mode
     device = mount.mount(pid, mountpoint)
     commands = Commands(files, journal, gate, sentinel, Random(f"{seed}/crashes"))
     threading.Thread(target=_serve_commands, args=(commands,), daemon=True).start()
 
+    # Two fixes for mfusepy, whose `truncate` drops the file handle, and whose `rename` drops the flags.
     class Session(binding.FUSE):  # type: ignore[misc, name-defined]
-        truncate_fuse_3 = binding.FUSE.ftruncate  # the binding's own drops the file handle
+        truncate_fuse_3 = binding.FUSE.ftruncate
 
-        def rename_fuse_3(self, old: bytes, new: bytes, flags: int) -> None:  # and this one the flags
+        def rename_fuse_3(self, old: bytes, new: bytes, flags: int) -> None:
             files.rename_with_flags(os.fsdecode(old), os.fsdecode(new), flags)
 
     Session(

@@ -1,10 +1,13 @@
-"""Control of the clocks of any program, through seccomp and ptrace, without privileges, on Linux on x86-64.
+"""The tracer: C code that controls the clocks of any program through seccomp and ptrace, on Linux on x86-64.
 
-tracee.c       what both uses share: attaching, hiding the vDSO, and answering a reading of the clock
-virtual_time.h a program that runs another one in steps, on the simulator's clock
-control.py     the other end of that program's control socket
-backtrace.py   the functions in which a thread is held, from symbols.py and call_frames.py
-clock_skew.c   the part of the clock shim that reaches Go and static programs on a real cluster
+It needs no privileges, and has two uses. *Virtual time* runs a program in steps, on the simulator's clock. *Clock skew*
+shifts the clock of Go and static programs on a real cluster, which the `LD_PRELOAD` shim cannot reach.
+
+    virtual_time.h   the overview of the virtual-time executable, which most C files here make up
+    control.py       the Python end of that executable's control socket
+    backtrace.py     names the functions on a suspended thread's stack, using symbols.py and call_frames.py
+    clock_skew.c     clock skew; it is compiled into the clock shim
+    tracee.c         shared by both uses: attaching, hiding the vDSO, and answering a reading of the clock
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Names the functions on the stack of a held thread, as far as its programs have symbols."""
+"""Names the functions on a thread's stack, as far as the program and its libraries have symbols.
+
+The tracer suspends the thread at a system call, and sends a copy of its stack. A report can then say in which function
+of the server a fault was injected.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +17,15 @@ from splitbrain.nemesis.linux.tracer import call_frames
 from splitbrain.nemesis.linux.tracer.control import Stack
 from splitbrain.nemesis.linux.tracer.symbols import Binary
 
-FRAMES_MAX, SHOWN = 24, 2  # the most frames to unwind, and the most callers to report
+FRAMES_MAX, CALLERS_MAX = 24, 2  # the most frames to unwind, and the most callers to report
+#: An executable mapping in /proc/PID/maps: its start, its end, its offset in the file, and the file's path.
 _MAPPING = re.compile(rb"^(\w+)-(\w+) r-xp (\w+) \S+ \d+ +/(.*)$", re.MULTILINE)
 #: The functions of these libraries, and of the standard libraries of C, Go and Rust, say nothing about the server.
 _LIBRARY = re.compile(r"lib(c|ffi|pthread|stdc\+\+|c\+\+)[.-]|ld-")
 _STANDARD = re.compile(
     r"(syscall|os|io|bufio|net|fmt|log|runtime|internal|crypto|encoding)[./]|golang\.org/x/|std::|core::|__"
 )
-#: Nor does the stack of an interpreter.
+#: The files of interpreters, whose native stack does not show the server's own functions either.
 _INTERPRETER = re.compile(r"(lib)?(python|ruby|perl|node\b|jvm|java|nio\b|beam)|.*\.cpython-")
 
 
@@ -29,7 +34,7 @@ def callers(stack: Stack, root: Path) -> tuple[str, ...]:
     names: list[str] = []
     with contextlib.suppress(OSError, ValueError, LookupError, struct.error):  # the end of what can be read
         for file, name in _frames(stack, root):
-            if _INTERPRETER.match(file) or len(names) == SHOWN:
+            if _INTERPRETER.match(file) or len(names) == CALLERS_MAX:
                 break
             if name and not _LIBRARY.match(file) and not _STANDARD.match(name):
                 names.append(name.rpartition("/")[2])
@@ -45,6 +50,8 @@ def functions(stack: Stack, root: Path) -> list[str]:
 
 
 def _frames(stack: Stack, root: Path) -> Iterator[tuple[str, str]]:
+    """Unwind the stack, and yield the file name and the function name (or "") of each frame, innermost first."""
+
     def word_at(address: int) -> int:
         if address < stack.pointer:
             raise LookupError(address)
@@ -52,12 +59,14 @@ def _frames(stack: Stack, root: Path) -> Iterator[tuple[str, str]]:
 
     instruction, pointer, frame_pointer = stack.instruction, stack.pointer, stack.frame_pointer
     for _ in range(FRAMES_MAX):
-        path, offset = _mapping_at(instruction - 1, stack.mappings)  # a return address lies behind its call
+        # A return address points just after its call instruction, so subtract 1 to get an address inside the call.
+        path, offset = _mapping_at(instruction - 1, stack.mappings)
         with contextlib.closing(Binary(root / path)) as binary:
             address = binary.address_of(offset)
             is_wanted = not _LIBRARY.match(path.name) and not _INTERPRETER.match(path.name)
             yield path.name, binary.function_at(address) if is_wanted else ""
             rule = call_frames.rule_at(binary, address)
+        # Step to the caller's frame. The return address lies just below the caller's stack pointer.
         pointer = (frame_pointer if rule.register == call_frames.RBP else pointer) + rule.offset
         instruction = word_at(pointer - 8)
         if rule.saved_rbp:

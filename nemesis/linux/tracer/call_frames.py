@@ -1,4 +1,8 @@
-"""Finds a function's caller by the DWARF call frame information in `.eh_frame`, as compilers emit it for x86-64."""
+"""Finds a function's caller by the DWARF call frame information in `.eh_frame`, as compilers emit it for x86-64.
+
+For each function, that section has an entry (an FDE) with a small program. Running the program up to an address yields
+the `Rule` by which the caller's frame is found from there. `.eh_frame_hdr` is an index of the entries, by address.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,7 @@ from typing import NamedTuple
 
 from splitbrain.nemesis.linux.tracer.symbols import Binary
 
-RBP, RSP = 6, 7
+RBP, RSP = 6, 7  # the DWARF numbers of the frame pointer and the stack pointer
 _INDEX_ENCODINGS = b"\x01\x1b\x03\x3b"  # a sorted table of 32-bit offsets
 # The DW_CFA opcodes. The first three have their operand in their low six bits.
 _ADVANCE, _OFFSET, _RESTORE = 0x40, 0x80, 0xC0
@@ -19,14 +23,19 @@ _LONG_ADVANCES = {2: 1, 3: 2, 4: 4}  # the size of each one's operand
 
 
 class Rule(NamedTuple):
-    """The caller's stack pointer is `register` plus `offset`. Its rbp is saved at `saved_rbp` from there, unless 0."""
+    """How to find the caller's frame. The defaults hold at the first instruction of a function.
+
+    Attributes:
+        register, offset: the caller's stack pointer is the value of this register plus this offset.
+        saved_rbp: where the caller's rbp is saved, relative to that stack pointer; 0 if rbp is unchanged.
+    """
 
     register: int = RSP
     offset: int = 8
     saved_rbp: int = 0
 
 
-FRAME_POINTER = Rule(RBP, 16, -16)
+FRAME_POINTER = Rule(RBP, 16, -16)  # the rule after the usual `push rbp; mov rbp, rsp`
 
 
 def rule_at(binary: Binary, address: int) -> Rule:
@@ -34,15 +43,18 @@ def rule_at(binary: Binary, address: int) -> Rule:
     index = binary.sections.get(".eh_frame_hdr")
     if index is None or binary.data[index.offset : index.offset + 4] != _INDEX_ENCODINGS:
         return FRAME_POINTER
+    # The index has its number of rows at byte 8, and the rows from byte 12 on. A row is two 32-bit offsets, relative to
+    # the index: of a function's code, and of its entry.
     rows = range(index.offset + 12, index.offset + 12 + 8 * binary.read("I", index.offset + 8)[0], 8)
     row = rows[bisect.bisect_right(rows, address - index.address, key=lambda at: binary.read("i", at)[0]) - 1]
     start, entry = binary.read("2i", row)
     entry += index.offset
+    # An entry begins with four 32-bit fields: its length, two that we skip, and the size of the function's code.
     length, code_size = binary.read("I8xI", entry)
     if not 0 <= (distance := address - index.address - start) < code_size:
         return FRAME_POINTER
     program = io.BytesIO(binary.data[entry + 16 : entry + 4 + length])
-    program.read(_read_uleb128(program))  # the augmentation
+    program.read(_read_uleb128(program))  # skip the "augmentation data", which begins with its length
     return _interpret(program, distance)
 
 

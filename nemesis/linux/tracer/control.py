@@ -1,7 +1,16 @@
 """The simulator's end of a tracer's control socket. The message layouts are those of `control.c`.
 
-The tracer (`virtual_time.h`) runs a program in steps. A step sets the program's clock, and lets it run until all its
-threads are blocked. During a step the tracer forwards socket calls, disk calls and sites (`nemesis.sites`) to Python.
+The *tracer* (`virtual_time.h`) is a C program that runs a real program under ptrace, in *steps*. A step sets the
+program's clock, and lets it run until all its threads are blocked. During a step the tracer forwards three kinds of
+system call to Python, and waits for each result:
+
+    socket calls   which Python performs on a simulated network
+    disk calls     which Python records or fails
+    sites          calls before which Python may *hold* (suspend) the thread, to inject a fault (`nemesis.sites`)
+
+A socket call whose result the tracer already knows is *deferred*: it is sent along with the next message, and gets no
+response. To know such results, the tracer keeps the state of each socket; every message to it carries the *changes*.
+A *host* is a tracer that stands for a whole machine, on which further commands can be started.
 """
 
 from __future__ import annotations
@@ -15,17 +24,22 @@ from typing import Literal, NamedTuple, Protocol
 
 import msgspec
 
-WAIT_US = 50_000
-CHUNK_BYTES = 65_536
+WAIT_US = 50_000  # the interval at which `Control.step` calls `on_wait`
+CHUNK_BYTES = 65_536  # the most data in one socket call
+#: The limits on the deferred calls in one message, on a socket's input that is sent ahead, and on a message's changes.
 DEFERRED_BYTES_MAX, PREVIEW_BYTES_MAX, CHANGES_BYTES_MAX = 16_384, 4096, 65_536
 MESSAGE_BYTES_MAX = DEFERRED_BYTES_MAX + 2 * CHUNK_BYTES
-NEVER_NS = 1 << 62
-RUNNING = -1
-#: In the state of a socket, beside its poll events; see `sockets.h`.
-IS_STEADY, IS_EMPTY, LINGERS = 0x1000, 0x4000, 0x8000
-#: The inode of a socket, its state, the events that have occurred anew, and the size of the input that follows.
+NEVER_NS = 1 << 62  # as `Reply.deadline_ns`: no timeout is pending
+RUNNING = -1  # as `Reply.exit_status`: the program has not exited
+# Flags in the state of a socket, beside its poll events; see `sockets.h`.
+IS_STEADY = 0x1000  # it is connected to another host, and has room for `DEFERRED_BYTES_MAX` of output
+IS_EMPTY = 0x4000  # a receive would wait, without a timeout
+LINGERS = 0x8000  # a close may wait
+#: One change: the inode of a socket, its state, its new poll events, and the size of the input that follows.
 CHANGE = struct.Struct("=IHHI")
+#: A message to the tracer: the size of its changes, whether more changes follow, and seven fields of request or result.
 _HEADER = struct.Struct("=9q")
+# The items in a message from the tracer. Each begins with its type, in 8 bytes that these layouts skip.
 _REPLY = struct.Struct("=8x7q64s64s")
 _SOCKET_CALL = struct.Struct("=8x9q")
 _SITE = struct.Struct("=8x3q")
@@ -35,7 +49,18 @@ _IS_REPLY, _IS_SOCKET_CALL, _IS_DEFERRED_CALL, _IS_SITE, _IS_STACK, _IS_DISK_CAL
 
 
 class Reply(NamedTuple):
-    """The state of a program after a step; see `struct reply`."""
+    """The state of a program after a step; this is `struct reply`.
+
+    Attributes:
+        deadline_ns: the time of its next timeout, on the monotonic clock; or `NEVER_NS`.
+        exec_errno: why the program could not be started, or 0.
+        exit_status: as from waitpid, or `RUNNING`.
+        connections: how often it has connected a real socket, whose other end does not run on virtual time.
+        preemptions: how often a thread was switched at a point that the seed did not determine.
+        ended_command, command_status: the number of a `Command` that has ended (or 0), and its exit status.
+        unsupported: the name of a call that cannot be simulated.
+        unavailable: the name of a call that was failed as on a kernel without it.
+    """
 
     deadline_ns: int
     exec_errno: int
@@ -49,7 +74,7 @@ class Reply(NamedTuple):
 
 
 class Operation(enum.IntEnum):
-    """An operation on a simulated socket. The comments name `SocketCall.first` and `SocketCall.second`."""
+    """An operation on a simulated socket. The comments give its arguments, `SocketCall.first` and `.second`."""
 
     OPEN = 0  # the family and the type
     CLOSE = 1
@@ -125,7 +150,14 @@ def call_name(field: bytes) -> str:
 
 
 class SiteCall(NamedTuple):
-    """A call with an effect outside its process, which a thread is about to make; see `struct site`."""
+    """A call with an effect outside its process, which a thread is about to make; this is `struct site`.
+
+    Attributes:
+        tid: the id of the thread.
+        callers: a hash of the return addresses on its stack, or 0.
+        socket: for a send, the inode of the socket.
+        text: the kind of call and the names of its files, separated by slashes.
+    """
 
     tid: int
     callers: int
@@ -147,11 +179,13 @@ class DiskCall(NamedTuple):
     """A call that concerns the data directory.
 
     Attributes:
-        offset: of a write.
-        size: of a write; the new size of a file; the result, at an `end`; or the duration of a sync, in nanoseconds.
-        flags: of `renameat2` or `fallocate`.
-        name: a change such as `write`, which an `end` follows unless it is failed; or `sync`, `sync all` or `mmap`.
-        path: begins with one character for its directory, counted from `0` in the order of the options `--disk`.
+        offset: the position of a write.
+        size: depending on the call, the size of a write, the new size of a file, the duration of a sync in
+            nanoseconds, or for `end` the call's result.
+        flags: the flags of `renameat2` or `fallocate`.
+        name: `sync`, `sync all`, `mmap`, or a change such as `write`. A change is reported before it is made, and
+            again as `end` afterwards, unless the handler has failed it.
+        path: the file. Its first character says which `--disk` directory of the tracer it is in, counting from `0`.
         source: the old path of a rename, or the path of a descriptor in /proc.
     """
 
@@ -185,8 +219,11 @@ class Command(NamedTuple):
     """A program to start on a running host; see `commands.c`.
 
     Attributes:
-        identity: in a container, its user, its group and any further groups.
-        kind: a `server`; the `first` process of a container without an init; or a `visitor`, which has no sites.
+        words: the command line.
+        variables: the environment.
+        identity: in a container, the ids of its user, its group and any further groups.
+        kind: `server` is a program of the system under test; `first` is the first process of a container that has no
+            init; `visitor` is any other command, whose calls are not reported as sites.
     """
 
     words: Sequence[str]
@@ -196,7 +233,10 @@ class Command(NamedTuple):
     kind: CommandKind = "visitor"
 
     def encode(self, output: str = "", errors: str = "") -> bytes:
-        """Return its file. Without paths for them, its output and errors go to the host's log."""
+        """Return the content of the file from which the tracer reads this command.
+
+        `output` and `errors` are the paths for its standard output and error; by default both go to the host's log.
+        """
         pairs = [f"{name}={value}" for name, value in self.variables.items()]
         texts = [self.kind, self.directory, output, errors, " ".join(map(str, self.identity))]
         texts += [str(len(self.words)), *self.words, str(len(pairs)), *pairs]
@@ -231,7 +271,9 @@ class Control:
         """Run the program until it is idle; return None if the tracer has ended.
 
         `on_wait` is called every `WAIT_US` of a long step, and ends the wait by raising an exception.
-        The other arguments are the fields of `struct request`.
+        The other arguments are the fields of `struct request`: the two clocks; a `signal` to send first; a held thread
+        that may continue; the `command` that gets the signal, or is started if there is none; whether to leave all
+        processes stopped for a debugger instead of running; and a new `seed`. For the optional ones, 0 means none.
         """
         try:
             self._send((monotonic_ns, wall_offset_ns, signal, released_tid, command, detaches, seed))
@@ -269,6 +311,7 @@ class Control:
         return None
 
     def _perform(self, message: bytes, at: int) -> tuple[SocketResult, int]:
+        """Perform the socket call at the offset `at` of a message; return its result and the next item's offset."""
         assert self._sockets is not None, "only a host has simulated sockets"
         operation, inode, first, second, done, space, address_size, control_size, size = (
             _SOCKET_CALL.unpack_from(message, at)
@@ -290,7 +333,9 @@ class Control:
         *numbers, name = _DISK_CALL.unpack_from(item)
         paths = os.fsdecode(item[_DISK_CALL.size :]).split("\0")
         error, is_held = self.on_disk_call(DiskCall._make((*numbers, call_name(name), *paths)))
-        return SocketResult(error, is_partial=is_held)
+        return SocketResult(
+            error, is_partial=is_held
+        )  # all results share one layout; here that field means "held"
 
     def _report_site(self, item: bytes) -> bool:
         assert self.sites is not None, "the tracer was asked for sites"
@@ -302,6 +347,7 @@ class Control:
         return False
 
     def _send(self, fields: tuple[int, ...], data: bytes = b"") -> None:
+        """Send a request or a result, preceded by the changes of sockets. Many changes take extra messages."""
         changes = b""
         for change in self._sockets.take_changes() if self._sockets is not None else ():
             if len(changes) + len(change) > CHANGES_BYTES_MAX:

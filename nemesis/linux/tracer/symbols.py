@@ -18,9 +18,9 @@ _GO_1_2, _GO_1_16 = 0xFFFFFFFB, 0xFFFFFFFA  # magic numbers of Go's table; later
 
 
 class Section(NamedTuple):
-    """A section header; `link` is the index of the section with its names."""
+    """A section header. For a symbol table, `link` is the index of the section that holds the symbols' names."""
 
-    name: int
+    name: int  # an offset into the table of section names
     address: int
     offset: int
     size: int
@@ -33,10 +33,13 @@ class Binary:
     def __init__(self, path: Path) -> None:
         with path.open("rb") as file:
             self.data = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
-        start, size, count, names = self.read("Q10x3H", 40)
-        self._headers = [Section(*self.read("I12x3QI", start + size * index)) for index in range(count)]
+        # From the ELF header: e_shoff, e_shentsize, e_shnum and e_shstrndx.
+        headers_offset, header_size, count, names_index = self.read("Q10x3H", 40)
+        self._headers = [
+            Section(*self.read("I12x3QI", headers_offset + header_size * index)) for index in range(count)
+        ]
         self.sections = {
-            self.text(self._headers[names].offset + section.name): section for section in self._headers
+            self.text(self._headers[names_index].offset + section.name): section for section in self._headers
         }
 
     def close(self) -> None:
@@ -69,28 +72,35 @@ class Binary:
         return ""
 
     def _go_function_at(self, table: int, address: int) -> str:
+        """Look up an address in Go's function table (pclntab), which begins at the file offset `table`."""
+        # The header's layout depends on the version of Go. The branches extract, in this order: the struct format of
+        # a number in an entry; the address to which entries are relative; and three offsets within the table, those of
+        # the names, of the sorted (address, record offset) entries, and of the records of the functions.
         version, count, *fields = self.read("I4x8Q", table)
         if version == _GO_1_2:
-            word, base, names, entries, records = "Q", 0, 0, 16, 0
+            number_format, base, names, entries, records = "Q", 0, 0, 16, 0
         elif version == _GO_1_16:
-            word, base, names, entries, records = "Q", 0, fields[1], fields[5], fields[5]
+            number_format, base, names, entries, records = "Q", 0, fields[1], fields[5], fields[5]
         else:
-            word, base, names, entries, records = (
+            number_format, base, names, entries, records = (
                 "I",
                 fields[1] or self.sections[".text"].address,
                 fields[2],
                 fields[6],
                 fields[6],
             )
-        size = struct.calcsize(word)
+        number_size = struct.calcsize(number_format)
 
         def entry(index: int) -> tuple[int, ...]:
-            return self.read(f"2{word}", table + entries + 2 * size * index)
+            return self.read(f"2{number_format}", table + entries + 2 * number_size * index)
 
         index = bisect.bisect_right(range(count + 1), address - base, key=lambda index: entry(index)[0]) - 1
         if not 0 <= index < count:
             return ""
-        return self.text(table + names + self.read("i", table + records + entry(index)[1] + size)[0])
+        # A function's record has its address, and then the offset of its name.
+        _, record_offset = entry(index)
+        (name_offset,) = self.read("i", table + records + record_offset + number_size)
+        return self.text(table + names + name_offset)
 
 
 def demangled(symbol: str) -> str:
@@ -101,9 +111,11 @@ def demangled(symbol: str) -> str:
     """
     if (prefix := re.match(r"_Z(NK?|L?)", symbol)) is None:
         return symbol.partition(".")[0]
+    # Each part is a length followed by that many characters. Only a nested name ("_ZN") has several parts.
     rest, parts = symbol[prefix.end() :], list[str]()
     while (length := re.match(r"\d+", rest)) and (not parts or prefix[1].startswith("N")):
         end = length.end() + int(length[0])
         parts.append(rest[length.end() : end])
         rest = rest[end:]
+    # Rust appends a hash as the last part.
     return "::".join(part for part in parts if not re.fullmatch("h[0-9a-f]{16}", part)) or symbol

@@ -3,7 +3,15 @@
 import msgspec
 import pytest
 
-from splitbrain.nemesis.linux.backend import Backend, check_faults, choose, needs, only, parse, probe_script
+from splitbrain.nemesis.linux.backend import (
+    Backend,
+    check_faults,
+    choose,
+    needs,
+    parse,
+    probe_script,
+    with_only_fields,
+)
 from splitbrain.nemesis.plan.faults import (
     ClockSkew,
     Corrupt,
@@ -113,8 +121,8 @@ def test_the_probe_script_names_the_python_it_is_given():
 
 def test_only_some_fields():
     rules = Ruleset({("a", "b"): LinkRule(blocked=True, loss=0.5), ("b", "a"): LinkRule(delay_ms=5)})
-    assert only(rules, lambda _: ["blocked"]) == Ruleset({("a", "b"): LinkRule(blocked=True)})
-    assert only(rules, lambda _: ["delay_ms", "loss"]).links[("a", "b")] == LinkRule(loss=0.5)
+    assert with_only_fields(rules, lambda _: ["blocked"]) == Ruleset({("a", "b"): LinkRule(blocked=True)})
+    assert with_only_fields(rules, lambda _: ["delay_ms", "loss"]).links[("a", "b")] == LinkRule(loss=0.5)
 
 
 def test_rules_combine():

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from splitbrain.nemesis.abilities import SHAPES
+from splitbrain.nemesis.abilities import SHAPING_FIELDS
 from splitbrain.nemesis.linux import nfnetlink, nfqueue, packet
 from splitbrain.nemesis.target import LinkRule, Ruleset
 
@@ -38,21 +38,26 @@ def test_a_node_does_what_arrives_there():
             ("n3", "n2"): LinkRule(blocked=True, delay_ms=5),
         }
     )
-    assert nfqueue.state(rules, "n2", PEERS, lambda _: SHAPES).peers == {"10.0.0.1": LinkRule(delay_ms=5)}
-    with_blocked = nfqueue.state(rules, "n2", PEERS, lambda _: (*SHAPES, "blocked")).peers
+    assert nfqueue.state(rules, "n2", PEERS, lambda _: SHAPING_FIELDS).peers == {
+        "10.0.0.1": LinkRule(delay_ms=5)
+    }
+    with_blocked = nfqueue.state(rules, "n2", PEERS, lambda _: (*SHAPING_FIELDS, "blocked")).peers
     assert with_blocked == {"10.0.0.1": LinkRule(delay_ms=5), "10.0.0.3": LinkRule(blocked=True)}
-    assert nfqueue.state(rules, "n3", PEERS, lambda _: SHAPES).peers == {}
+    assert nfqueue.state(rules, "n3", PEERS, lambda _: SHAPING_FIELDS).peers == {}
 
 
 def test_only_what_is_done_here_needs_the_queue():
     """A rate is for tc; a shape of a jitter that there is not does nothing."""
     for rule in (LinkRule(rate_kbit=64), LinkRule(distribution="normal", delay_correlation=0.5)):
-        assert nfqueue.state(Ruleset({("n1", "n2"): rule}), "n2", PEERS, lambda _: SHAPES).peers == {}
+        assert nfqueue.state(Ruleset({("n1", "n2"): rule}), "n2", PEERS, lambda _: SHAPING_FIELDS).peers == {}
     for name in ("delay_ms", "jitter_ms", "loss", "duplicate", "reorder", "corrupt", "reset"):
         rules = Ruleset({("n1", "n2"): LinkRule(**{name: 0.5})})
-        assert nfqueue.state(rules, "n2", PEERS, lambda _: (*SHAPES, "reset")).peers
+        assert nfqueue.state(rules, "n2", PEERS, lambda _: (*SHAPING_FIELDS, "reset")).peers
     assert (
-        nfqueue.state(Ruleset({("n1", "n2"): LinkRule(reset=0.5)}), "n2", PEERS, lambda _: SHAPES).peers == {}
+        nfqueue.state(
+            Ruleset({("n1", "n2"): LinkRule(reset=0.5)}), "n2", PEERS, lambda _: SHAPING_FIELDS
+        ).peers
+        == {}
     )
 
 
@@ -164,9 +169,9 @@ def test_messages_are_taken_apart():
     (kind, start, end), (_, start2, end2) = nfnetlink.messages(buffer, len(first + second))
     assert kind == nfnetlink.MSG_PACKET
     assert nfnetlink.packet(buffer, start) == (0x5B00, 0x01020304)
-    assert nfnetlink.payload(buffer, start, end) == b"hello"
+    assert nfnetlink.packet_content(buffer, start, end) == b"hello"
     assert nfnetlink.packet(buffer, start2) == (0x5B01, 9)
-    assert nfnetlink.payload(buffer, start2, end2) == b""
+    assert nfnetlink.packet_content(buffer, start2, end2) == b""
 
 
 def test_broken_messages_end():
@@ -176,9 +181,9 @@ def test_broken_messages_end():
 def test_a_verdict_is_what_the_header_file_says():
     expected = bytes.fromhex("5b00 0c000200 00000001 00000007".replace(" ", ""))
     if struct.pack("=H", 1) == b"\x01\x00":
-        assert nfnetlink.verdict(0x5B00, 7, nfnetlink.ACCEPT)[18:] == expected
-    assert len(nfnetlink.verdict(0x5B00, 7, nfnetlink.ACCEPT)) == 32
-    mangled = nfnetlink.verdict(0x5B00, 7, nfnetlink.ACCEPT, b"abcde")
+        assert nfnetlink.encode_verdict(0x5B00, 7, nfnetlink.ACCEPT)[18:] == expected
+    assert len(nfnetlink.encode_verdict(0x5B00, 7, nfnetlink.ACCEPT)) == 32
+    mangled = nfnetlink.encode_verdict(0x5B00, 7, nfnetlink.ACCEPT, b"abcde")
     assert struct.unpack_from("=I", mangled) == (44,)
     assert len(mangled) == 44
     assert mangled[36:41] == b"abcde"
@@ -224,8 +229,8 @@ def clock(monkeypatch):
 @pytest.fixture
 def queue(clock):
     one = nfqueue.Queue.__new__(nfqueue.Queue)
-    one._random, one._rules, one._waiting, one._count = Random(1), {}, [], 0
-    one._buffer, one.socket, one._raw = bytearray(1 << 17), Kernel(), None
+    one._random, one._rules, one._waiting, one._sequence = Random(1), {}, [], 0
+    one._buffer, one.socket, one._raw_socket = bytearray(1 << 17), Kernel(), None
     one._bound, one._previous = set(), {}
     one._bind = lambda number, needs_payload: None
     return one

@@ -378,9 +378,9 @@ def test_members_leave_and_come_back_as_learners_first():
 
         driver = MembershipDriver(clique, clique.voters, make_anew, clique.leader)
         assert await driver.settle() == "", "nothing was asked for"
-        driver.want({"n2"}, {"n2"})
+        driver.set_desired({"n2"}, {"n2"})
         assert await driver.settle() == ""
-        driver.want((), ())
+        driver.set_desired((), ())
         assert await driver.settle() == ""
         return clique
 
@@ -397,7 +397,7 @@ def test_a_hasty_operator_goes_on_at_once_and_next_time_turns_around():
         clique = Clique()
         clique.voters = ("n1", "n2", "n3", "n4", "n5")
         driver = MembershipDriver(clique, clique.voters, lambda node: None, clique.leader)
-        driver.want({"n4", "n5"}, (), is_hasty=True)
+        driver.set_desired({"n4", "n5"}, (), is_hasty=True)
         async with asyncio.timeout(60):  # this clique never settles
             while len(clique.asked) < 4:  # noqa: ASYNC110 - the driver has no event for it
                 await asyncio.sleep(0.001)
@@ -416,7 +416,7 @@ def test_members_that_never_settle_are_told(monkeypatch):
         clique = Clique()
         clique.refusals = 10**9
         driver = MembershipDriver(clique, clique.voters, lambda node: None, clique.leader)
-        driver.want({"n2"}, ())
+        driver.set_desired({"n2"}, ())
         return [await driver.settle(), await driver.settle()], asyncio.all_tasks() - {asyncio.current_task()}
 
     (said, again), going_on = asyncio.run(script())
