@@ -1,8 +1,9 @@
 """The time and memory limits of a check, and the guard that enforces them on every checker.
 
-Searches count their own steps and stop cleanly, with a message that says how far they got. The guard covers all other
-code: a CPU timer interrupts the check, which then returns ``unknown``. Python handles signals only on the main thread,
-and Windows has no such timer; in those cases only the searches are bounded.
+A search for a linearization counts its own steps and stops cleanly, with a message that says how far it got. The guard
+(`guarded`) covers all other code: a CPU timer polls the time and memory used, and raises `OverBudget` inside the check,
+whose verdict is then ``unknown``. Python handles signals only on the main thread, and Windows has no such timer; in
+those cases only the searches are bounded.
 """
 
 from __future__ import annotations
@@ -27,18 +28,19 @@ OVERTIME_S = 1.0
 
 #: The guard fires this much after a limit, so that a search can stop first and give its more detailed message.
 _MARGIN_S, _MARGIN_BYTES = 0.2, 8 << 20
-_POLL_S = 0.01
+_POLL_S = 0.01  # the CPU time between two polls of the guard
+#: The two CPU timers of a process, as names in `signal`: the signal that each sends, and the timer itself.
 _TIMERS = (("SIGPROF", "ITIMER_PROF"), ("SIGVTALRM", "ITIMER_VIRTUAL"))
 
 # Bound at import, because the simulator replaces these module attributes for the programs that it runs.
-_set_handler, _handler_of = signal.signal, signal.getsignal
-_set_timer, _timer_of = getattr(signal, "setitimer", None), getattr(signal, "getitimer", None)
+_set_handler, _get_handler = signal.signal, signal.getsignal
+_set_timer, _get_timer = getattr(signal, "setitimer", None), getattr(signal, "getitimer", None)
 _main_thread, _current_thread = threading.main_thread, threading.current_thread
 _open, _read, _close = os.open, os.read, os.close
 
 
 class _DefaultSeconds(float):
-    """A time limit that the user did not set."""
+    """A time limit that the user did not set. The type lets `Budget` tell it from an explicit, equal limit."""
 
 
 class _DefaultBytes(int):
@@ -52,7 +54,7 @@ class Budget:
     An explicit limit includes reading the history file. A default limit applies only after the file has been read.
 
     Attributes:
-        configurations: the maximum number of configurations that a search may expand, over all keys.
+        configurations: the maximum number of search nodes that may be expanded, summed over all keys.
         bytes_max: the memory limit. The default is 512 MiB plus 1 KiB for each event.
         seconds: the CPU time limit.
         started_s: the `time.process_time` from which `seconds` is measured, if several checks share the budget.
@@ -96,7 +98,7 @@ class OverBudget(BaseException):
 
 
 def overtime(budget: Budget, patience_s: float = 0.0) -> AbstractContextManager[None]:
-    """Guard work on a verdict that already stands: it gets the remaining time, and `OVERTIME_S` more."""
+    """Return a guard for explaining or confirming a verdict: the remaining time plus `OVERTIME_S`, and any memory."""
     return guarded(replace(budget, bytes_max=sys.maxsize), 0, OVERTIME_S + patience_s)
 
 
@@ -154,6 +156,8 @@ def cpu_timer(
             is_active = True
 
     previous = _set_handler(signum, handle)
+    # The inner `finally` disarms the handler. A signal may still raise just before that, so the cleanup is in an outer
+    # one.
     try:
         try:
             _set_timer(timer, first_s, interval_s)
@@ -167,12 +171,12 @@ def cpu_timer(
 
 def _free_timer() -> tuple[int, int] | None:
     """Find a signal without a handler whose timer is not set."""
-    if _set_timer is None or _timer_of is None or _current_thread() is not _main_thread():
+    if _set_timer is None or _get_timer is None or _current_thread() is not _main_thread():
         return None
-    for name, timer in _TIMERS:
-        signum, which = getattr(signal, name), getattr(signal, timer)
-        if _handler_of(signum) is signal.SIG_DFL and not any(_timer_of(which)):
-            return signum, which
+    for signal_name, timer_name in _TIMERS:
+        signum, timer_id = getattr(signal, signal_name), getattr(signal, timer_name)
+        if _get_handler(signum) is signal.SIG_DFL and not any(_get_timer(timer_id)):
+            return signum, timer_id
     return None
 
 
@@ -187,6 +191,7 @@ def _resident_bytes() -> int:
 
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
     try:
-        return int(_read(descriptor, 128).split()[1]) * os.sysconf("SC_PAGE_SIZE")
+        resident_pages = int(_read(descriptor, 128).split()[1])
+        return resident_pages * os.sysconf("SC_PAGE_SIZE")
     finally:
         _close(descriptor)

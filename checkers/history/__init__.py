@@ -86,12 +86,15 @@ class Op(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 class ModelTerms(msgspec.Struct, frozen=True):
-    """The properties of a user-defined model that affect reading; see `checkers.interpret.recorded`.
+    """What the file reader must know about a user-defined model; see `checkers.interpret.recorded`.
+
+    The reader normally applies *shorthands*: it translates common names and values into those of the built-in models.
+    It must not translate those that the user's model interprets itself.
 
     Attributes:
-        words: the strings in its code.
-        is_literal: whether it has turned all shorthands off, with ``as_recorded = True``.
-        uses_keys: whether it looks at `Operation.key`, or has each key checked separately.
+        words: the string constants in the model's code.
+        is_literal: whether the model has turned all shorthands off, with ``as_recorded = True``.
+        uses_keys: whether the model looks at `Operation.key`, or has each key checked separately.
     """
 
     words: frozenset[str]
@@ -195,6 +198,9 @@ def is_transaction(value: Any) -> bool:
 class History:
     """The events of a history, and the operations formed by pairing them.
 
+    Most attributes are set by the *reader*, the code that parses a history file. ``--field`` and ``--order`` are the
+    command-line options that tell the reader what a file's fields mean and how its events are ordered.
+
     Attributes:
         lines: the events (`Op`), in real-time order.
         source: the file that the history was read from, for messages; ``""`` for a history in memory.
@@ -211,13 +217,18 @@ class History:
         assumptions: the reader's guesses, including the input that it did not use.
         ignored: the names that the user declared irrelevant with ``--field ignore=``.
         names_processes: False if the file does not identify processes, so that the reader assigned them.
-        reinterpret: a function of further ``--field`` values and an ``--order``; None if nothing is ambiguous.
-        find_skew: a function that looks for signs of different clocks, which could explain a violation.
-        is_parsed: whether a reader made the history, so that `model` and `checkers` come from data, not from a program.
+        reinterpret: a function that reads the history again with further ``--field`` values and an ``--order``; None
+            if nothing is ambiguous.
+        find_skew: a function that looks for signs that the times come from different clocks, which could explain a
+            violation.
+        is_parsed: whether a reader made the history. `model` and `checkers` then come from a file, so any code that
+            they name is untrusted.
         reread: a function that reads the file for a user-defined model; None if that would give the same events.
-        read_recorded: a function that returns the uninterpreted events, if the file is laid out as that of a run.
-        is_line_order: whether the order of the events counts even where their times are equal.
-        ordered_clients: for some times, the one client whose events at that time get order numbers in its own order.
+        read_recorded: a function that returns the events exactly as recorded, if the file has the layout in which
+            splitbrain stores its own runs.
+        is_line_order: whether events with equal times happened in the listed order, instead of concurrently.
+        ordered_clients: maps a time to one client whose events at that time keep their listed order. All other events
+            at that time stay concurrent. See `checkers.history.ties`.
     """
 
     reread: Callable[[ModelTerms], History] | None = None
@@ -294,11 +305,16 @@ class History:
     def samples(self) -> Sequence[Op]:
         """A subset of the events that includes the first of each kind, to test quickly whether a kind occurs.
 
-        Events are of the same kind if they agree in type and f, in whether they belong to a client or are final, and in
-        whether they have a key, a revision, an error, or the error ``mismatch``. Their values must also be the same
-        constant, both empty strings, both other strings, both integers, both fractions, both empty maps, both other
-        maps, or both lists. Lists must agree in their length up to 4, in whether they are a transaction and whether it
-        appends, and, for pairs, in whether the second element is null or a pair.
+        A fast reader collects this subset while it scans the file. Without one, the subset is all events.
+
+        Two events are of the same kind if they agree in all of the following:
+
+        - their type and f, whether they belong to a client, and whether they are final;
+        - whether they have a key, a revision, an error, or the error ``mismatch``;
+        - the class of their value: a particular constant (such as null), empty string, other string, integer, fraction,
+          empty map, other map, or list;
+        - for lists: the length up to 4, whether it is a transaction, and whether that transaction appends;
+        - for lists of two elements: whether the second is null, or is itself a pair.
         """
         return getattr(self.lines, "samples", self.lines)
 
@@ -321,7 +337,9 @@ class History:
     def where(self, index: int, type_: str = "invoke") -> str:
         """Return an event's location for an error message, such as ``h.edn: line 7, index 5``. May reread the file."""
         line = self.locate and self.locate(index, type_)
-        return f"{f'{self.source}: ' if self.source else ''}{f'{line}, ' if line else ''}index {index}"
+        file_prefix = f"{self.source}: " if self.source else ""
+        line_prefix = f"{line}, " if line else ""
+        return f"{file_prefix}{line_prefix}index {index}"
 
     def __getstate__(self) -> dict[str, Any]:
         """Leave out the functions, which cannot be pickled and may hold the text of the file."""
@@ -344,7 +362,7 @@ def pair(history: History) -> tuple[Operation, ...]:
         if position is None:
             operation: Operation | None = _operation(history, order, call_position, None, "info")
         else:
-            operation = _complete(history, order, call_position, position)
+            operation = _completed_operation(history, order, call_position, position)
         if operation is not None:
             operations.append(operation)
     operations.sort(key=lambda operation: operation.call)
@@ -380,21 +398,23 @@ def paired_places(history: History) -> Iterator[tuple[int, int | None]]:
         yield call_position, None
 
 
-def _complete(history: History, order: Sequence[int], call_position: int, position: int) -> Operation | None:
+def _completed_operation(
+    history: History, order: Sequence[int], call_position: int, completion_position: int
+) -> Operation | None:
     """Return the operation for an invocation and its completion; None if it failed and can be dropped."""
-    call, op = history.lines[call_position], history.lines[position]
-    check_answer(history, call, op)
-    if op.type == "ok":
-        return _operation(history, order, call_position, position, "ok")
-    if op.type == "info":
-        return _operation(history, order, call_position, position, "info")
-    if op.type != "fail":
+    invocation, completion = history.lines[call_position], history.lines[completion_position]
+    check_answer(history, invocation, completion)
+    if completion.type == "ok":
+        return _operation(history, order, call_position, completion_position, "ok")
+    if completion.type == "info":
+        return _operation(history, order, call_position, completion_position, "info")
+    if completion.type != "fail":
         raise HistoryError(
-            f"{_where(history, op)}: type {op.type!r} of process {op.process} is unknown: use one of "
-            f"{', '.join(TYPES)}"
+            f"{_where(history, completion)}: type {completion.type!r} of process {completion.process} "
+            f"is unknown: use one of {', '.join(TYPES)}"
         )
-    if is_mismatch(op, bare=history.bare_mismatch):
-        return _operation(history, order, call_position, position, "mismatch")
+    if is_mismatch(completion, bare=history.bare_mismatch):
+        return _operation(history, order, call_position, completion_position, "mismatch")
     return None
 
 
@@ -433,49 +453,55 @@ def is_mismatch(op: Op, *, bare: bool) -> bool:
 
 
 def _operation(
-    history: History, order: Sequence[int], call_position: int, position: int | None, status: Status
+    history: History,
+    order: Sequence[int],
+    call_position: int,
+    completion_position: int | None,
+    status: Status,
 ) -> Operation:
-    call = history.lines[call_position]
-    end = None if position is None else history.lines[position]
+    invocation = history.lines[call_position]
+    completion = None if completion_position is None else history.lines[completion_position]
     return Operation(
-        process=call.process,  # type: ignore[arg-type]  # only integers are paired
-        f=call.f,
-        key=freeze(call.key),
-        argument=freeze(call.value),
-        result=freeze(end.value) if end is not None and status == "ok" else None,
+        process=invocation.process,  # type: ignore[arg-type]  # only integers are paired
+        f=invocation.f,
+        key=freeze(invocation.key),
+        argument=freeze(invocation.value),
+        result=freeze(completion.value) if completion is not None and status == "ok" else None,
         status=status,
         call=order[call_position],
-        ret=order[position] if position is not None and status != "info" else None,
-        invoke_index=call.index,
-        complete_index=None if end is None else end.index,
-        call_ns=call.time_ns if history.timed else None,
-        ret_ns=end.time_ns if history.timed and end is not None and status != "info" else None,
-        revision=end.revision if end is not None and status != "info" else None,
+        ret=order[completion_position] if completion_position is not None and status != "info" else None,
+        invoke_index=invocation.index,
+        complete_index=None if completion is None else completion.index,
+        call_ns=invocation.time_ns if history.timed else None,
+        ret_ns=completion.time_ns if history.timed and completion is not None and status != "info" else None,
+        revision=completion.revision if completion is not None and status != "info" else None,
     )
 
 
 def order_numbers(history: History) -> Sequence[int]:
-    """Return each event's position in real-time order; see the module. This sorts only if some times are equal."""
+    """Return each event's order number: its position in real-time order, with calls before returns at equal times."""
     lines = history.lines
     if not history.timed or history.is_line_order:
         return range(len(lines))
-    before = None
-    tied = False
+    previous = None
+    has_equal_times = False
     for op in lines:
-        if before is not None and op.time_ns <= before.time_ns:
-            if op.time_ns < before.time_ns:
-                raise backwards(_where(history, op), before, op)
-            tied = True
-        before = op
-    if not tied:
+        if previous is not None and op.time_ns <= previous.time_ns:
+            if op.time_ns < previous.time_ns:
+                raise backwards(_where(history, op), previous, op)
+            has_equal_times = True
+        previous = op
+    if not has_equal_times:
         return range(len(lines))
-    # At each time: first the invocations, then all events of the ordered client, then the completions.
-    ordered = history.ordered_clients or {}
-    phases = [
-        3 * op.time_ns + (1 if ordered.get(op.time_ns) == op.process else 0 if op.type == "invoke" else 2)
+    # Each time has three phases: 0 for invocations, 1 for all events of the client in `ordered_clients`, and 2 for
+    # completions. The sort is stable, so events within a phase keep their listed order.
+    ordered_clients = history.ordered_clients or {}
+    sort_keys = [
+        3 * op.time_ns
+        + (1 if ordered_clients.get(op.time_ns) == op.process else 0 if op.type == "invoke" else 2)
         for op in lines
     ]
-    ranked = sorted(range(len(lines)), key=phases.__getitem__)
+    ranked = sorted(range(len(lines)), key=sort_keys.__getitem__)
     order = [0] * len(lines)
     for rank, position in enumerate(ranked):
         order[position] = rank
@@ -500,12 +526,12 @@ def why_empty(history: History) -> str | None:
     """
     if any(type(op.process) is int for op in history.samples):
         return None
-    named = next((op.process for op in history.lines if op.type == "invoke"), None)
-    if named is not None:
+    named_process = next((op.process for op in history.lines if op.type == "invoke"), None)
+    if named_process is not None:
         where = f"{history.source}: " if history.source else ""
         raise HistoryError(
             f"{where}the history has no client operations, because no process is a number and "
-            f"events of a named process such as {show(freeze(named), 40)} are not checked; give "
+            f"events of a named process such as {show(freeze(named_process), 40)} are not checked; give "
             "each client an integer process"
         )
     return "the history has no client operations: there is nothing to check"

@@ -1,4 +1,8 @@
-"""Arithmetic on the numbers of a history as they are written, so that 0.1 + 0.2 is 0.3."""
+"""Decimal arithmetic on the numbers in a history, so that 0.1 + 0.2 equals 0.3 as it does on paper.
+
+The system under test may itself have computed with binary floats. A number that shows signs of that, such as
+0.30000000000000004, is compared with a small tolerance (`rounding_error`). All other numbers are compared exactly.
+"""
 
 from __future__ import annotations
 
@@ -9,9 +13,12 @@ from typing import Any
 Amount = int | Decimal
 
 _CONTEXT = Context(prec=100, Emax=MAX_EMAX, Emin=MIN_EMIN)
-#: A fraction with this many digits is assumed to come from binary floating point, and to end in rounding errors.
-_NOISY_DIGITS = 14
-_NOISE_MAX = Decimal("1e-9")  # the tolerance for such a fraction; it grows in proportion above 10,000
+#: A float with at least this many significant digits, and more than `_EXACT_DECIMAL_PLACES` decimal places, is assumed
+#: to come from binary floating point, and to end in rounding errors.
+_NOISY_DIGITS, _EXACT_DECIMAL_PLACES = 14, 8
+_NOISE_MAX = Decimal(
+    "1e-9"
+)  # the tolerance for such a float; above 10,000 it grows in proportion to the value
 
 
 def is_amount(value: Any) -> bool:
@@ -44,7 +51,7 @@ def rounding_error(value: Any) -> Amount:
     if type(value) is not float:
         return 0
     _, digits, exponent = Decimal(repr(value)).as_tuple()
-    is_noisy = len(digits) >= _NOISY_DIGITS and int(exponent) < -8
+    is_noisy = len(digits) >= _NOISY_DIGITS and int(exponent) < -_EXACT_DECIMAL_PLACES
     return max(_NOISE_MAX, Decimal(abs(value)) * _NOISE_MAX / 10_000) if is_noisy else 0
 
 

@@ -1,8 +1,14 @@
 """Guesses about how to interpret a history, as values.
 
-The readers and the choice of a model record an `Assumption` for each guess. The judge (`checkers.judge`) then tests
-whether an `Alternative` would change the verdict. Anything that the file or the user states is not an assumption. An
-alternative is proposed only if the file has evidence for it, such as decreasing times, so a clean file is checked once.
+A history file in a foreign format does not always say what its fields mean, how its events are ordered, or which model
+applies. The code that reads the file or picks the model then guesses, and records the guess as an `Assumption`, with
+the other plausible readings as `Alternative`s. `checkers.judge` later checks the history under each alternative, to see
+whether the verdict depends on the guess.
+
+Anything that the file or the user says explicitly is not an assumption. An alternative is proposed only if the file has
+evidence for it, such as decreasing times, so a clean file is checked only once.
+
+A *mapping* is one value of the option ``--field``, which says what a field of the file means, such as ``key=k``.
 """
 
 from __future__ import annotations
@@ -18,7 +24,7 @@ import msgspec
 VALID, INVALID, EITHER = ("valid",), ("invalid",), ("valid", "invalid")
 #: The `Assumption.chosen` of input that the check ignores.
 UNUSED = "is not used"
-_NAMED = 6  # the most subjects that a note lists
+_LISTED_SUBJECTS_MAX = 6  # the most subjects that a note lists
 
 
 class Alternative(msgspec.Struct, frozen=True):
@@ -38,7 +44,7 @@ class Alternative(msgspec.Struct, frozen=True):
 
     @property
     def option(self) -> str:
-        """The options, for a shell."""
+        """The command-line options that select this alternative, quoted for a shell."""
         order = self.order and f"--order {self.order}"
         return " ".join(
             filter(None, (field_options(self.fields), order, self.target and option_of(self.target)))
@@ -56,12 +62,15 @@ class Assumption(msgspec.Struct, frozen=True):
 
     Attributes:
         subject: that part, such as ``the file client-1/watch.json``.
-        overturns: the verdicts that a wrong guess could cause; `INVALID` if the guess is the strictest reading.
-        alternatives: the other plausible readings. Without any, a verdict in `overturns` cannot be given.
-        remedy: how the user confirms the guess.
+        overturns: the verdicts that cannot be trusted if the guess is wrong. For example, it is `INVALID` if the guess
+            is the strictest reading, because a history that passes under that reading passes under the others too.
+        alternatives: the other plausible readings. If there are none to test, a verdict in `overturns` is withheld.
+        remedy: how the user can confirm the guess.
         chosen: the guess, as the rest of a sentence that starts with the subject.
-        needs_one: whether the verdict stands if one alternative confirms it, rather than if none contradicts it.
-        is_advice: whether a contradiction only adds a note, because the alternative is another guarantee.
+        needs_one: if true, the verdict stands when at least one alternative gives the same verdict. If false, it stands
+            when no alternative contradicts it.
+        is_advice: if true, an alternative that contradicts the verdict only adds a note. This is for alternatives that
+            check a different guarantee.
     """
 
     subject: str
@@ -116,13 +125,16 @@ def explained_field_options(mappings: Sequence[str]) -> str:
     """
     options = field_options(mappings)
     for mapping in mappings:
+        # A mapping of the form NAME=FIELD:RECORDED_VALUE=MEANING translates a value.
         if parts := re.match(r"\w+=([^:]+):([^=,]+)=([^,]+)", mapping):
             return f'{options} (this reads "{parts[2]}" in the field "{parts[1]}" as "{parts[3]}")'
     return options
 
 
 def notes_on(assumptions: Iterable[Assumption]) -> tuple[str, ...]:
-    """Name the unused input in at most one note."""
+    """Return a note that lists the input that the check ignored, or no note if it ignored nothing."""
     subjects = [item.subject for item in assumptions if item.chosen == UNUSED]
-    more = f", and {len(subjects) - _NAMED} more" if len(subjects) > _NAMED else ""
-    return (f"the check ignored {', '.join(subjects[:_NAMED])}{more}",) if subjects else ()
+    more = (
+        f", and {len(subjects) - _LISTED_SUBJECTS_MAX} more" if len(subjects) > _LISTED_SUBJECTS_MAX else ""
+    )
+    return (f"the check ignored {', '.join(subjects[:_LISTED_SUBJECTS_MAX])}{more}",) if subjects else ()

@@ -75,6 +75,9 @@ def unknown_form(call: Call, expected: str) -> UnknownFormError:
 def completed_steps(call: Call) -> Any:
     """Return the micro-operations of an ``ok`` transaction, including invoked writes that its completion leaves out.
 
+    A micro-operation, or *step*, is ``[name, key, value]``, such as ``["r", "x", 1]``. Some systems return only the
+    reads of a transaction, so its writes must be taken from the invocation.
+
     Raises:
         UnknownFormError: the completion lacks a read, or its steps cannot be matched with the invoked ones.
     """
@@ -87,27 +90,31 @@ def completed_steps(call: Call) -> Any:
         raise unknown_form(
             call, f"an answer to each read of its invocation, {show(hashable(invoked_steps), 60)}"
         )
-    writes, listed = (
+    invoked_writes, returned_writes = (
         [step for step in steps if _target(step)[0] != "r"] for steps in (invoked_steps, returned_steps)
     )
-    if len(writes) <= len(listed) and all(
-        step[-1] is None or (_target(step) == _target(other) and same(step[-1], other[-1]))
-        for step, other in zip(writes, listed, strict=False)
+    # If the completion repeats every invoked write, in order, it is already complete.
+    if len(invoked_writes) <= len(returned_writes) and all(
+        step[-1] is None or (_target(step) == _target(returned_step) and same(step[-1], returned_step[-1]))
+        for step, returned_step in zip(invoked_writes, returned_writes, strict=False)
     ):
         return returned_steps
-    answers: dict[Hashable, list[Any]] = {}
+    # Otherwise go through the invoked steps. Keep each write as invoked, and replace each read by the returned step
+    # with the same name and key. The lists are reversed so that `pop` gives the earliest returned step.
+    unmatched_by_target: dict[Hashable, list[Any]] = {}
     for step in reversed(returned_steps):
-        answers.setdefault(_target(step), []).append(step)
+        unmatched_by_target.setdefault(_target(step), []).append(step)
     steps = []
     for step in invoked_steps:
-        unmatched = answers.get(_target(step))
+        unmatched = unmatched_by_target.get(_target(step))
         if _target(step)[0] != "r":
             steps.append(step)
             if unmatched and (unmatched[-1][-1] is None or same(unmatched[-1][-1], step[-1])):
                 unmatched.pop()
         elif unmatched:
             steps.append(unmatched.pop())
-    if any(answers.values()):
+    # A returned step that matches no invoked step cannot be interpreted.
+    if any(unmatched_by_target.values()):
         raise unknown_form(
             call, f"the steps of its invocation, {show(hashable(invoked_steps), 60)}, or only its reads"
         )
@@ -115,12 +122,13 @@ def completed_steps(call: Call) -> Any:
 
 
 def _lacks_reads(invoked_steps: Sequence[Any], returned_steps: Sequence[Any]) -> bool:
-    invoked, listed = list(map(_target, invoked_steps)), list(map(_target, returned_steps))
-    return invoked != listed and any(kind == "r" for kind, _ in Counter(invoked) - Counter(listed))
+    """Whether some invoked read has no counterpart among the returned steps."""
+    invoked, returned = list(map(_target, invoked_steps)), list(map(_target, returned_steps))
+    return invoked != returned and any(kind == "r" for kind, _ in Counter(invoked) - Counter(returned))
 
 
 def _target(step: Sequence[Any]) -> tuple[str, Hashable]:
-    """Return the first letter of a micro-operation's name, and its key."""
+    """Return the first letter of a step's name (``r`` for a read), and its key."""
     return step[0].removeprefix(":")[0], hashable(step[1])
 
 
@@ -139,36 +147,45 @@ def _pair(history: History) -> list[Call]:
     lines = history.lines
     calls: list[Call] = []
     for call_position, position in paired_places(history):
-        op = lines[call_position]
+        invocation = lines[call_position]
         if position is None:
             calls.append(
                 Call(
-                    int(op.process),
-                    op.f,
-                    op.key,
-                    op.value,
-                    op.value,
+                    int(invocation.process),
+                    invocation.f,
+                    invocation.key,
+                    invocation.value,
+                    invocation.value,
                     "info",
                     order[call_position],
                     None,
-                    op,
-                    op,
+                    invocation,
+                    invocation,
                 )
             )
             continue
-        check_answer(history, op, lines[position])
+        check_answer(history, invocation, lines[position])
         calls.append(_call(order, lines, call_position, position))
     calls.sort(key=lambda call: call.call)
     return calls
 
 
 def _call(order: Sequence[int], lines: Sequence[Op], call_position: int, position: int) -> Call:
-    first, last = lines[call_position], lines[position]
-    status: CallStatus = last.type  # type: ignore[assignment]  # `paired_places` checked it
+    invocation, completion = lines[call_position], lines[position]
+    status: CallStatus = completion.type  # type: ignore[assignment]  # `paired_places` checked it
     ret = order[position] if status != "info" else None
-    process: int = first.process  # type: ignore[assignment]
+    process: int = invocation.process  # type: ignore[assignment]
     return Call(
-        process, first.f, first.key, first.value, last.value, status, order[call_position], ret, first, last
+        process,
+        invocation.f,
+        invocation.key,
+        invocation.value,
+        completion.value,
+        status,
+        order[call_position],
+        ret,
+        invocation,
+        completion,
     )
 
 

@@ -1,7 +1,11 @@
 """Connects a history with its columnar form (`checkers.compiled.events`), and extracts parts of long histories.
 
-`Events` presents the columns as a sequence of `Op`. A *place* is an event's position in that sequence, which may differ
-from its recorded `Op.index`.
+For speed, a compiled *scanner* reads a history file into *columns*: parallel arrays of integers (`EventTable`), with no
+Python object for each event. `Events` presents those columns as a sequence of `Op`. A *place* is an event's position in
+that sequence, which may differ from its recorded `Op.index`.
+
+Invocations can be paired with their completions in two ways. Pairing on columns (`pairs_of`) is fast, but gives up on
+anything unusual. Pairing as objects (`History.operations`) handles every history, and reports its errors.
 """
 
 from __future__ import annotations
@@ -20,16 +24,17 @@ from splitbrain.checkers.compiled.pairing import Pairs
 from splitbrain.checkers.history import History, Op, collector_paused
 from splitbrain.checkers.history.values import KEY_CHARS, freeze, show
 
-#: Extracting a part does not pay for a history with fewer events than this.
+#: The least number of events for which extracting a part of a history is faster than processing all of it.
 PART_FROM = 2_000
 
 
 class Events(Sequence[Op]):
-    """The events that a reader has scanned. Each is decoded on demand, and all are once they are iterated.
+    """The events that the scanner has read. Indexing decodes one event; iterating decodes and caches all of them.
 
     Attributes:
         table: the columns.
-        encoded: by place, the events that the scanner left to the general reader, as that reader returned them.
+        encoded: by place, the events that the scanner could not parse. The slower Python reader parsed them, and they
+            were then encoded into the columns.
         pairs: the cache of `pairs_of`, by whether events with equal times are concurrent.
     """
 
@@ -45,7 +50,7 @@ class Events(Sequence[Op]):
         return [self[place] for place in self.table.sample_places()]
 
     def one_of_each_label(self) -> list[Op]:
-        """Return an event for each combination of type, operation, error and node."""
+        """Return an event for each *label*: a combination of type, operation name, error and node."""
         return [*map(self._decode, first_of_each(self.table.label.column())), *self.encoded.values()]
 
     def __len__(self) -> int:
@@ -112,7 +117,7 @@ def pairs_of(history: History, *, needs_indexes: bool = True) -> Pairs | None:
         pairs = None if table is None else Pairs(table)
         cache[by_time] = pairs if pairs is not None and pairs.pair(by_time) else None
     pairs = cache[by_time]
-    if pairs is None or is_rising(pairs.table.index.column(), 1):
+    if pairs is None or is_rising(pairs.table.index.column(), 1):  # strictly increasing indexes are unique
         return pairs
     return None if needs_indexes or _repeats_an_index(history.lines) else pairs
 
@@ -136,9 +141,9 @@ def part_of(history: History, places: Iterable[int]) -> History:
 
 
 def part_with_keys(history: History, names: Collection[str]) -> History:
-    """Return a history that has all operations on the keys with these names, as verdicts write them.
+    """Return a history that has all operations on the keys with these names, as in `Verdict.failing_keys`.
 
-    It has others too if the history is short or unusual, or no key is named.
+    The whole history is returned if it is short, if it cannot be paired on columns, or if no key matches.
     """
     places = places_with_keys(history, names)
     return history if places is None else part_of(history, places)
@@ -168,14 +173,18 @@ def part_before(history: History, indexes: Collection[int], operations: int) -> 
     pairs = pairs_of(history)
     if pairs is None:
         return None
-    invocations, completions, column = (
-        pairs.invocation.column(),
-        pairs.completion.column(),
-        pairs.table.index.column(),
-    )
-    numbers = [bisect_left(invocations, bisect_left(column, index)) for index in indexes]
-    ends = [pairs.rank(completions[n]) for n in numbers if n < len(completions) and completions[n] >= 0]
-    if not ends:
+    # For each operation, the places of its two events; a completion's place is negative if there is none.
+    invocations, completions = pairs.invocation.column(), pairs.completion.column()
+    index_by_place = pairs.table.index.column()
+    # Convert each index to a place, and that place to the number of the operation that was invoked there.
+    operation_numbers = [bisect_left(invocations, bisect_left(index_by_place, index)) for index in indexes]
+    # An event's rank is its position in real-time order.
+    return_ranks = [
+        pairs.rank(completions[n]) for n in operation_numbers if n < len(completions) and completions[n] >= 0
+    ]
+    if not return_ranks:
         return None
-    start = invocations[max(0, min(max(numbers), len(invocations) - 1) - operations)]
-    return part_of(history, pairs.places(pairs.overlapping(pairs.rank(start), max(ends)))), column[start]
+    start_place = invocations[max(0, min(max(operation_numbers), len(invocations) - 1) - operations)]
+    return part_of(
+        history, pairs.places(pairs.overlapping(pairs.rank(start_place), max(return_ranks)))
+    ), index_by_place[start_place]

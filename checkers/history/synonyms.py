@@ -1,4 +1,9 @@
-"""Translates alternative names and result conventions into those that a model or checker expects."""
+"""Translates alternative names and result conventions into those that a model or checker expects.
+
+Histories from other tools may say ``incr`` where a model says ``add``, or return ``""`` for an absent key. As in
+Jepsen, `f` is the name of an operation. A *final read* is a read made at the end of a test, after the system had time
+to converge (`Op.final`).
+"""
 
 from __future__ import annotations
 
@@ -16,7 +21,7 @@ REFUSABLE = ACKNOWLEDGED | {"append", "acquire", "lock", "txn"}
 #: Operations that take an element out of a queue or stack, and those that remove a key or a given element.
 TAKES = frozenset({"dequeue", "deq", "poll", "take", "pop"})
 REMOVALS = frozenset({"delete", "del", "remove"})
-#: Names that mean the same to every model.
+#: Alternative names that mean the same to every model, each mapped to the usual name.
 SPELLINGS: Mapping[str, str] = {
     "lock": "acquire",
     "unlock": "release",
@@ -29,7 +34,7 @@ SPELLINGS: Mapping[str, str] = {
     **dict.fromkeys(("decrement", "decr", "dec", "decrby"), "subtract"),
     "contains?": "contains",
 }
-#: For a name that a model lacks, the names that it may have for that operation.
+#: For a name that a model does not know, the names to try instead, in order.
 _SYNONYMS = {
     **{name: (usual,) for name, usual in SPELLINGS.items()},
     **dict.fromkeys(("poll", "take"), ("dequeue",)),
@@ -42,6 +47,7 @@ _SYNONYMS = {
     "delete": ("remove",),
     "remove": ("delete",),
 }
+#: The name that final reads get, for a checker that treats them as an operation of their own.
 FINAL_READ = "final-read"
 
 
@@ -51,19 +57,25 @@ def synonym_in(known: Collection[str], f: str) -> str | None:
     >>> synonym_in({"get", "put", "delete"}, "remove"), synonym_in({"enqueue", "dequeue"}, "put")
     ('delete', 'enqueue')
     """
-    if f == "insert" and f not in known and "remove" not in known:  # a counter's add is no insertion
+    # ``insert`` means ``add`` only for a set, which is recognized by its ``remove``. A counter has an ``add`` too.
+    if f == "insert" and f not in known and "remove" not in known:
         return None
     return next((name for name in (f, *_SYNONYMS.get(f, ())) if name in known), None)
 
 
 def in_terms_of(history: History, known: Collection[str], fs: Collection[str]) -> History:
-    """Rename the operations `fs` of a history to the names in `known`, and mark final reads if those are known."""
-    names = {f: name for f in fs if f not in known and (name := synonym_in(known, f))}
+    """Translate a history's operation names `fs` into `known`, the names that a model or checker understands.
+
+    If `known` includes `FINAL_READ`, final reads are also renamed to that.
+    """
+    new_names = {f: name for f in fs if f not in known and (name := synonym_in(known, f))}
     if FINAL_READ in known and any(op.final for op in history.samples):
         return _with_final_reads(in_terms_of(history, set(known) - {FINAL_READ}, fs))
-    if not names:
+    if not new_names:
         return history
-    return history.with_lines([replace(op, f=names[op.f]) if op.f in names else op for op in history.lines])
+    return history.with_lines(
+        [replace(op, f=new_names[op.f]) if op.f in new_names else op for op in history.lines]
+    )
 
 
 def _with_final_reads(history: History) -> History:
@@ -79,16 +91,18 @@ def _with_final_reads(history: History) -> History:
 
 def with_invoked_writes(history: History) -> History:
     """Add to each ``ok`` transaction the invoked writes that its completion leaves out."""
-    completed = {
+    steps_by_index = {
         call.complete.index: steps
         for call in calls_of(history)
         if call.status == "ok" and (steps := completed_steps(call)) is not call.result
     }
-    if not completed:
+    if not steps_by_index:
         return history
     return history.with_lines(
         [
-            replace(op, value=completed[op.index]) if op.type == "ok" and op.index in completed else op
+            replace(op, value=steps_by_index[op.index])
+            if op.type == "ok" and op.index in steps_by_index
+            else op
             for op in history.lines
         ]
     )
@@ -96,19 +110,21 @@ def with_invoked_writes(history: History) -> History:
 
 def empty_as_absent(history: History) -> History:
     """Read ``""`` as an absent key, as Go returns it, if it is never written and no read returns null."""
-    reads = [op.value for op in history.samples if op.type == "ok" and op.f in READS]
-    if "" not in reads or None in reads or history.initial is not None:
+    read_values = [op.value for op in history.samples if op.type == "ok" and op.f in READS]
+    if "" not in read_values or None in read_values or history.initial is not None:
         return history
-    writes = (op.value for op in history.lines if op.type == "invoke" and op.f in {"put", "write", "cas"})
-    if any(value == "" or (isinstance(value, list) and "" in value) for value in writes):
+    written_values = (
+        op.value for op in history.lines if op.type == "invoke" and op.f in {"put", "write", "cas"}
+    )
+    if any(value == "" or (isinstance(value, list) and "" in value) for value in written_values):
         return history
     lines = [replace(op, value=None) if op.f in READS and op.value == "" else op for op in history.lines]
-    other = history.with_lines(lines)
-    other.notes = (
+    translated = history.with_lines(lines)
+    translated.notes = (
         *history.notes,
         (
             "a read of the empty string was taken to mean that the key is absent, because no operation "
             "writes an empty string"
         ),
     )
-    return other
+    return translated

@@ -1,20 +1,22 @@
 """Ties: a client's operation completes and its next one is invoked at the same timestamp.
 
 Theory of operation
-    Events with equal times are concurrent, except that each process keeps its own order. If two clients have a tie at
-    one time, no intervals express that. Here a precedes b and c precedes d, but intervals would also put a before d,
-    or c before b:
+    Events with equal times are concurrent, except that each process keeps its own order. Most algorithms see only each
+    operation's *interval*, from its call to its return. If two clients have a tie at the same time, no choice of
+    intervals expresses the true order. Below, a precedes b and c precedes d, and nothing else is ordered. But intervals
+    that separate both pairs must also put a before d, or c before b:
 
         p0  |--- a ---|--- b ---|
         p1  |--- c ---|--- d ---|
 
-    Most algorithms work on intervals, so they get bounds on the true order:
+    So those algorithms are run on two approximations of the true order:
 
-    - `in_line_order` imposes a stronger order. If the history is valid in that order, it is valid.
+    - `in_line_order` imposes a stronger order: events with equal times count as happening in the order in which they
+      are listed. If the history is valid in that order, it is valid.
     - A *relaxation* (`Ties.relaxations`) imposes a weaker one: at each time it keeps only one client's order. If a
       relaxation is invalid, so is the history.
 
-    `checkers.linear.tied` decides the histories that lie between the bounds.
+    If neither approximation settles the verdict, `checkers.linear.tied` runs an exact search.
 """
 
 from __future__ import annotations
@@ -37,10 +39,12 @@ def has_ties(history: History) -> bool:
     lines = history.lines
     if not history.timed or history.is_line_order or history.ordered_clients:
         return False
+    # The history is stored as arrays, so compiled code can test for ties, and for times that never decrease.
     if isinstance(lines, Events):
         return lines.table.has_touching_operations() and is_rising(lines.table.time.column(), 0)
     times = list(map(_time_of, lines))
-    if not any(map(eq, times, islice(times, 1, None))) or any(map(gt, times, islice(times, 1, None))):
+    has_equal_times = any(map(eq, times, islice(times, 1, None)))
+    if not has_equal_times or any(map(gt, times, islice(times, 1, None))):
         return False
     return any(_tied_clients(events) for _, events in groupby(lines, _time_of))
 
@@ -61,16 +65,24 @@ class Ties:
 
     def __init__(self, history: History) -> None:
         self._history = history
-        ticks = ((time_ns, _tied_clients(events)) for time_ns, events in groupby(history.lines, _time_of))
-        self._clients = {time_ns: clients for time_ns, clients in ticks if clients}
-        self.width = max(map(len, self._clients.values()))
+        clients_at_each_time = (
+            (time_ns, _tied_clients(events)) for time_ns, events in groupby(history.lines, _time_of)
+        )
+        self._tied_clients_by_time = {
+            time_ns: clients for time_ns, clients in clients_at_each_time if clients
+        }
+        self.width = max(map(len, self._tied_clients_by_time.values()))
 
     def relaxation(self, turn: int = 0, preferred: int | None = None) -> History:
-        """Keep the order of the `preferred` client, and at other times that of the client whose turn it is."""
+        """Return a history that keeps the order of one tied client at each time.
+
+        That client is `preferred` if it has a tie at that time. Otherwise it is the one at position `turn` (cyclically)
+        among the clients that have one.
+        """
         relaxed = self._history.with_lines(self._history.lines)
         relaxed.ordered_clients = {
             time_ns: clients[clients.index(preferred) if preferred in clients else turn % len(clients)]
-            for time_ns, clients in self._clients.items()
+            for time_ns, clients in self._tied_clients_by_time.items()
         }
         return relaxed
 
@@ -84,7 +96,10 @@ class Ties:
 def with_client_order(
     history: History, check: Callable[[History], _Result], is_violation: Callable[[_Result], bool]
 ) -> _Result:
-    """Run a check that compares intervals, so that it also finds the violations of a client's own order."""
+    """Run a check that compares intervals, so that it also finds the violations of a client's own order.
+
+    If the check passes as it is but fails in the listed order, return its result on the first relaxation that fails.
+    """
     result = check(history)
     if is_violation(result) or not has_ties(history) or not is_violation(check(in_line_order(history))):
         return result

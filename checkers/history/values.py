@@ -4,7 +4,8 @@ Rules
     1. Two JSON values have equal canonical forms iff they are equal. In Python ``1 == True``, but a register that was
        given ``true`` and returns ``1`` is broken. So booleans become `TRUE` and `FALSE`, which equal only themselves.
        Numbers compare by value: ``1`` equals ``1.0``. A number that no float represents is a `Decimal` (see `number`).
-    2. Lists become tuples, objects become `Map`, and sets become `Set`. Strings, numbers and None are unchanged.
+    2. Lists become tuples, objects become `Map`, and sets become `Set`. Strings, numbers and None are unchanged. Sets
+       and keywords (``:name``) occur only in EDN, the Clojure notation in which Jepsen writes its histories.
     3. `show` formats a value for messages. The text does not depend on the iteration order of a set or an object.
 
 >>> freeze([1, True, {"a": None}])
@@ -95,6 +96,7 @@ class Map(_Tagged):
         return tuple(self)
 
     def __getitem__(self, key: Any) -> Any:
+        # `self` serves as the marker of a missing key, because a map cannot contain itself.
         value = self.get(key, self) if isinstance(key, str) else tuple.__getitem__(self, key)
         if value is self:
             raise KeyError(key)
@@ -124,21 +126,24 @@ def number(text: str) -> int | float | Decimal:
     """
     if text.lstrip("+-").isdigit() and len(text) < _INTEGER_DIGITS:
         return int(text)
-    near = float(text)
-    if _SMALL < abs(near) < _LARGE and (len(text) < _FLOAT_DIGITS or repr(near) == text):
-        return int(near) if near.is_integer() else near
+    nearest_float = float(text)
+    # The common case: the float loses nothing, so the slower `Decimal` is not needed.
+    if _FLOAT_MAGNITUDE_MIN < abs(nearest_float) < _FLOAT_MAGNITUDE_MAX and (
+        len(text) < _FLOAT_DIGITS or repr(nearest_float) == text
+    ):
+        return int(nearest_float) if nearest_float.is_integer() else nearest_float
     try:
         exact = Decimal(text)
     except ArithmeticError:
         raise ValueError(f"the exponent of {text[:40]} is too large") from None
     if _EXACT.to_integral_value(exact) == exact and exact.adjusted() < _INTEGER_DIGITS - 1:
         return int(exact)
-    return near if Decimal(repr(near)) == exact else _EXACT.normalize(exact)
+    return nearest_float if Decimal(repr(nearest_float)) == exact else _EXACT.normalize(exact)
 
 
-#: The range of magnitudes in which `_FLOAT_DIGITS` holds.
-_SMALL, _LARGE = 1e-300, 1e15
-_EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)
+#: Between these magnitudes, a number with fewer than `_FLOAT_DIGITS` characters survives the round trip.
+_FLOAT_MAGNITUDE_MIN, _FLOAT_MAGNITUDE_MAX = 1e-300, 1e15
+_EXACT = Context(prec=MAX_PREC, Emax=MAX_EMAX, Emin=MIN_EMIN)  # a decimal context that never rounds
 
 
 def freeze(value: Any) -> Hashable:
@@ -166,7 +171,7 @@ def freeze(value: Any) -> Hashable:
 
 
 def same(one: Any, other: Any) -> bool:
-    """Whether two JSON values are equal by rule 1.
+    """Whether two JSON values are equal. Unlike with ``==``, a boolean never equals a number.
 
     >>> same([1], [1.0]), same([1], [True])
     (True, False)
@@ -229,8 +234,8 @@ def show(value: Any, limit: int = 0) -> str:
     """
     if type(value) is Words:
         return value.text
-    plain = value is None or type(value) in {int, str}
-    thawed = value if plain else thaw(value)
+    is_scalar = value is None or type(value) in {int, str}
+    thawed = value if is_scalar else thaw(value)
     try:
         text = _encoder.encode(thawed).decode()
     except UnicodeEncodeError:  # half of a surrogate pair, which JSON and EDN can write as an escape
@@ -256,15 +261,15 @@ def show_apart(one: Any, other: Any, limit: int = 60) -> tuple[str, str]:
         limit if are_strings else _ELEMENTS_SHOWN
     ):
         return show(one, limit), show(other, limit)
-    common = _common_prefix_length(one, other)
+    prefix_length = _common_prefix_length(one, other)
     if are_strings:
-        start = max(0, common - limit // 2)
+        start = max(0, prefix_length - limit // 2)
         return _string_excerpt(one, start, limit), _string_excerpt(other, start, limit)
-    start = max(0, common - _ELEMENTS_SHOWN // 2 - 1)
+    start = max(0, prefix_length - _ELEMENTS_SHOWN // 2 - 1)
     return _list_excerpt(one, start), _list_excerpt(other, start)
 
 
-_ELEMENTS_SHOWN = 8
+_ELEMENTS_SHOWN = 8  # the most elements of a list that `show_apart` shows
 
 
 def _common_prefix_length(one: Any, other: Any) -> int:

@@ -1,12 +1,16 @@
 """The entry point of the linearizability check: from a history and a model to a verdict.
 
+A *verdict* is ``valid``, ``invalid`` or ``unknown``. An operation's *interval* lasts from its invocation to its
+completion. A *tie* occurs when a client invokes an operation at the very timestamp at which its previous one completed:
+the two intervals then look concurrent, although the client ran the operations in order (`checkers.history.ties`).
+
 Invariants
     1. Objects that the model treats as independent (keys) are checked separately: a history is linearizable iff each
-       of its objects is (Herlihy and Wing 1990, locality). The exception is a history with *ties*, where consecutive
-       operations of one client share a timestamp (`checkers.linear.tied`).
-    2. Every linearization from a search or the zones algorithm is verified (`checkers.linear.witness`), and every
-       violation is explained (`checkers.linear.explain`). For transactions, either verdict may rest on the dependency
-       graph instead (`checkers.linear.transactions`).
+       of its objects is (Herlihy and Wing 1990, locality). Locality does not hold for a history with ties, which may
+       need a search of all keys together (`checkers.linear.tied`).
+    2. Every linearization that an algorithm finds is verified (`checkers.linear.witness`), and every violation is
+       explained (`checkers.linear.explain`). For transactions, the verdict may rest on the dependency graph instead
+       (`checkers.linear.transactions`).
     3. A bug in a checker or in a user's model gives ``unknown`` with the error, never a pass. A history whose events
        cannot be paired, or that has operations unknown to the model, raises `HistoryError`.
     4. A check that exhausts its budget gives ``unknown``, and reports how far it got.
@@ -42,12 +46,12 @@ from splitbrain.checkers.models.validation import (
     ModelError,
     NewTraitError,
     as_recorded,
-    returning,
+    interrupting_hung_calls,
     validate_model,
 )
 from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 
-#: For transactions, the configurations to search before falling back on the dependency graph.
+#: For transactions, the number of search steps to try before falling back on the dependency graph.
 _TRANSACTION_SEARCH_STEPS = 5_000
 
 #: Built-in models that have a columnar form (`checkers.linear.columns`). They skip `validate_model`.
@@ -57,8 +61,9 @@ __all__ = ["ALGORITHMS", "Budget", "check_linearizable"]
 
 #: The values of the parameter ``algorithm``. ``auto`` uses all, and each other value restricts the check to one.
 ALGORITHMS = ("auto", "zones", "containers", "revisions", "search", "wgl-dfs", "jit-bfs", "graph")
-#: If at most this fraction of the keys fails, extracting them is faster than checking all keys again.
-_SUSPECTS_SHARE = 0.05
+#: In a history with ties, keys that fail are rechecked. If at most this fraction of the keys fails, extracting those
+#: keys is faster than checking all keys again.
+_RECHECKED_FRACTION_MAX = 0.05
 
 
 def check_linearizable(
@@ -78,7 +83,8 @@ def check_linearizable(
         budget: the limits on time, memory and search steps.
         algorithm: one of `ALGORITHMS`; a history that it cannot decide alone is ``unknown``.
         explain: whether to build a counterexample for an invalid history, which may take longer than the check.
-        confirm: which results the graph checker decides a second time (`checkers.linear.confirmation`).
+        confirm: which keys an independent checker decides a second time: ``none``, those found invalid
+            (``counterexample``), or ``all``. See `checkers.linear.confirmation`.
 
     Returns:
         A verdict that names the model and the algorithm; an invalid one holds a counterexample.
@@ -93,9 +99,11 @@ def check_linearizable(
     if not isinstance(history, History):
         history = _history_of(history)
     model = _model_of(model, history)
+    # Normalize how the history records its operations, and pick the fastest equivalent model.
     history = with_invoked_writes(history) if type(model) is MultiRegister else as_recorded(history, model)
     history, model = as_register(history, model)
     budget = (budget or Budget()).started()
+    # A report from etcd's own robustness tests has a checker of its own.
     if etcd.stands_for_checker(model.name, history):
         return _check_etcd_report(history, budget)
     empty_reason = why_empty(history)
@@ -108,26 +116,29 @@ def check_linearizable(
         needs_confirmation = verdict.valid == "invalid" or (
             confirm == "all" and verdict.keys > len(verdict.unknown_keys)
         )
-        # The graph checker takes one key at a time, so it cannot see a cycle through several.
+        # The confirmation takes one key at a time, so it cannot see a violation that involves several keys together.
         spans_keys = verdict.algorithm == "process-order" and len(verdict.failing_keys) > 1
         if confirm == "none" or algorithm == "graph" or not needs_confirmation or spans_keys:
-            return replace(verdict, core=None)  # a user's states may not survive pickling
+            # `core` is input for the confirmation. It holds states of the model, which may not survive pickling.
+            return replace(verdict, core=None)
         from splitbrain.checkers.linear.confirmation import confirmed  # noqa: PLC0415 - imports networkx
 
-        with collector_paused(), returning(model, budget.seconds):
+        with collector_paused(), interrupting_hung_calls(model, budget.seconds):
             return replace(confirmed(verdict, history, model, confirm, budget), core=None)
     except HistoryError:
         raise
-    except NewTraitError:  # at most once for each trait: the model remembers it
+    except NewTraitError:
+        # A user's model turned out to read a field of `Operation` that the search had ignored, so start over. The model
+        # remembers the field, so this happens at most once for each field.
         return check_linearizable(
             history, model, budget=budget, algorithm=algorithm, explain=explain, confirm=confirm
         )
-    except Exception as error:  # noqa: BLE001  (rule 3: a crash is never a pass)
+    except Exception as error:  # noqa: BLE001  (invariant 3: a crash is never a pass)
         return _crash_verdict(history, model, error)
 
 
 def _check_etcd_report(history: History, budget: Budget) -> Verdict:
-    from splitbrain.checkers.etcd.check import check_etcd  # noqa: PLC0415 - only for those
+    from splitbrain.checkers.etcd.check import check_etcd  # noqa: PLC0415 - only etcd reports need it
 
     try:
         with guarded(budget, len(history)):
@@ -145,35 +156,50 @@ def _model_of(model: Model | str, history: History) -> Model:
 def _decide(history: History, model: Model, budget: Budget, algorithm: str, *, explain: bool) -> Verdict:
     """Check the history by its intervals, and handle ties if it has any."""
     by_intervals = partial(_by_intervals, model=model, budget=budget, algorithm=algorithm, explain=explain)
-    with collector_paused(), returning(model, budget.seconds):
+    # Pause the garbage collector for speed, and interrupt a user's model if one of its calls hangs.
+    with collector_paused(), interrupting_hung_calls(model, budget.seconds):
         if not has_ties(history):
             return by_intervals(history)
-        # First try the recorded order of tied events. It may be arbitrary, so keep half the time for other orders.
+        # First assume that events with equal timestamps happened in the order in which they were recorded. That is
+        # stricter than necessary, so a pass is final but a failure is not: keep half the time for other orders.
         half_budget = replace(budget, seconds=budget.seconds - max(0.0, budget.seconds_left()) / 2)
-        strict = by_intervals(in_line_order(history), budget=half_budget, explain=False)
-        if strict.valid == "valid":
-            return strict
-        verdict = _refute_suspects(history, strict, by_intervals) if by_key(model) else None
+        recorded_order_verdict = by_intervals(in_line_order(history), budget=half_budget, explain=False)
+        if recorded_order_verdict.valid == "valid":
+            return recorded_order_verdict
+        verdict = (
+            _recheck_failing_keys(history, recorded_order_verdict, by_intervals) if by_key(model) else None
+        )
         if verdict is None:
             from splitbrain.checkers.linear import tied  # noqa: PLC0415 - few histories need it
 
             verdict = tied.decide(history, model, budget, by_intervals, explain=explain)
     if verdict.valid == "valid":
         return verdict
-    unproved = dict.fromkeys((*verdict.unknown_keys, *strict.unknown_keys, *strict.failing_keys))
-    return replace(verdict, unknown_keys=tuple(key for key in unproved if key not in verdict.failing_keys))
+    # A key that did not pass in the recorded order has not been proved valid, so it is unknown unless it failed.
+    unproved_keys = dict.fromkeys(
+        (*verdict.unknown_keys, *recorded_order_verdict.unknown_keys, *recorded_order_verdict.failing_keys)
+    )
+    return replace(
+        verdict, unknown_keys=tuple(key for key in unproved_keys if key not in verdict.failing_keys)
+    )
 
 
-def _refute_suspects(
-    history: History, strict: Verdict, by_intervals: Callable[[History], Verdict]
+def _recheck_failing_keys(
+    history: History, recorded_order_verdict: Verdict, by_intervals: Callable[[History], Verdict]
 ) -> Verdict | None:
-    """Recheck the few keys that fail in the recorded order of ties; return None unless they also fail without it."""
-    if strict.unknown_keys or len(strict.failing_keys) > _SUSPECTS_SHARE * strict.keys:
+    """Recheck only the keys that failed in the recorded order of ties, now treating tied operations as concurrent.
+
+    That is more lenient than the true order, so a failure is final. Return None if the keys pass, or are too many.
+    """
+    if (
+        recorded_order_verdict.unknown_keys
+        or len(recorded_order_verdict.failing_keys) > _RECHECKED_FRACTION_MAX * recorded_order_verdict.keys
+    ):
         return None
-    part = part_with_keys(history, strict.failing_keys)
-    if part is history or (verdict := by_intervals(part)).valid != "invalid":
+    failing_part = part_with_keys(history, recorded_order_verdict.failing_keys)
+    if failing_part is history or (verdict := by_intervals(failing_part)).valid != "invalid":
         return None
-    return replace(verdict, operations=strict.operations, keys=strict.keys)
+    return replace(verdict, operations=recorded_order_verdict.operations, keys=recorded_order_verdict.keys)
 
 
 def _by_intervals(
@@ -193,28 +219,30 @@ def _decide_transactions(
     """Try a short search, then the dependency graph; return None if neither decides."""
     short_budget = replace(budget, configurations=min(budget.configurations, _TRANSACTION_SEARCH_STEPS))
     with collector_paused():
-        searched = Check(history, model, short_budget, explain=explain).run()
-        if searched.valid != "unknown":
-            return searched
+        search_verdict = Check(history, model, short_budget, explain=explain).run()
+        if search_verdict.valid != "unknown":
+            return search_verdict
         try:
             with guarded(budget, len(history)):
-                graph = transactions.decide(history, model)
+                graph_verdict = transactions.decide(history, model)
         except OverBudget as error:
-            return replace(searched, cause=str(error))
-    if graph is None:
+            return replace(search_verdict, cause=str(error))
+    if graph_verdict is None:
         return None
     return replace(
-        searched,
-        valid=graph.valid,
-        algorithm=graph.algorithm,
+        search_verdict,
+        valid=graph_verdict.valid,
+        algorithm=graph_verdict.algorithm,
         cause=None,
         unknown_keys=(),
-        evidence=graph.evidence,
+        evidence=graph_verdict.evidence,
         anomaly_names=tuple(
-            name for name in graph.anomalies if any(line.startswith(f"{name}: ") for line in graph.evidence)
+            name
+            for name in graph_verdict.anomalies
+            if any(line.startswith(f"{name}: ") for line in graph_verdict.evidence)
         ),
-        at=graph.at,
-        figure=graph.figure,
+        at=graph_verdict.at,
+        figure=graph_verdict.figure,
     )
 
 
@@ -233,7 +261,7 @@ def _crash_verdict(history: History, model: Model, error: Exception) -> Verdict:
         model=model.name,
         algorithm="none",
         operations=0 if isinstance(error, MemoryError) else sum(op.type == "invoke" for op in history.lines),
-        cause=error.args[0]  # `str` would drop the text that `reworded` attached
+        cause=error.args[0]
         if isinstance(error, ModelError)
         else OUT_OF_MEMORY
         if isinstance(error, MemoryError)

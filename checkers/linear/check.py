@@ -1,7 +1,17 @@
 """One run of the linearizability check: applies the algorithms to each key, and explains the first violation.
 
-The algorithms run from the cheapest to the most general, and each passes the keys that it cannot decide to the next.
-Cost is counted in *configurations*, the nodes of a search (`checkers.linear.search`).
+A *key* names one independent object, such as a register. To *refute* a key is to show that it is not linearizable. The
+algorithms run from the cheapest to the most general, and each passes the keys that it cannot decide to the next:
+
+    zones         registers in which each value is written once (`checkers.linear.registers`)
+    intervals     register reads that are impossible by themselves (`checkers.linear.intervals`)
+    containers    queues, stacks and sets with unique values (`checkers.linear.containers`)
+    revisions     registers whose responses carry revision numbers (`checkers.linear.revisions`)
+    quick search  a short compiled search (`checkers.linear.easy_keys`)
+    search        the general search, interpreted or compiled (`checkers.linear.search`)
+
+Cost is counted in *configurations* (also called steps), the nodes of a search. The *columns* of a history are its
+operations as parallel arrays of integers (`checkers.linear.columns`), on which the compiled algorithms work.
 
 Rules
     1. The verdict is fixed before the explanation is built, and stands even if that fails.
@@ -41,7 +51,7 @@ from splitbrain.checkers.models.validation import (
     ModelTimeout,
     NewTraitError,
     UserModel,
-    look_back,
+    check_purity,
     remarks_of,
 )
 from splitbrain.checkers.verdict import Validity, Verdict
@@ -53,23 +63,27 @@ if TYPE_CHECKING:
 
 #: The step limit of the interpreted search, before the model's states are tabulated for the compiled one.
 _INTERPRETED_STEPS = 4_000
-#: Extra time before the guard interrupts, so that `checkers.models.watchdog` can name a hanging call of a user's model.
+#: Extra time before `guarded` interrupts the check, so that `checkers.models.watchdog` can first report which call of
+#: a user's model hangs.
 _USER_MODEL_PATIENCE_S = 3.0
 #: For a key with more operations than this, only the clashing operations are decoded for the explanation.
 _EXPLAINED_WHOLE_MAX = 4_000
 
 #: Once a key has failed, the searches of all other keys share this many configurations.
 _STEPS_AFTER_FAILURE = 10_000
-#: Steps beyond one for each operation that `Check._is_straight` may take, on a short key and on a long one.
+#: Limits on the steps that `Check._by_straight_search` may waste on backtracking. The first applies to short keys, and
+#: the second is the base for long ones.
 _DETOURS_PER_OPERATION, _DETOURS = 4, 8_000
 
 #: The search orders for each value of ``algorithm`` that forces one.
 _ORDERS = {"wgl-dfs": ("dfs",), "jit-bfs": ("bfs",)}
 _BOTH_ORDERS = ("dfs", "bfs")
 #: The `Outcome.cause` for a key that the requested algorithm cannot decide.
-NOT_THIS = "algorithm"
-#: Up to this many operations are searched even if a violation is known, since that gives a better explanation.
-SHORT = 60
+WRONG_ALGORITHM = "algorithm"
+#: Up to this many operations go to the general search even if a shortcut applies, since it explains violations better.
+SHORT_HISTORY_MAX = 60
+#: The outcome for a key that no search has started on.
+_NOT_SEARCHED = Outcome(valid=None, level=0, configurations=0, algorithm="none")
 
 
 class Check:
@@ -107,15 +121,16 @@ class Check:
         self.misordered: dict[Hashable, revisions.Found] = {}
         #: For each key that the graph checker refuted, the operation whose completion it could not pass.
         self.blocked: dict[Hashable, Operation] = {}
-        #: For a key that a weaker model refuted, that model.
-        self._weaker: dict[Hashable, Model] = {}
+        #: For a key that was refuted even by a more lenient model (see `_by_sizes`), that model.
+        self._lenient_models: dict[Hashable, Model] = {}
         self.notes: list[str] = []
         #: The verified orders of keys that were searched operation by operation.
         self.proofs: dict[Hashable, Sequence[Operation]] = {}
-        #: Why the guard interrupted the check, if it did.
+        #: Which limit of the budget interrupted the check, as a message; empty if none did.
         self.overrun = ""
-        #: The problems that `_is_straight` left, whose memoized steps the next search reuses.
-        self._tried: dict[Hashable, Problem] = {}
+        #: The encoded operations of keys on which `_by_straight_search` gave up. The next search reuses their memoized
+        #: model steps.
+        self._encoded_problems: dict[Hashable, Problem] = {}
 
     @property
     def keys(self) -> list[Hashable]:
@@ -137,10 +152,8 @@ class Check:
                 self._decide()
         except OverBudget as error:
             self.overrun = str(error)
-            self.undecided = {
-                key: Outcome(None, 0, 0, "none") for key in self.keys if key not in self.failing
-            }
-        look_back(self.model)
+            self.undecided = {key: _NOT_SEARCHED for key in self.keys if key not in self.failing}
+        check_purity(self.model)
         explanation = self._explain_within_budget(patience_s) if self.explain and self.failing else None
         valid: Validity = (
             "invalid" if self.failing else "unknown" if self.undecided or self.overrun else "valid"
@@ -183,7 +196,7 @@ class Check:
         if is_auto or self.algorithm == "revisions":
             remaining = self._by_revisions(remaining)
         if self.algorithm in {"zones", "containers", "revisions"}:
-            self.undecided.update(dict.fromkeys(remaining, Outcome(None, 0, 0, "none", cause=NOT_THIS)))
+            self.undecided.update(dict.fromkeys(remaining, replace(_NOT_SEARCHED, cause=WRONG_ALGORITHM)))
         elif self.algorithm == "graph":
             self._by_graph(remaining)
         else:
@@ -191,26 +204,31 @@ class Check:
 
     def search_all(self, keys: Iterable[Hashable]) -> None:
         """Give each key a short search, then the undecided ones a full search, unless a key has already failed."""
-        spare = _STEPS_AFTER_FAILURE
+        steps_left = _STEPS_AFTER_FAILURE
         for key in keys:
             if self.failing and self.algorithm == "auto":
-                spare -= self._search_briefly(key, spare)
-            elif not self._is_straight(key) and not self._by_sizes(key):
+                steps_left -= self._search_briefly(key, steps_left)
+            elif not self._by_straight_search(key) and not self._by_sizes(key):
                 self._search(key, *self._first_search(key))
         for key in list(self.undecided):
             if not self.failing or self.algorithm != "auto":
                 self._search(key, self.budget.configurations, self.compiled)
 
     def _search_briefly(self, key: Hashable, configurations: int) -> int:
-        """Search a key that cannot change the verdict, and return the number of configurations used."""
+        """Search a key after another has already failed, and return the number of configurations used."""
         before = self.spent
-        self.undecided[key] = Outcome(None, 0, 0, "none")
+        self.undecided[key] = _NOT_SEARCHED
+        # A search needs at least one step for each operation, so a smaller allowance would be wasted.
         if configurations > (len(self.groups[key]) if self.columns is None else self.columns.size(key)):
             self._search(key, min(configurations, _INTERPRETED_STEPS), self._interpreted_search)
         return self.spent - before
 
-    def _is_straight(self, key: Hashable) -> bool:
-        """For a model whose steps run in Python, try to find a linearization with little backtracking."""
+    def _by_straight_search(self, key: Hashable) -> bool:
+        """Try to linearize the key with little backtracking, and return whether that succeeded.
+
+        This is only for models whose steps run in Python, where each step is slow. Append-only models (`reaches_of`)
+        are excluded, because the general search prunes them better.
+        """
         if (
             self.algorithm != "auto"
             or not isinstance(self.model, UserModel | ReportingKv)
@@ -227,7 +245,7 @@ class Check:
         problem = compile_problem(operations, self.model)
         order = straight_order(problem, meter)
         if order is None:
-            self._tried[key] = problem
+            self._encoded_problems[key] = problem
         return self._accept_order(key, order, meter)
 
     def _accept_order(self, key: Hashable, order: Sequence[Operation] | None, meter: Meter) -> bool:
@@ -235,12 +253,19 @@ class Check:
         self.spent += meter.used
         if order is not None:
             self._record_outcome(key, Outcome(True, 0, meter.used, "wgl-dfs"))
-            self._prove(key, order)
+            self._record_linearization(key, order)
         return order is not None
 
     def _by_sizes(self, key: Hashable) -> bool:
-        """Try to decide a long history of a queue or stack: see `checkers.linear.observed_containers`."""
-        if self.algorithm != "auto" or type(self.model) is not Machine or len(self.operations(key)) <= SHORT:
+        """Try the shortcuts for a long queue or stack history with ``size`` or ``peek``; return whether one decided.
+
+        See `checkers.linear.observed_containers`.
+        """
+        if (
+            self.algorithm != "auto"
+            or type(self.model) is not Machine
+            or len(self.operations(key)) <= SHORT_HISTORY_MAX
+        ):
             return False
         from splitbrain.checkers.linear import observed_containers as observed  # noqa: PLC0415  (rule 2)
 
@@ -250,12 +275,12 @@ class Check:
         meter = self._meter(key, self.budget.configurations // 4)
         if meter is None:
             return False
-        counting = observed.counting(self.model)
-        outcome = self.compiled(compile_problem(operations, counting), meter, wants_table=False)
+        counting_model = observed.counting(self.model)
+        outcome = self.compiled(compile_problem(operations, counting_model), meter, wants_table=False)
         self.spent += meter.used
         if outcome.valid is False:
             self._record_outcome(key, outcome)
-            self._weaker[key] = counting
+            self._lenient_models[key] = counting_model
             return True
         meter = self._meter(key, self.budget.configurations // 4)
         return meter is not None and self._accept_order(
@@ -273,6 +298,7 @@ class Check:
             if status in (FITS, VIOLATION):
                 self.algorithms.setdefault("zones")
             if status == VIOLATION:
+                # `clash` has three entries for each key: the reason, and then the two values.
                 self.clashes[key] = solution.clash[3 * number + 1 : 3 * number + 3]
                 self.failing[key] = None
             elif status != FITS:
@@ -423,34 +449,35 @@ class Check:
 
     def _meter(self, key: Hashable, configurations: int) -> Meter | None:
         """Return the budget for a search of the key. If none is left, mark the key undecided and return None."""
-        left = self.budget.configurations - self.spent
-        late = now_s() > self.deadline_s
-        if late or (left <= 0 and key in self.undecided):
-            before = self.undecided.get(key, Outcome(None, 0, 0, "none"))
-            self.undecided[key] = replace(before, cause="seconds" if late else "configurations")
+        steps_left = self.budget.configurations - self.spent
+        is_late = now_s() > self.deadline_s
+        if is_late or (steps_left <= 0 and key in self.undecided):
+            previous_outcome = self.undecided.get(key, _NOT_SEARCHED)
+            self.undecided[key] = replace(previous_outcome, cause="seconds" if is_late else "configurations")
             return None
-        return Meter(max(1, min(left, configurations)), self.budget.bytes_max, self.deadline_s)
+        return Meter(max(1, min(steps_left, configurations)), self.budget.bytes_max, self.deadline_s)
 
     def _search(
         self, key: Hashable, configurations: int, run_search: Callable[[Problem, Meter], Outcome]
     ) -> None:
+        """Search the key for at most this many configurations, and record the outcome."""
         meter = self._meter(key, configurations)
         if meter is None:
             return
-        problem = self._tried.pop(key, None) or compile_problem(self.operations(key), self.model)
+        problem = self._encoded_problems.pop(key, None) or compile_problem(self.operations(key), self.model)
         outcome = run_search(problem, meter)
         self.spent += meter.used
         self._record_outcome(key, outcome)
         if outcome.valid:
-            self._prove(key, replay(problem, Levels(problem), outcome.trail))
+            self._record_linearization(key, replay(problem, Levels(problem), outcome.trail))
 
-    def _prove(self, key: Hashable, order: Sequence[Operation]) -> None:
+    def _record_linearization(self, key: Hashable, order: Sequence[Operation]) -> None:
         """Record a linearization, and raise `WitnessError` if it is wrong."""
         self.proofs[key] = order
         try:
             verify(order, self.operations(key), self.model)
         except WitnessError:
-            look_back(self.model)  # the fault may be the model's
+            check_purity(self.model)  # an impure model, rather than the search, may be to blame
             raise
 
     def _record_outcome(self, key: Hashable, outcome: Outcome) -> None:
@@ -498,19 +525,22 @@ class Check:
             return Explanation((f"the counterexample could not be built: {type(error).__name__}: {error}",))
 
     def _explain_search(self, key: Hashable, outcome: Outcome) -> Explanation:
-        """Explain a key that a search refuted. The quick search gives no location, so its keys are searched again."""
+        """Explain a key that a search refuted.
+
+        The quick search does not report where the violation is, so a key that it refuted is searched again.
+        """
         from splitbrain.checkers.linear.explain import Explanation, explain  # noqa: PLC0415  (rule 2)
 
         operations = self.operations(key)
-        if (
-            key in self._weaker
-        ):  # the graph checker would not understand that model's states, so drop the core
-            return replace(explain(operations, self._weaker[key], key, outcome), core=None)
+        if key in self._lenient_models:
+            # Drop `core`, the input of the confirmation: it holds states of the lenient model, not of `self.model`.
+            return replace(explain(operations, self._lenient_models[key], key, outcome), core=None)
         deadline_s = now_s() + self.budget.seconds
         for configurations, run_search in (
             self._first_search(key),
             (2 * self.budget.configurations, self.compiled),
         ):
+            # `recent` holds the states just before the violation. Without them, search (again) to obtain them.
             if not outcome.recent:
                 meter = Meter(configurations, self.budget.bytes_max, deadline_s)
                 outcome = run_search(compile_problem(operations, self.model), meter)
@@ -563,21 +593,25 @@ class Check:
 
         stale, columns = self.stale[key], self.columns
         assert columns is not None, "found in columns"
-        if len(columns.f) <= SHORT:
+        if len(columns.f) <= SHORT_HISTORY_MAX:
             operations = self.operations(key)
             outcome = failed_search(operations, self.model)
             if outcome is not None:
                 return explain(operations, self.model, key, outcome)
+        # The fields of `stale` are rows of the columns, or -1 where there is no such operation.
         rows = sorted({row for row in stale if row >= 0})
         part, count = self._operations_at(array("q", rows)), columns.size(key)
-        seen, writer, intervening = (part[rows.index(row)] if row >= 0 else None for row in stale)
-        assert seen is not None, "it is what was found"
-        if writer is None and seen_value(seen) != self.model.initial():
-            part, intervening = [seen], None  # the value was never written
-        why = stale_words(seen, writer, intervening)
-        summary, arrows = stale_summary(seen, intervening), stale_arrows(seen, writer, intervening)
+        stale_read, writer, intervening = (part[rows.index(row)] if row >= 0 else None for row in stale)
+        assert stale_read is not None, "it is what was found"
+        if writer is None and seen_value(stale_read) != self.model.initial():
+            part, intervening = [stale_read], None  # the value was never written
+        why = stale_words(stale_read, writer, intervening)
+        summary, arrows = (
+            stale_summary(stale_read, intervening),
+            stale_arrows(stale_read, writer, intervening),
+        )
         explanation = explain_told(part, self.model, key, count, why, summary=summary, arrows=arrows)
-        return replace(explanation, failing_index=seen.invoke_index)
+        return replace(explanation, failing_index=stale_read.invoke_index)
 
     def _explain_container(self, key: Hashable) -> Explanation:
         """Explain a violation that `checkers.linear.containers` found."""
@@ -590,9 +624,9 @@ class Check:
             return explain_told(part, self.model, key, len(operations), [summary], summary=summary)
         part, values = containers.smallest(operations, self.model, self.container_results[key])
         # Indeterminate takes belong to the proof, but with many of them the search may not finish.
-        wider = containers.with_open_takes(operations, part)
-        if len(wider) > len(part) and failed_search(wider, self.model) is not None:
-            part = wider
+        with_takes = containers.with_open_takes(operations, part)
+        if len(with_takes) > len(part) and failed_search(with_takes, self.model) is not None:
+            part = with_takes
         shown_values = values if any(operation.f == "read" for operation in part) else ()
         return explain_part(part, self.model, key, len(operations), values=shown_values, recorded=operations)
 
@@ -607,7 +641,7 @@ class Check:
     def _cause(self) -> str:
         """Describe why the first undecided key is unknown."""
         key, outcome = next(iter(self.undecided.items()))
-        if outcome.cause == NOT_THIS:
+        if outcome.cause == WRONG_ALGORITHM:
             return f"the algorithm {self.algorithm} cannot decide this history: use --algorithm auto"
         problem = compile_problem(self.operations(key), self.model)
         return _describe_limit(problem, outcome, key, self.budget)
@@ -623,8 +657,8 @@ def _describe_limit(problem: Problem, outcome: Outcome, key: Hashable, budget: B
         )
     level = min(outcome.level, len(levels.rets) - 1)
     returning = problem.operations[levels.rets[level]]
-    pending = len(levels.pending[level])
-    infos = sum(
+    pending_count = len(levels.pending[level])
+    indeterminate_count = sum(
         1
         for index, bit in enumerate(levels.bit)
         if not bit and problem.call[index] < problem.ret[levels.rets[level]]
@@ -638,7 +672,7 @@ def _describe_limit(problem: Problem, outcome: Outcome, key: Hashable, budget: B
     return (
         f"the search reached its limit of {limit}{where}. It stopped at history index {returning.complete_index}, "
         "and found no violation before that index. "
-        f"The cost grows with concurrent operations ({pending} at that index) "
-        f"and with unknown outcomes ({infos} so far). "
+        f"The cost grows with concurrent operations ({pending_count} at that index) "
+        f"and with unknown outcomes ({indeterminate_count} so far). "
         f"Raise the limit (splitbrain check {option}), or use fewer clients or fewer operations per key"
     )

@@ -26,6 +26,8 @@ from splitbrain.checkers.models.objects import Counter
 #: The most values, connected by cas, whose operations are extracted for a counterexample.
 CHAIN_MAX = 200
 
+#: Each of these maps the name of an operation to its *form*: the integer code that the kernels use for it.
+#: ``differs`` is a cas that failed, which shows that the register differed from the expected value.
 _FORMS = {"read": READ, "write": WRITE, "cas": CAS, "differs": DIFFERS}
 _READS_AND_WRITES = {"read": READ, "get": READ, "write": WRITE, "put": WRITE}
 _COUNTER_FORMS = {"read": READ, "add": pairing.ADD, "subtract": pairing.SUBTRACT}
@@ -33,14 +35,21 @@ _COUNTER_FORMS = {"read": READ, "add": pairing.ADD, "subtract": pairing.SUBTRACT
 
 @dataclass
 class ObjectColumns:
-    """The operations of many objects, in the order of their invocations.
+    """The operations of many objects (keys), one *row* for each operation, in the order of their invocations.
+
+    Keys are numbered from 0. The values of registers are numbered too, with separate numbers for each key.
 
     Attributes:
-        f, a, b, call, ret, key: see `checkers.compiled.pairing.OperationColumns`.
-        value_key: for registers, the key that each value belongs to; otherwise empty.
+        f: for each row, the form of the operation, such as `READ` or `CAS`.
+        a: for each row, the first operand: the value that was read or written, or that a cas expected.
+        b: for each row, the second operand: the value that a cas wrote. An absent operand is -1.
+        call, ret: for each row, the positions of its invocation and completion; `ret` is `NEVER` if indeterminate.
+        key: for each row, the number of its key.
+        value_key: for registers, the number of the key that each value belongs to; otherwise empty.
         initial_value: the initial value of each key.
-        keys: the names of the keys, in the order of their first invocations.
-        origin: for each operation, its number in `pairs`; without `pairs`, its index in the concatenated groups.
+        keys: the names of the keys, by number, in the order of their first invocations.
+        origin: for each row, the operation's number in `pairs`. Without `pairs`, its index in the concatenation of the
+            groups that were passed to `columns_of`.
         kind: the type of the objects: `REGISTERS`, `STRINGS` or `COUNTERS`.
         pairs: the paired events, if the columns were built from events.
     """
@@ -82,7 +91,10 @@ class ObjectColumns:
         return self._by_key[self._starts[number] : self._starts[number + 1]]
 
     def operations_on(self, values: Iterable[int]) -> Column:
-        """Return the rows of operations on these values or values connected to them by cas; none beyond `CHAIN_MAX`."""
+        """Return the rows of the operations on these values, and on all values that a chain of cas connects to them.
+
+        The result is empty if that involves more than `CHAIN_MAX` values.
+        """
         neighbours: dict[int, list[int]] = {}
         for row in indexes_of(self.f, CAS):
             neighbours.setdefault(self.a[row], []).append(self.b[row])
@@ -101,26 +113,30 @@ class ObjectColumns:
 
 def from_events(history: History, model: Model) -> ObjectColumns | None:
     """Return the columns of a history; None if the model has no columnar form, or the history is unusual."""
-    mismatches, is_nil_silent = pairing.NO_MISMATCH, False
+    # These say how failed cas operations are recorded, and whether a read of null is compatible with any state.
+    mismatch_mode, is_nil_silent = pairing.NO_MISMATCH, False
     if type(model) is Register:
         kind, is_nil_silent = pairing.REGISTERS, not model.strict_nil
-        names = _READS_AND_WRITES | ({"cas": CAS} if model.cas else {})
-        names |= {"delete": pairing.DELETE} if model.delete else {}
+        form_by_name = _READS_AND_WRITES | ({"cas": CAS} if model.cas else {})
+        form_by_name |= {"delete": pairing.DELETE} if model.delete else {}
         if model.uses_mismatch:
-            mismatches = pairing.BARE_MISMATCH if history.bare_mismatch else pairing.NAMED_MISMATCH
+            mismatch_mode = pairing.BARE_MISMATCH if history.bare_mismatch else pairing.NAMED_MISMATCH
     elif type(model) is StringKv and model.by_key:
-        kind, names = pairing.STRINGS, _READS_AND_WRITES | {"append": pairing.APPEND}
+        kind, form_by_name = pairing.STRINGS, _READS_AND_WRITES | {"append": pairing.APPEND}
     elif type(model) is Counter:
-        kind, names = pairing.COUNTERS, _COUNTER_FORMS
+        kind, form_by_name = pairing.COUNTERS, _COUNTER_FORMS
     else:
         return None
     pairs = pairs_of(history, needs_indexes=False)
     if pairs is None:
         return None
     table = pairs.table
-    forms = array("q", (names.get(table.words.text(word), -1) for word in range(table.words.starts.size - 1)))
+    # For each distinct word in the history, the form of the operation with that name, or -1.
+    forms = array(
+        "q", (form_by_name.get(table.words.text(word), -1) for word in range(table.words.starts.size - 1))
+    )
     builder = OperationColumns(table, kind)
-    if not builder.fill(pairs, forms, table.code(model.initial(), 0), mismatches, is_nil_silent):
+    if not builder.fill(pairs, forms, table.code(model.initial(), 0), mismatch_mode, is_nil_silent):
         return None
     columns = (
         builder.form,
@@ -141,23 +157,27 @@ def from_events(history: History, model: Model) -> ObjectColumns | None:
 
 def columns_of(groups: Mapping[Hashable, Sequence[Operation]], model: Model) -> ObjectColumns | None:
     """Return the columns of operations that are grouped by key, or None if the model is not a register."""
-    values: dict[tuple[int, Hashable], int] = {}
+    value_numbers: dict[tuple[int, Hashable], int] = {}
     initial = array("q")
     rows: list[tuple[int, int, int, int, int, int, int]] = []
     for key, operations in enumerate(groups.values()):
-        initial.append(values.setdefault((key, model.initial()), len(values)))
+        initial.append(value_numbers.setdefault((key, model.initial()), len(value_numbers)))
         for operation in operations:
+            # A code is ("read", value), ("write", value), ("cas", old, new), ("differs", old), or ("read",) without a
+            # value.
             code = register_code(model, operation)
             if code is None:
                 return None
-            a = values.setdefault((key, code[1]), len(values)) if len(code) > 1 else -1
-            b = values.setdefault((key, code[2]), len(values)) if len(code) > 2 else -1
+            a = value_numbers.setdefault((key, code[1]), len(value_numbers)) if len(code) > 1 else -1
+            b = value_numbers.setdefault((key, code[2]), len(value_numbers)) if len(code) > 2 else -1
             ret = NEVER if operation.ret is None else operation.ret
             rows.append((operation.call, ret, _FORMS[str(code[0])], a, b, key, len(rows)))
     rows.sort()
-    calls, rets, f, first, second, keys, origin = (array("q", map(itemgetter(n), rows)) for n in range(7))
-    value_key = array("q", (key for key, _ in values))
-    return ObjectColumns(f, first, second, calls, rets, keys, value_key, initial, list(groups), origin)
+    calls, rets, f, a_column, b_column, keys, origin = (
+        array("q", map(itemgetter(n), rows)) for n in range(7)
+    )
+    value_key = array("q", (key for key, _ in value_numbers))
+    return ObjectColumns(f, a_column, b_column, calls, rets, keys, value_key, initial, list(groups), origin)
 
 
 def as_register(history: History, model: Model) -> tuple[History, Model]:
@@ -165,16 +185,17 @@ def as_register(history: History, model: Model) -> tuple[History, Model]:
     if type(model) is not StringKv or not model.by_key:
         return history, model
     events = [op for op in history.samples if type(op.process) is int]
-    read = [op.value for op in events if op.type == "ok" and op.f in READS]
-    written = [op.value for op in events if op.type == "invoke" and op.f in WRITES]
-    fits = all(isinstance(value, str | None) for value in read) and all(
-        isinstance(value, str) for value in written
+    read_values = [op.value for op in events if op.type == "ok" and op.f in READS]
+    written_values = [op.value for op in events if op.type == "invoke" and op.f in WRITES]
+    has_only_strings = all(isinstance(value, str | None) for value in read_values) and all(
+        isinstance(value, str) for value in written_values
     )
-    if not fits or not history.client_fs() <= READS | WRITES:
+    if not has_only_strings or not history.client_fs() <= READS | WRITES:
         return history, model
-    if None in read and "" not in (*read, *written):
+    # An absent key reads as null, which `StringKv` treats as "". If "" never occurs, null can stand for it unchanged.
+    if None in read_values and "" not in (*read_values, *written_values):
         return history, Register(model.name, model.start or None, strict_nil=True)
-    if None in read:
+    if None in read_values:
         history = history.with_lines(
             [
                 structs.replace(op, value="") if op.type == "ok" and op.value is None else op

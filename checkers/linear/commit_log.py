@@ -13,7 +13,8 @@ Theory of operation
 
     - *No request is in the log*: the operation never happened, since only committed entries are applied. It is dropped.
     - *A blind write of a register whose only request is in the log* counts as ``ok`` at the time when its entry was
-      first known to be committed, since every later request must see it.
+      first known to be committed, since every later request must see it. A write is *blind* if it takes effect
+      whatever the register holds, unlike a cas.
     - *Any other operation in the log*, such as a cas or one with several requests, stays ``info``. Knowing that it
       happened adds no constraint, because it could always be the last operation.
 
@@ -38,8 +39,8 @@ from splitbrain.checkers.verdict import ConfirmationScope, Verdict
 from splitbrain.checkers.verdict.words import counted
 
 CHECKER = "linearizable-with-log"
-_BLIND = frozenset({"write", "put"})
-_SHOWN = 8  # the most operations or keys that a report lists
+_BLIND_WRITES = frozenset({"write", "put"})
+_LISTED_MAX = 8  # the most operations or keys that a report lists
 
 
 class LoggedRequest(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -73,10 +74,10 @@ class Narrowed(NamedTuple):
 
     Attributes:
         history: the resulting history.
-        left_out: the number of operations that never happened.
-        bounded: the number of writes that became ``ok`` at their commit times.
+        left_out: the number of indeterminate operations that were dropped, because they never happened.
+        bounded: the number of indeterminate writes that became ``ok``, with their commit times as completion times.
         lost: the invocation indexes of ``ok`` operations that are not in the log.
-        denied: the invocation indexes of ``fail`` writes that are in the log.
+        denied: the invocation indexes of writes that were reported as ``fail``, but are in the log.
     """
 
     history: History
@@ -97,31 +98,39 @@ def narrowed(history: History, requests: Iterable[LoggedRequest], *, bounds_writ
     Raises:
         HistoryError: a request belongs to no invocation of the history, so the log is from another run.
     """
-    by_op: dict[int, list[LoggedRequest]] = {}
+    requests_by_op: dict[int, list[LoggedRequest]] = {}
     for request in requests:
-        by_op.setdefault(request.op, []).append(request)
-    positions = _completions(history, by_op)
+        requests_by_op.setdefault(request.op, []).append(request)
+    positions = _event_positions(history, requests_by_op)
     ops_by_fate: dict[str, list[int]] = {"left out": [], "lost": [], "denied": []}
-    drop: set[int] = set()
-    completions: list[Op] = []
-    for op, op_requests in by_op.items():
-        call_position, end_position = positions[op]
-        call, end = (
-            history.lines[call_position],
-            None if end_position is None else history.lines[end_position],
+    dropped_positions: set[int] = set()
+    new_completions: list[Op] = []
+    for op_index, op_requests in requests_by_op.items():
+        invocation_position, completion_position = positions[op_index]
+        invocation, completion = (
+            history.lines[invocation_position],
+            None if completion_position is None else history.lines[completion_position],
         )
-        is_blind = bounds_writes and call.f in _BLIND and len(op_requests) == 1
-        fate = _classify(end, op_requests, is_blind=is_blind)
+        is_blind = bounds_writes and invocation.f in _BLIND_WRITES and len(op_requests) == 1
+        fate = _classify(completion, op_requests, is_blind=is_blind)
         if fate in ops_by_fate:
-            ops_by_fate[fate].append(op)
+            ops_by_fate[fate].append(op_index)
         if fate == "left out":
-            drop |= {call_position} if end_position is None else {call_position, end_position}
+            dropped_positions |= (
+                {invocation_position}
+                if completion_position is None
+                else {invocation_position, completion_position}
+            )
         elif fate == "bounded" and history.timed and op_requests[0].time_ns is not None:
-            drop |= set() if end_position is None else {end_position}
-            completions.append(_completion_at(call, end, max(op_requests[0].time_ns, call.time_ns)))
-    kept = [line for position, line in enumerate(history.lines) if position not in drop]
-    narrower = History(
-        sorted(kept + completions, key=lambda line: line.time_ns) if completions else kept,
+            dropped_positions |= set() if completion_position is None else {completion_position}
+            new_completions.append(
+                _completion_at(invocation, completion, max(op_requests[0].time_ns, invocation.time_ns))
+            )
+    kept_events = [line for position, line in enumerate(history.lines) if position not in dropped_positions]
+    narrowed_history = History(
+        sorted(kept_events + new_completions, key=lambda line: line.time_ns)
+        if new_completions
+        else kept_events,
         source=history.source,
         timed=history.timed,
         bare_mismatch=history.bare_mismatch,
@@ -131,15 +140,17 @@ def narrowed(history: History, requests: Iterable[LoggedRequest], *, bounds_writ
         truncated=history.truncated,
     )
     lost, denied = (tuple(sorted(ops_by_fate[name])) for name in ("lost", "denied"))
-    return Narrowed(narrower, len(ops_by_fate["left out"]), len(completions), lost, denied)
+    return Narrowed(narrowed_history, len(ops_by_fate["left out"]), len(new_completions), lost, denied)
 
 
-def _classify(end: Op | None, requests: Sequence[LoggedRequest], *, is_blind: bool) -> str:
+def _classify(completion: Op | None, requests: Sequence[LoggedRequest], *, is_blind: bool) -> str:
     """Return ``bounded``, ``left out``, ``lost`` or ``denied`` (see `Narrowed`), or "" to keep the operation."""
     is_logged = any(request.index is not None for request in requests)
-    if end is None or end.type == "info":
-        return "bounded" if is_logged and is_blind else "" if is_logged else "left out"
-    if end.type == "ok":
+    if completion is None or completion.type == "info":
+        if not is_logged:
+            return "left out"
+        return "bounded" if is_blind else ""
+    if completion.type == "ok":
         return "lost" if len(requests) == 1 and not is_logged else ""
     return "denied" if is_logged and is_blind else ""
 
@@ -157,29 +168,30 @@ def check_with_log(
     Raises:
         HistoryError: see `narrowed` and `check_linearizable`.
     """
-    narrower = narrowed(history, requests, bounds_writes=isinstance(model, Register))
-    verdict = check_linearizable(narrower.history, model, budget=budget, confirm=confirm)
+    resolved = narrowed(history, requests, bounds_writes=isinstance(model, Register))
+    verdict = check_linearizable(resolved.history, model, budget=budget, confirm=confirm)
+    # The two linearizability checkers contradict each other. That is a bug in splitbrain, so add nothing to its report.
     if verdict.has_disagreement:
         return replace(verdict, checker=CHECKER)
     contradictions = (
-        *_contradiction(narrower.lost, "completed as ok but are not in the committed log"),
-        *_contradiction(narrower.denied, "completed as fail but are in the committed log"),
+        *_contradiction(resolved.lost, "completed as ok but are not in the committed log"),
+        *_contradiction(resolved.denied, "completed as fail but are in the committed log"),
     )
     if verdict.valid == "invalid" and isinstance(model, Register):
         from splitbrain.checkers.linear import anomalies  # noqa: PLC0415 - only for invalid histories
 
-        keys = verdict.failing_keys[:_SHOWN] if verdict.keys > 1 else None
+        keys = verdict.failing_keys[:_LISTED_MAX] if verdict.keys > 1 else None
         named_anomalies = anomalies.find_anomalies(
-            narrower.history, model, configurations=anomalies.CONFIGURATIONS_MAX, keys=keys
+            resolved.history, model, configurations=anomalies.CONFIGURATIONS_MAX, keys=keys
         )
         verdict = anomalies.with_names(verdict, named_anomalies)
-    mismatches = (
-        ("acknowledged request not in the log", narrower.lost),
-        ("failed write in the log", narrower.denied),
+    log_anomalies = (
+        ("acknowledged request not in the log", resolved.lost),
+        ("failed write in the log", resolved.denied),
     )
     return replace(
         verdict,
-        anomaly_names=(*(name for name, ops in mismatches if ops), *verdict.anomaly_names),
+        anomaly_names=(*(name for name, ops in log_anomalies if ops), *verdict.anomaly_names),
         valid="invalid" if contradictions else verdict.valid,
         checker=CHECKER,
         cause=None if contradictions else verdict.cause,
@@ -189,8 +201,8 @@ def check_with_log(
             *verdict.notes,
             (
                 "the committed log settles some unknown outcomes: "
-                f"{counted(narrower.left_out, 'operation')} never took effect, and "
-                f"{counted(narrower.bounded, 'operation')} took effect at a known commit time or earlier"
+                f"{counted(resolved.left_out, 'operation')} never took effect, and "
+                f"{counted(resolved.bounded, 'operation')} took effect at a known commit time or earlier"
             ),
         ),
     )
@@ -199,17 +211,19 @@ def check_with_log(
 def _contradiction(ops: Sequence[int], description: str) -> tuple[str, ...]:
     if not ops:
         return ()
-    shown = ", ".join(map(str, ops[:_SHOWN])) + (", ..." if len(ops) > _SHOWN else "")
+    shown = ", ".join(map(str, ops[:_LISTED_MAX])) + (", ..." if len(ops) > _LISTED_MAX else "")
     return (f"operations that {description}: {len(ops)} (invoked at history index {shown})",)
 
 
-def _completion_at(call: Op, end: Op | None, at_ns: int) -> Op:
+def _completion_at(invocation: Op, completion: Op | None, at_ns: int) -> Op:
     """Return an ``ok`` completion, at this time, for a write that is in the log."""
-    index = call.index if end is None else end.index
-    return Op(index, at_ns, call.process, "ok", call.f, call.key, call.value)
+    index = invocation.index if completion is None else completion.index
+    return Op(index, at_ns, invocation.process, "ok", invocation.f, invocation.key, invocation.value)
 
 
-def _completions(history: History, wanted: Mapping[int, object]) -> dict[int, tuple[int, int | None]]:
+def _event_positions(
+    history: History, logged_indexes: Mapping[int, object]
+) -> dict[int, tuple[int, int | None]]:
     """Map each invocation's `Op.index` to the positions of the invocation and its completion in the history.
 
     Raises:
@@ -226,7 +240,7 @@ def _completions(history: History, wanted: Mapping[int, object]) -> dict[int, tu
         elif line.process in open_calls:
             index, call_position = open_calls.pop(line.process)
             positions[index] = (call_position, position)
-    for op in wanted:
+    for op in logged_indexes:
         if op not in positions:
             raise HistoryError(
                 f"the committed log refers to an operation invoked at index {op}, but "

@@ -1,7 +1,9 @@
 """Runs the general search on the compiled kernel `checkers.compiled.level_search`: from a `Problem` to an `Outcome`.
 
-The terms are those of `checkers.linear.search`: a *level* is a return, a *configuration* a node of the search, and a
-*kind* a class of operations that the model cannot tell apart.
+The terms are those of `checkers.linear.search`. The search passes the operations' returns in order, and the j-th return
+is *level* j. A *configuration* is a node of the search, and a *kind* is a class of operations that the model cannot
+tell apart. A *pure* operation never changes the state. An *optional* one may count as linearized or not, whichever
+helps. A `Meter` is the budget of a search.
 
 Strategy
     1. A register needs no transition table, however many values it has. Any other model is explored once into a table
@@ -12,12 +14,14 @@ Strategy
        states. If the window is not linearizable, neither is the history.
 
 Why a window suffices
-    The operations before a level leave one of the model's states, with some pending operations linearized. So each
-    configuration that can reach the level is covered by one of these: any state, every pure pending operation
-    linearized, all other pending ones optional, and no indeterminate one used. If none of these passes a later level,
-    nothing does. Most violations lie within a few completions, so a window is cheap even if the frontier of the whole
-    history is large. The window must fail at exactly the level where depth-first search is stuck: that level is then
-    the first that cannot be passed.
+    The operations before the window leave one of the model's states, with some pending operations linearized. The
+    window's search starts from the most permissive such configurations: one for each state, in which every pure pending
+    operation is linearized, all other pending ones are optional, and no indeterminate one is used up. Whatever a real
+    configuration can do, one of these can do too. So if none of them passes a later level, no real configuration does.
+
+    Most violations lie within a few completions, so a window is cheap even if the whole history has many
+    configurations at each level. The result is used only if the window fails at exactly the level where depth-first
+    search is stuck. All earlier levels are then known to be passable, so that level is where the violation lies.
 """
 
 from __future__ import annotations
@@ -38,11 +42,12 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.linear.problem import GENERAL, NEVER, OVERWRITE, PURE, Meter, Problem
 from splitbrain.checkers.linear.search import EASY_PER_OPERATION, Outcome, Trail
 
+#: The most entries (states times kinds) in a transition table.
 CELLS_MAX = 1_000_000
 #: The fraction of the remaining time that may go into building the table.
-_EXPLORE_PART = 0.25
+_TABLE_TIME_FRACTION = 0.25
 #: The configurations of the first turn and of the longest turn.
-_FIRST_SHARE, _SHARE_MAX = 20_000, 200_000
+_FIRST_TURN_STEPS, _TURN_STEPS_MAX = 20_000, 200_000
 #: Breadth-first search gets longer turns: if depth-first search finds no linearization early, there usually is none.
 _BREADTH_FIRST_FACTOR = 3
 _NO_VALUE = -2  # an unused operand, which equals no state
@@ -52,7 +57,7 @@ _CAUSES = {
     level_search.OUT_OF_BYTES: "bytes",
     level_search.OUT_OF_SECONDS: "seconds",
 }
-_NAMES = {"dfs": "wgl-dfs", "bfs": "jit-bfs"}
+_ALGORITHM_NAMES = {"dfs": "wgl-dfs", "bfs": "jit-bfs"}
 #: The window sizes to try, the budget for each window, and the most states for which windows are tried.
 _WINDOW_LEVELS, _WINDOW_CONFIGURATIONS, _WINDOW_STATES_MAX = (16, 128), 4_000, 256
 
@@ -88,10 +93,14 @@ def settle_effects(problem: Problem, table: Sequence[Sequence[int]]) -> None:
 
 
 def _transitions(problem: Problem, until_s: float) -> tuple[Column, Column] | None:
-    """Return the codes of the kinds, and the table; None if that is too large, or not done in time."""
+    """Return the model as the kernel needs it: the codes of the kinds, and the flat table (empty for a register).
+
+    Return None if the table is too large, or is not finished by the time `until_s`.
+    """
     codes, cells = array("q"), array("q")
     if problem.forms:
         for form in problem.forms:
+            # A register's form is its operation and operands, such as ("cas", old, new). Pad it to two operands.
             values = [*map(problem.number, form[1:]), _NO_VALUE, _NO_VALUE]
             # A read without a result is legal in every state, so it is encoded as "differs from `_NO_VALUE`".
             codes.extend((_FORMS[str(form[0])] if len(form) > 1 else pairing.DIFFERS, *values[:2]))
@@ -102,6 +111,7 @@ def _transitions(problem: Problem, until_s: float) -> tuple[Column, Column] | No
     settle_effects(problem, table)
     for row in table:
         cells.extend(row)
+    # Each kind has three codes (operation and two operands). `BY_TABLE` tells the kernel to use the table instead.
     return full(3 * len(table), BY_TABLE), cells
 
 
@@ -119,6 +129,7 @@ def _task_of(problem: Problem, until_s: float) -> SearchTask:
     else:
         task.set_transitions(*transitions, len(problem.states))
     task.set_indeterminate(
+        # The kinds, the offset at which each kind's operations start, and the operations of all kinds in sequence.
         array("q", indeterminate),
         array("q", accumulate(map(len, indeterminate.values()), initial=0)),
         array("q", (index for indexes in indeterminate.values() for index in indexes)),
@@ -146,20 +157,29 @@ class CompiledSearcher:
         """Continue the search ``dfs`` or ``bfs`` for at most this many configurations."""
         if order not in self.searches:
             self.searches[order] = LevelSearch(self.task, order == "dfs", meter.bytes_max // 2, meter.is_late)
-        return self._turn(self.searches[order], _NAMES[order], meter, configurations, self.task.levels)
+        return self._turn(
+            self.searches[order], _ALGORITHM_NAMES[order], meter, configurations, self.task.levels
+        )
 
     def search(self, meter: Meter, orders: Sequence[str] = ("dfs", "bfs")) -> Outcome:
         """Alternate between the orders until one decides or the meter runs out."""
-        share, stuck, active_orders = _FIRST_SHARE, -1, list(orders)
+        turn_steps, stuck_level, active_orders = _FIRST_TURN_STEPS, -1, list(orders)
         if self.task.calls_model:  # steps are slow, so an easy search should not be done in both orders
-            share = max(share, EASY_PER_OPERATION * len(self.problem.operations))
-        farthest = Outcome(None, 0, 0, _NAMES[orders[0]])
+            turn_steps = max(turn_steps, EASY_PER_OPERATION * len(self.problem.operations))
+        farthest = Outcome(None, 0, 0, _ALGORITHM_NAMES[orders[0]])
         while True:
             for order in tuple(active_orders):
-                outcome = self.run(order, meter, share * (_BREADTH_FIRST_FACTOR if order == "bfs" else 1))
-                if outcome.valid is None and order == "dfs" and len(orders) > 1 and outcome.level != stuck:
-                    stuck = outcome.level
-                    outcome = self.refute_window(stuck, meter) or outcome
+                outcome = self.run(
+                    order, meter, turn_steps * (_BREADTH_FIRST_FACTOR if order == "bfs" else 1)
+                )
+                if (
+                    outcome.valid is None
+                    and order == "dfs"
+                    and len(orders) > 1
+                    and outcome.level != stuck_level
+                ):
+                    stuck_level = outcome.level
+                    outcome = self.refute_window(stuck_level, meter) or outcome
                 if outcome.valid is not None:
                     return outcome
                 if outcome.level >= farthest.level:
@@ -169,7 +189,7 @@ class CompiledSearcher:
                 cause = "seconds" if meter.is_late() else outcome.cause
                 if cause == "seconds" or meter.left <= 0 or not active_orders:
                     return Outcome(None, farthest.level, meter.used, farthest.algorithm, cause=cause)
-            share = min(2 * share, _SHARE_MAX)
+            turn_steps = min(2 * turn_steps, _TURN_STEPS_MAX)
 
     def refute_window(self, level: int, meter: Meter) -> Outcome | None:
         """Return a negative outcome if a window that ends at this level shows that it cannot be passed, else None."""
@@ -184,21 +204,23 @@ class CompiledSearcher:
         return None
 
     def _turn(
-        self, search: LevelSearch, name: str, meter: Meter, configurations: int, levels: int
+        self, search: LevelSearch, algorithm: str, meter: Meter, configurations: int, levels: int
     ) -> Outcome:
+        """Resume a search for at most this many configurations, or until it has passed this many levels."""
         before = search.configurations
         if self.task.calls_model:  # one level may then take very long
             search.cutoff = before + max(1, meter.left)
-        answer = search.run(before + min(configurations, meter.left), levels)
+        status = search.run(before + min(configurations, meter.left), levels)
         meter.count(search.configurations - before)
-        if answer == LINEARIZABLE:
+        if status == LINEARIZABLE:
             trail: Trail | None = None
+            # The kernel encodes each choice as level * number of operations + operation.
             for choice in reversed(search.choices()):
                 trail = Trail(trail, *divmod(choice, len(self.problem.operations)))
-            return Outcome(True, search.deepest, meter.used, name, trail=trail)
-        if answer == NOT_LINEARIZABLE:
-            return Outcome(False, search.deepest, meter.used, name, recent=self._recent(search))
-        return Outcome(None, search.deepest, meter.used, name, cause=_CAUSES[answer])
+            return Outcome(True, search.deepest, meter.used, algorithm, trail=trail)
+        if status == NOT_LINEARIZABLE:
+            return Outcome(False, search.deepest, meter.used, algorithm, recent=self._recent(search))
+        return Outcome(None, search.deepest, meter.used, algorithm, cause=_CAUSES[status])
 
     def _recent(self, search: LevelSearch) -> dict[int, tuple[Hashable, ...]]:
         """Return the states in which the search reached its last levels, by level."""
@@ -218,7 +240,7 @@ def search(
         TooLarge: see `CompiledSearcher`.
     """
     began_s = now_s()
-    until_s = began_s + _EXPLORE_PART * (meter.deadline_s - began_s) if wants_table else -math.inf
+    until_s = began_s + _TABLE_TIME_FRACTION * (meter.deadline_s - began_s) if wants_table else -math.inf
     return CompiledSearcher(problem, until_s).search(meter, orders)
 
 

@@ -1,24 +1,36 @@
-"""The second opinion on a linearizability verdict: the graph checker decides the same keys again.
+"""A second opinion on a linearizability verdict: an independent checker decides the same keys again.
+
+Terms
+    The *fast checker* (`checkers.linear.check`) produced the verdict. The *graph checker* (`checkers.linear.graph`) is
+    slower and shares no search code with it. A *key* names one register, queue or other part of the system that is
+    checked separately. The *counterexample* is the small set of operations that an invalid verdict shows to the user.
+    To *refute* operations is to show that they have no linearization. The *scope* says which keys are decided again:
+    ``counterexample`` for only those that the fast checker found invalid, or ``all`` for every key that it decided.
 
 Invariants
-    1. The bounds count steps and estimated bytes, so the same history gives the same text unless the check's time
-       limit is reached.
-    2. If a bound is reached, the fast verdict stands, and the `Confirmation` records how much was confirmed.
+    1. The graph checker's limits count steps of the model and estimated bytes, not seconds. So the same history gives
+       the same report on every machine, unless the time limit of the whole check is reached.
+    2. If a limit is reached, the fast verdict stands, and the `Confirmation` records how much was confirmed.
     3. A disagreement makes the verdict ``unknown``: one of the checkers has a bug, and neither result can be used.
 
 Theory of operation
-    Refuting a long history takes a search of everything before the violation. So a counterexample is first tried in
-    a window around it. After an operation that overwrites the state (`Effect.OVERWRITE`) the state is known, whatever
-    came before. The window starts at such an *anchor* and ends at the last return of the counterexample:
+    Refuting a long history takes a search of everything before the violation. To avoid that, the graph checker first
+    searches a *window*: a short stretch of the history that ends at the last return of the counterexample. The window
+    starts after an *anchor*, an operation that overwrites the state (`Effect.OVERWRITE`), so the state at its start is
+    known whatever came before. Operations that lie wholly inside the window are required to take effect in it. Those
+    that overlap the anchor or the end may have taken effect outside it, so they are optional:
 
         |-- a --|   |-- anchor --|   |-- c --|   |-- stale read --|
                  |------ b ------|                        |------- d -------|
          dropped      optional       required        required      optional
 
-    Every linearization of the history contains one of the window, so a window without one refutes the history. The
-    counterexample only chooses the window: a wrong one cannot be confirmed. If the window is linearizable, an earlier
-    anchor is tried, and at last the whole history. If that takes too long, only the counterexample itself is checked,
-    from the states that the fast checker found before it.
+    If the whole history had a linearization, the part of it between the anchor and the window's end would be a
+    linearization of the window. So if the window has no linearization, the history has none either. The counterexample
+    is used only to choose the window, so this method cannot confirm a false verdict.
+
+    If the window is linearizable, a longer window from an earlier anchor is tried, and finally the key's whole history.
+    If those searches reach their limits, the graph checker searches only the counterexample's own operations. That is
+    a weaker confirmation, because it trusts the fast checker's list of the states that can precede them.
 """
 
 from __future__ import annotations
@@ -38,12 +50,16 @@ from splitbrain.checkers.models.effects import Effect, Inconsistent
 from splitbrain.checkers.models.validation import ImpureError, NewTraitError, UserModel
 from splitbrain.checkers.verdict import Confirmation, ConfirmationScope, Verdict
 
-#: Steps of the model that each key may take for each of its operations.
+#: A key's own allowance of model steps is this number times the number of its operations.
 STEPS_PER_OPERATION = 20
-#: Further steps that all keys share, and further steps for the key of the counterexample alone.
-SHARED_STEPS, COUNTEREXAMPLE_STEPS = 200_000, 1_000_000
-#: The step limit of each stage if only invalid keys are confirmed: the user is waiting for a verdict that is known.
+#: A reserve of steps for keys that exceed their own allowance.
+SHARED_STEPS = 200_000
+#: Extra steps for the key that holds the counterexample.
+COUNTEREXAMPLE_STEPS = 1_000_000
+#: The cap on each allowance above, unless the scope is ``all``. It is low because the user is only waiting for the
+#: confirmation of a verdict that is already known.
 BRIEF_STEPS = 10_000
+#: The limit on the estimated memory of one search.
 BYTES_MAX = 1 << 28
 #: A long history is first tried on an excerpt of this many operations before the counterexample, with this many steps.
 EXCERPT_OPERATIONS, EXCERPT_STEPS = 1_000, 20_000
@@ -60,118 +76,142 @@ def confirmed(
     if budget is None or scope == "all":
         return _confirmed(verdict, history, model, scope)
     try:
-        with overtime(budget):
+        with overtime(budget):  # a grace period, since the fast checker may have used up the time limit
             return _confirmed(verdict, history, model, scope)
     except OverBudget as error:
-        keys = max(1, len(verdict.failing_keys))
-        return replace(verdict, confirmation=Confirmation(keys, 0, scope=scope, reason=f"it {error}"))
+        key_count = max(1, len(verdict.failing_keys))
+        return replace(verdict, confirmation=Confirmation(key_count, 0, scope=scope, reason=f"it {error}"))
 
 
 def _confirmed(verdict: Verdict, history: History, model: Model, scope: ConfirmationScope) -> Verdict:
-    example_indexes = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
+    """Run the graph checker on the keys in scope, and compare its results with the verdict."""
+    # The figure draws the counterexample, with one box for each operation, identified by its invocation's index.
+    counterexample_indexes = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
     if scope == "counterexample" and by_key(model):
-        if _is_refuted_by_an_excerpt(verdict, history, model, example_indexes):
-            return replace(verdict, confirmation=Confirmation(1, 1, scope=scope, counterexample=True))
+        if _is_refuted_by_an_excerpt(verdict, history, model, counterexample_indexes):
+            confirmation = Confirmation(keys=1, confirmed_keys=1, scope=scope, counterexample=True)
+            return replace(verdict, confirmation=confirmation)
         history = part_with_keys(history, verdict.failing_keys)
-    objects = operations_by_object(history, model)
-    names = {key: show(key, KEY_CHARS) for key in objects}
-    failing, undecided = set(verdict.failing_keys), set(verdict.unknown_keys)
-    # If an invalid verdict names no key, any key may be the failing one.
-    suspects = {
-        key for key in objects if verdict.valid == "invalid" and (not failing or names[key] in failing)
+    groups = operations_by_key(history, model)
+    # A verdict does not hold the keys themselves, only their labels: the text that `show` prints for them.
+    labels = {key: show(key, KEY_CHARS) for key in groups}
+    failing_labels, undecided_labels = set(verdict.failing_keys), set(verdict.unknown_keys)
+    # The keys that the verdict calls invalid. If an invalid verdict lists no label, any key may be the failing one.
+    failing_keys = {
+        key
+        for key in groups
+        if verdict.valid == "invalid" and (not failing_labels or labels[key] in failing_labels)
     }
     if scope == "all":
-        objects = {key: objects[key] for key in objects if key in suspects or names[key] not in undecided}
+        groups = {
+            key: groups[key] for key in groups if key in failing_keys or labels[key] not in undecided_labels
+        }
     else:
-        objects = {key: objects[key] for key in objects if key in suspects}
-    example_keys = [key for key in objects if any(op.invoke_index in example_indexes for op in objects[key])]
+        groups = {key: groups[key] for key in groups if key in failing_keys}
+    counterexample_keys = [
+        key for key in groups if any(op.invoke_index in counterexample_indexes for op in groups[key])
+    ]
     try:
-        results = _decide(objects, model, example_keys[:1], example_indexes, is_brief=scope != "all")
-        is_refuted = any(results[key] is False for key in example_keys or suspects)
-        is_refuted = is_refuted or _is_core_refuted(verdict, model)
-    except (ImpureError, NewTraitError):
+        results = _decide(
+            groups, model, counterexample_keys[:1], counterexample_indexes, is_brief=scope != "all"
+        )
+        is_refuted = any(results[key] is False for key in counterexample_keys or failing_keys)
+        is_refuted = is_refuted or _is_counterexample_refuted(verdict, model)
+    except (
+        ImpureError,
+        NewTraitError,
+    ):  # these cast doubt on the fast verdict too, so the caller handles them
         raise
-    except Exception as error:  # noqa: BLE001 - the fast verdict stands, as when a bound is reached
+    except Exception as error:  # noqa: BLE001 - the fast verdict stands, as when a limit is reached
         reason = f"it failed with {type(error).__name__}: {error}"
-        return replace(verdict, confirmation=Confirmation(len(objects), 0, scope=scope, reason=reason))
-    if disagreement := _disagreement(results, suspects, names, failing):
+        confirmation = Confirmation(keys=len(groups), confirmed_keys=0, scope=scope, reason=reason)
+        return replace(verdict, confirmation=confirmation)
+    if disagreement := _disagreement(results, failing_keys, labels, failing_labels):
         cause = (
             f"internal error: the checkers disagree: {verdict.algorithm or 'the fast checker'} {disagreement}; "
             "this is a bug of splitbrain, please report it with the history"
         )
-        confirmation = Confirmation(len(objects), 0, scope=scope, is_disagreement=True)
+        confirmation = Confirmation(keys=len(groups), confirmed_keys=0, scope=scope, is_disagreement=True)
         return replace(verdict, valid="unknown", cause=cause, failing_keys=(), confirmation=confirmation)
-    decided = sum(result is not None for result in results.values())
+    decided_count = sum(result is not None for result in results.values())
     confirmation = Confirmation(
-        len(objects),
-        decided,
+        keys=len(groups),
+        confirmed_keys=decided_count,
         scope=scope,
-        counterexample=is_refuted if suspects else None,
-        reason="" if decided == len(objects) else "its search reached its limit",
+        counterexample=is_refuted if failing_keys else None,
+        reason="" if decided_count == len(groups) else "its search reached its limit",
     )
     return replace(verdict, confirmation=confirmation)
 
 
-def operations_by_object(history: History, model: Model) -> dict[Hashable, list[Operation]]:
-    """Group the operations that the model constrains by the objects that are checked separately."""
-    object_of, keeps_mismatches = partition_of(model), uses_mismatch(model)
-    objects: dict[Hashable, list[Operation]] = {}
+def operations_by_key(history: History, model: Model) -> dict[Hashable, list[Operation]]:
+    """Group the operations by key. A ``mismatch`` (a cas that found another value) is kept if the model uses it."""
+    key_of, keeps_mismatches = partition_of(model), uses_mismatch(model)
+    groups: dict[Hashable, list[Operation]] = {}
     for operation in history.operations:
         if keeps_mismatches or operation.status != "mismatch":
-            objects.setdefault(object_of(operation), []).append(operation)
-    return objects
+            groups.setdefault(key_of(operation), []).append(operation)
+    return groups
 
 
 def _decide(
-    objects: Mapping[Hashable, Sequence[Operation]],
+    groups: Mapping[Hashable, Sequence[Operation]],
     model: Model,
-    example_keys: Collection[Hashable],
-    example_indexes: Collection[int],
+    counterexample_keys: Collection[Hashable],
+    counterexample_indexes: Collection[int],
     *,
     is_brief: bool,
 ) -> dict[Hashable, bool | None]:
-    """Return whether each object is linearizable, or None for it if its bound was reached."""
+    """Return, for each key, whether the graph checker finds it linearizable; None if its search reached a limit."""
     results: dict[Hashable, bool | None] = {}
-    cap = BRIEF_STEPS if is_brief else sys.maxsize
-    shared, extra = min(SHARED_STEPS, cap), min(COUNTEREXAMPLE_STEPS, cap)
-    for key, operations in objects.items():
-        key_steps = min(STEPS_PER_OPERATION * len(operations), cap // len(objects))
-        if key in example_keys:
-            if _is_refuted_by_a_window(operations, model, example_indexes, extra):
+    steps_cap = BRIEF_STEPS if is_brief else sys.maxsize
+    shared_steps = min(SHARED_STEPS, steps_cap)
+    counterexample_steps = min(COUNTEREXAMPLE_STEPS, steps_cap)
+    for key, operations in groups.items():
+        key_steps = min(STEPS_PER_OPERATION * len(operations), steps_cap // len(groups))
+        if key in counterexample_keys:
+            if _is_refuted_by_a_window(operations, model, counterexample_indexes, counterexample_steps):
                 results[key] = False
                 continue
-            key_steps += extra
-        # One hard key leaves half of the shared steps to the keys after it.
-        steps = min(key_steps + shared // 2, cap)
-        result = search(Window.whole(operations, model), model, steps_max=steps, bytes_max=BYTES_MAX)
-        shared -= max(0, result.steps - key_steps)
+            key_steps += counterexample_steps
+        # A key may use only half of the reserve, so that one hard key leaves steps for the keys after it.
+        steps_max = min(key_steps + shared_steps // 2, steps_cap)
+        result = search(Window.whole(operations, model), model, steps_max=steps_max, bytes_max=BYTES_MAX)
+        shared_steps -= max(0, result.steps - key_steps)
         results[key] = result.is_linearizable
     return results
 
 
-def _is_core_refuted(verdict: Verdict, model: Model) -> bool:
+def _is_counterexample_refuted(verdict: Verdict, model: Model) -> bool:
     """Whether the counterexample alone has no linearization from any of the states that may precede it."""
     if verdict.core is None:
         return False
-    starts, operations = verdict.core
-    whole, steps = Window.whole(operations, model), min(BRIEF_STEPS, COUNTEREXAMPLE_STEPS)
+    start_states, counterexample = verdict.core  # both as the fast checker found them
+    window, steps_max = Window.whole(counterexample, model), min(BRIEF_STEPS, COUNTEREXAMPLE_STEPS)
     results = (
-        search(replace(whole, start=state), model, steps_max=steps, bytes_max=BYTES_MAX) for state in starts
+        search(replace(window, start=state), model, steps_max=steps_max, bytes_max=BYTES_MAX)
+        for state in start_states
     )
     return all(result.is_linearizable is False for result in results)
 
 
 def _is_refuted_by_an_excerpt(
-    verdict: Verdict, history: History, model: Model, example_indexes: Collection[int]
+    verdict: Verdict, history: History, model: Model, counterexample_indexes: Collection[int]
 ) -> bool:
-    """Try the windows of a long history's only invalid key without making objects of all its operations."""
-    is_worth_it = (
-        len(verdict.failing_keys) == 1 and len(history) >= PART_FROM and not isinstance(model, UserModel)
-    )
-    excerpt = part_before(history, example_indexes, EXCERPT_OPERATIONS) if is_worth_it else None
-    return excerpt is not None and any(
-        _is_refuted_by_a_window(operations, model, example_indexes, EXCERPT_STEPS, excerpt[1])
-        for key, operations in operations_by_object(excerpt[0], model).items()
+    """Whether a window within the last `EXCERPT_OPERATIONS` operations before the counterexample is refuted.
+
+    This is a shortcut for a long history with one failing key: it avoids decoding all events into `Operation`s.
+    """
+    is_long = len(history) >= PART_FROM
+    if len(verdict.failing_keys) != 1 or not is_long or isinstance(model, UserModel):
+        return False
+    excerpt = part_before(history, counterexample_indexes, EXCERPT_OPERATIONS)
+    if excerpt is None:
+        return False
+    excerpt_history, first_anchor_index = excerpt
+    return any(
+        _is_refuted_by_a_window(operations, model, counterexample_indexes, EXCERPT_STEPS, first_anchor_index)
+        for key, operations in operations_by_key(excerpt_history, model).items()
         if show(key, KEY_CHARS) in verdict.failing_keys
     )
 
@@ -179,11 +219,12 @@ def _is_refuted_by_an_excerpt(
 def _is_refuted_by_a_window(
     operations: Sequence[Operation],
     model: Model,
-    example_indexes: Collection[int],
+    counterexample_indexes: Collection[int],
     steps_left: int,
-    first_index: float = -math.inf,
+    first_anchor_index: float = -math.inf,
 ) -> bool:
-    for window in _windows(operations, model, example_indexes, first_index):
+    """Whether one of the `_windows` has no linearization. All windows together may take `steps_left` steps."""
+    for window in _windows(operations, model, counterexample_indexes, first_anchor_index):
         result = search(window, model, steps_max=steps_left, bytes_max=BYTES_MAX)
         if not result.is_linearizable:
             return result.is_linearizable is False
@@ -194,52 +235,56 @@ def _is_refuted_by_a_window(
 def _windows(
     operations: Sequence[Operation],
     model: Model,
-    example_indexes: Collection[int],
-    first_index: float = -math.inf,
+    counterexample_indexes: Collection[int],
+    first_anchor_index: float = -math.inf,
 ) -> Iterator[Window]:
-    """Yield windows that end with the counterexample, and start at the 1st, 2nd, 4th, ... anchor before its end.
+    """Yield ever longer windows that end with the counterexample: from the last anchor, the 2nd last, the 4th last, ...
 
-    The counterexample's operations were invoked at `example_indexes`. Anchors invoked before `first_index` are ignored.
+    The counterexample's operations were invoked at the history indexes `counterexample_indexes`. Anchors that were
+    invoked before `first_anchor_index` are ignored, because an excerpt may lack operations that overlap them.
     """
     completed = [(op.ret, op) for op in operations if op.ret is not None]
-    end = max((ret for ret, op in completed if op.invoke_index in example_indexes), default=-1)
-    anchors = [op for ret, op in completed if ret < end and effect_of(model, op) is Effect.OVERWRITE]
-    anchors = [op for op in anchors if op.invoke_index >= first_index]
-    distance = 1
-    while distance <= len(anchors):
-        anchor = anchors[-distance]
-        start = model.step(model.initial(), anchor)
-        if isinstance(start, Inconsistent):
+    window_end = max((ret for ret, op in completed if op.invoke_index in counterexample_indexes), default=-1)
+    anchors = [op for ret, op in completed if ret < window_end and effect_of(model, op) is Effect.OVERWRITE]
+    anchors = [op for op in anchors if op.invoke_index >= first_anchor_index]
+    anchors_back = 1
+    while anchors_back <= len(anchors):
+        anchor = anchors[-anchors_back]
+        start_state = model.step(model.initial(), anchor)
+        if isinstance(start_state, Inconsistent):
             return
         assert anchor.ret is not None, "an anchor has returned"
         required, optional = [], []
         for op in operations:
-            if op.ret is not None and anchor.ret < op.call and op.ret <= end:
+            if op.ret is not None and anchor.ret < op.call and op.ret <= window_end:
                 required.append(op)
-            elif op is not anchor and op.call < end and (op.ret is None or op.ret > anchor.call):
+            elif op is not anchor and op.call < window_end and (op.ret is None or op.ret > anchor.call):
                 optional.append(op)
-        yield Window(start, required, optional)
-        distance *= 2
+        yield Window(start_state, required, optional)
+        anchors_back *= 2
 
 
 def _disagreement(
     results: Mapping[Hashable, bool | None],
-    suspects: Collection[Hashable],
-    names: Mapping[Hashable, str],
-    failing: Collection[str],
+    failing_keys: Collection[Hashable],
+    labels: Mapping[Hashable, str],
+    failing_labels: Collection[str],
 ) -> str:
-    """Return a clause that says how the fast verdict contradicts the graph checker, or "" if they agree."""
-    accused: dict[str, list[bool | None]] = {name: [] for name in failing}  # long keys can share a name
+    """Return a clause that says how the fast verdict contradicts the graph checker's `results`, or "" if they agree."""
+    # Labels are truncated, so several long keys can share one. The verdict claims only that at least one key with each
+    # failing label is invalid. If it lists no label, the label "" stands for all keys.
+    results_by_label: dict[str, list[bool | None]] = {label: [] for label in failing_labels}
     for key, result in results.items():
-        if key in suspects:
-            accused.setdefault(names[key] if failing else "", []).append(result)
+        if key in failing_keys:
+            results_by_label.setdefault(labels[key] if failing_labels else "", []).append(result)
         elif result is False:
-            return f"found {_subject(names[key])} linearizable, and the graph checker did not"
-    for name, answers in accused.items():
-        if all(answers):
-            return f"found {_subject(name)} not linearizable, and the graph checker found a linearization"
+            return f"found {_subject(labels[key])} linearizable, and the graph checker did not"
+    for label, label_results in results_by_label.items():
+        if all(label_results):
+            return f"found {_subject(label)} not linearizable, and the graph checker found a linearization"
     return ""
 
 
-def _subject(name: str) -> str:
-    return "the history" if name in ("", show(None)) else f"key {name}"
+def _subject(label: str) -> str:
+    """Return the words for a key in a message. The key is None if the model does not split the history by key."""
+    return "the history" if label in ("", show(None)) else f"key {label}"

@@ -44,13 +44,18 @@ Theory of operation
     that contains it. The operations between two different reads commute. Apart from that the order is forced, and it is
     a linearization iff no operation returns before an earlier one in that order is called.
 
-    *Indeterminate operations.* An indeterminate put is dropped if no take returned its value (by projection, along with
-    any indeterminate take that removed it). Otherwise it happened, and returns at infinity. A history that is valid
-    without its indeterminate takes is valid. One that is invalid even without the *untaken* values, which no take is
-    known to have returned, is invalid (projection). In the remaining case, the indeterminate takes are assigned to the
-    untaken values: the value whose put returned first gets the take that was called first, and so on. If that history
-    is valid, so is the original. For FIFO and unordered queues no other assignment is better: this one minimizes the
-    union of the gaps, and a value whose put returned earlier must leave before at least the same values. For the other
+    *Indeterminate operations* are those with an unknown outcome; the code calls such takes *open*. An indeterminate put
+    is dropped if no take returned its value (by projection, along with any indeterminate take that removed it).
+    Otherwise it happened, and returns at infinity. Indeterminate takes give three cases:
+
+    1. If the history is valid without its indeterminate takes, it is valid.
+    2. If it is invalid even without the *untaken* values, which no take is known to have returned, it is invalid
+       (projection).
+    3. Otherwise the indeterminate takes are assigned to the untaken values: the value whose put returned first gets the
+       take that was called first, and so on. If that history is valid, so is the original. If it is invalid, so is the
+       original for FIFO and unordered queues, because no other assignment is better: this one minimizes the union of
+       the gaps, and a value whose put returned earlier must leave before at least the same values. For the other
+       containers the general search decides.
     containers the search decides.
 
     Sets with other operations go to `checkers.linear.sets`.
@@ -61,7 +66,6 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from dataclasses import dataclass
-from typing import cast
 
 import msgspec
 
@@ -76,7 +80,7 @@ _PUTS, _TAKES = frozenset({"enqueue", "push"}), frozenset({"dequeue", "pop"})
 _OBSERVERS = frozenset({"size", "peek"})
 #: The states in which a container, a set and an unordered queue are empty.
 _EMPTY: tuple[Hashable, ...] = ((), frozenset(), frozenset({()}))
-_Interval = tuple[int, int]
+_Interval = tuple[int, int]  # (start, end); for an operation, [0] is its call and [1] is its return
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,29 +128,28 @@ def decide(operations: Sequence[Operation], model: Model) -> Found | None:
     """Decide whether the operations of one initially empty object are linearizable; None if this module cannot."""
     if not isinstance(model, Machine) or model.start not in _EMPTY:
         return None
-    others = [op for op in operations if op.f not in _OBSERVERS]
-    if len(others) < len(operations):  # a violation without the observers is also one with them
-        found = decide(others, model)
-        return None if found is None or found.valid else found
+    without_observers = [op for op in operations if op.f not in _OBSERVERS]
+    if len(without_observers) < len(operations):  # a violation without the observers is also one with them
+        result = decide(without_observers, model)
+        return None if result is None or result.valid else result
     if model.name == "set":
         return _decide_set(operations) or _search_set(operations)
     rule = _RULES.get(model.name)
-    container = None if rule is None else _pair_by_value(operations)
-    return (
-        _by_rule(container, rule)
-        if isinstance(container, _Container) and rule is not None
-        else cast("Found | None", container)
-    )
+    if rule is None:
+        return None
+    paired = _pair_by_value(operations)
+    return _by_rule(paired, rule) if isinstance(paired, _Container) else paired
 
 
-def _by_rule(read: _Container, rule: _Rule) -> Found | None:
-    wrong = _violation(read, list(read.values.values()), rule)
-    if wrong and read.open_takes:
-        taken = [value for value in read.values.values() if value.take[0] < NEVER]
-        wrong = _violation(read, taken, rule)
-        if not wrong:
-            return _assign_open_takes(read, taken, rule)
-    return Found(valid=not wrong, values=frozenset(wrong))
+def _by_rule(container: _Container, rule: _Rule) -> Found | None:
+    """Decide a container by its ordering rule; see *Indeterminate operations* in the module docstring."""
+    culprits = _violation(container, list(container.values.values()), rule)
+    if culprits and container.open_takes:
+        taken = [value for value in container.values.values() if value.take[0] < NEVER]
+        culprits = _violation(container, taken, rule)
+        if not culprits:
+            return _assign_open_takes(container, taken, rule)
+    return Found(valid=not culprits, values=frozenset(culprits))
 
 
 def _assign_open_takes(container: _Container, taken: Sequence[_Value], rule: _Rule) -> Found | None:
@@ -156,19 +159,19 @@ def _assign_open_takes(container: _Container, taken: Sequence[_Value], rule: _Ru
     )
     pairs = zip(untaken, sorted(container.open_takes), strict=False)
     assigned = [_Value(value.value, value.put, (call, NEVER)) for value, call in pairs]
-    wrong = _violation(container, [*taken, *assigned, *untaken[len(assigned) :]], rule)
-    if not wrong:
+    culprits = _violation(container, [*taken, *assigned, *untaken[len(assigned) :]], rule)
+    if not culprits:
         return Found(valid=True)
     if rule not in (_fifo, _unordered):
         return None
     return Found(
-        valid=False, values=frozenset(wrong).union(value.value for value in untaken), lacks_takes=True
+        valid=False, values=frozenset(culprits).union(value.value for value in untaken), lacks_takes=True
     )
 
 
 def _search_set(operations: Sequence[Operation]) -> Found | None:
-    wrong = sets.violation(operations)
-    return None if wrong is None else Found(valid=not wrong, values=wrong)
+    culprits = sets.violation(operations)
+    return None if culprits is None else Found(valid=not culprits, values=culprits)
 
 
 def shortage(operations: Sequence[Operation], model: Model, found: Found) -> tuple[list[Operation], str]:
@@ -177,6 +180,7 @@ def shortage(operations: Sequence[Operation], model: Model, found: Found) -> tup
     # Of the takes that found the container empty, the first impossible one is enough.
     empties = [op for op in part if op.f in _TAKES and op.result is None]
     others = with_open_takes(operations, [op for op in part if op.f in _PUTS or op.result is not None])
+    # Find the fewest empty takes, in order, that make the history invalid. The last of them is the impossible one.
     count = bisect_left(
         range(len(empties)), 1, key=lambda n: decide(others + empties[:n], model) != Found(valid=True)
     )
@@ -194,21 +198,22 @@ def smallest(
     operations: Sequence[Operation], model: Model, found: Found
 ) -> tuple[list[Operation], list[Hashable]]:
     """Minimize the values of a violation, and return their operations (see `_project`) and the values."""
-    kept = sorted(found.values, key=repr)
-    size = max(1, len(kept) // 2)
+    # Delta debugging: try to remove chunks of values, and halve the chunk size after each pass.
+    needed_values = sorted(found.values, key=repr)
+    chunk_size = max(1, len(needed_values) // 2)
     while True:
-        at = 0
-        while at < len(kept):
-            rest = kept[:at] + kept[at + size :]
+        chunk_start = 0
+        while chunk_start < len(needed_values):
+            rest = needed_values[:chunk_start] + needed_values[chunk_start + chunk_size :]
             candidate = _project(operations, rest)
-            part = decide(with_open_takes(operations, candidate) if found.lacks_takes else candidate, model)
-            if part is not None and not part.valid:
-                kept = rest
+            result = decide(with_open_takes(operations, candidate) if found.lacks_takes else candidate, model)
+            if result is not None and not result.valid:
+                needed_values = rest
             else:
-                at += size
-        if size == 1:
-            return _project(operations, kept), kept
-        size = max(1, size // 2)
+                chunk_start += chunk_size
+        if chunk_size == 1:
+            return _project(operations, needed_values), needed_values
+        chunk_size = max(1, chunk_size // 2)
 
 
 def _project(operations: Sequence[Operation], values: Iterable[Hashable]) -> list[Operation]:
@@ -220,10 +225,10 @@ def _project(operations: Sequence[Operation], values: Iterable[Hashable]) -> lis
     kept: list[Operation] = []
     for operation in (op for op in operations if op.f not in _OBSERVERS):
         if operation.f == "read":
-            seen = operation.result
-            if isinstance(seen, tuple):
-                seen = tuple(value for value in seen if value in chosen)
-            kept.append(msgspec.structs.replace(operation, result=seen))
+            elements = operation.result
+            if isinstance(elements, tuple):
+                elements = tuple(value for value in elements if value in chosen)
+            kept.append(msgspec.structs.replace(operation, result=elements))
             continue
         if operation.f in _PUTS or operation.f in {"add", "remove", "contains"}:
             is_included = operation.argument in chosen
@@ -266,9 +271,9 @@ def _pair_by_value(operations: Sequence[Operation]) -> _Container | Found | None
             takes[operation.result] = operation
     if twice:
         return Found(valid=False, values=frozenset(twice))
-    wrong = [value for value, take in takes.items() if value not in puts or _ret(take) < puts[value].call]
-    if wrong:
-        return Found(valid=False, values=frozenset(wrong[:1]))
+    culprits = [value for value, take in takes.items() if value not in puts or _ret(take) < puts[value].call]
+    if culprits:
+        return Found(valid=False, values=frozenset(culprits[:1]))
     paired = (_value(value, put, takes.get(value)) for value, put in puts.items())
     return _Container({value.value: value for value in paired if value is not None}, empties, open_takes)
 
@@ -278,7 +283,7 @@ def _ret(operation: Operation) -> int:
 
 
 def _value(value: Hashable, put: Operation, take: Operation | None) -> _Value | None:
-    """Return None for an indeterminate put whose value was never taken, since it can be dropped."""
+    """Return the intervals of a value; None if it can be dropped, as an indeterminate put that was never taken."""
     if take is None and put.ret is None:
         return None
     taken = (NEVER, NEVER) if take is None else (take.call, _ret(take))
@@ -287,9 +292,9 @@ def _value(value: Hashable, put: Operation, take: Operation | None) -> _Value | 
 
 def _violation(container: _Container, values: Sequence[_Value], rule: _Rule) -> set[Hashable]:
     """Return values that suffice to show a violation, or the empty set if there is none."""
-    wrong = rule(values)
-    if wrong or not container.empties:
-        return wrong
+    culprits = rule(values)
+    if culprits or not container.empties:
+        return culprits
     gaps = _Gaps()
     for value in values:
         gaps.add(*value.gap)
@@ -417,18 +422,18 @@ def _decide_set(operations: Sequence[Operation]) -> Found | None:
         elif operation.f != "read":
             return None
         elif operation.ret is not None:
-            there = () if operation.result is None else operation.result
-            if not isinstance(there, tuple) or len(set(there)) < len(there):
+            elements = () if operation.result is None else operation.result
+            if not isinstance(elements, tuple) or len(set(elements)) < len(elements):
                 return None
-            reads.append((frozenset(there), operation))
+            reads.append((frozenset(elements), operation))
     groups = _groups_by_reads(adds, reads)
-    latest = -1
+    latest = -1  # the latest call in all earlier groups
     for group in groups or ():
         if any(_ret(operation) < latest for operation in group):
             groups = None
             break
         latest = max([latest, *(operation.call for operation in group)])
-    values = frozenset(adds).union(*(there for there, _ in reads))
+    values = frozenset(adds).union(*(elements for elements, _ in reads))
     return Found(valid=True) if groups is not None else Found(valid=False, values=values)
 
 
@@ -437,13 +442,13 @@ def _groups_by_reads(
 ) -> list[list[Operation]] | None:
     """Return the forced order as groups of commuting operations; None if the reads are not ordered by inclusion."""
     groups: list[list[Operation]] = [[]]
-    before: frozenset[Hashable] = frozenset()
-    for there, operation in sorted(reads, key=lambda read: (len(read[0]), read[1].call)):
-        if there != before:
-            new = there - before
-            if not there > before or not new <= adds.keys():
+    previous: frozenset[Hashable] = frozenset()
+    for elements, operation in sorted(reads, key=lambda read: (len(read[0]), read[1].call)):
+        if elements != previous:
+            added = elements - previous
+            if not elements > previous or not added <= adds.keys():
                 return None
-            groups += [[adds[value] for value in new], []]
-            before = there
+            groups += [[adds[value] for value in added], []]
+            previous = elements
         groups[-1].append(operation)
-    return [*groups, [add for value, add in adds.items() if value not in before and add.ret is not None]]
+    return [*groups, [add for value, add in adds.items() if value not in previous and add.ret is not None]]

@@ -1,6 +1,7 @@
 """Decides the easy keys of registers, counters and strings, directly on their columns.
 
 A key is *easy* if the depth-first search of `checkers.compiled.quick_search` decides it within a small step limit.
+The *columns* are the operations as parallel arrays of integers (`ObjectColumns`), and a `Meter` is the search budget.
 """
 
 from __future__ import annotations
@@ -34,6 +35,7 @@ def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> di
     Raises:
         OrderError: a linearization from the search fails verification.
     """
+    # The search needs states that are integers. For strings, `StringStates` provides that encoding if it can.
     operands, strings = columns.a, None
     if columns.kind == pairing.STRINGS and columns.pairs is not None:
         strings = StringStates(columns.pairs.table.texts)
@@ -43,9 +45,11 @@ def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> di
         operands = strings.operands(columns.f, columns.a)
     search = QuickSearch(columns, operands, SEGMENT, strings, meter.is_late)
     base_limit = EASY_COUNTER if columns.kind == pairing.COUNTERS else EASY
+    # `verify_order` checks only the keys that are marked `FITS`, that is, those found linearizable. It skips
+    # `UNPLACED`.
     status = full(len(columns.keys), UNPLACED)
     decided: dict[Hashable, bool] = {}
-    next_clock_read = 0
+    next_clock_read = 0  # reading the clock is slow, so it is done only once in `CLOCK_MASK` steps
     for key in keys:
         if meter.used >= next_clock_read:
             if meter.is_late():
@@ -53,19 +57,19 @@ def decide(columns: ObjectColumns, keys: Sequence[Hashable], meter: Meter) -> di
             next_clock_read = meter.used + CLOCK_MASK
         if meter.left <= 0:
             break
-        number, operations = columns.numbers[key], columns.operations_of(key)
-        initial = columns.initial_value[number]
-        limit = min(
-            base_limit + EASY_PER_OPERATION * len(operations),
+        key_number, rows = columns.numbers[key], columns.operations_of(key)
+        initial = columns.initial_value[key_number]
+        step_limit = min(
+            base_limit + EASY_PER_OPERATION * len(rows),
             meter.left,
             meter.bytes_max // CONFIGURATION_BYTES,
         )
-        answer = search.decide(operations, initial if strings is None else strings.state_of(initial), limit)
+        answer = search.decide(rows, initial if strings is None else strings.state_of(initial), step_limit)
         meter.count(search.configurations)
         if answer != UNDECIDED:
             decided[key] = answer == LINEARIZABLE
-            status[number] = FITS if decided[key] else UNPLACED
-    order = search.order.column()
+            status[key_number] = FITS if decided[key] else UNPLACED
+    order = search.order.column()  # the linearizations of all keys that passed, as rows of the columns
     if strings is None or columns.pairs is None:
         verify_order(columns, order, status)
     else:  # check real-time order as if all operations were writes, then check the results on the actual strings

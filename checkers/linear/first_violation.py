@@ -14,6 +14,7 @@ from splitbrain.checkers.linear.search import search
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.validation import retrying, validate_model
 
+#: The limits of one key's search. They are generous, so that in practice only the step limit applies.
 BYTES_MAX = 1 << 28
 SECONDS_MAX = 3600.0
 
@@ -36,13 +37,17 @@ def first_violations(
         }
         return {key: index for key, index in indexes.items() if index is not None}
 
+    # If a client's consecutive operations share a timestamp, their intervals do not show their order. This call
+    # restores that order where it matters; `bool` tells it that a non-empty result is a failure.
     return with_client_order(history, by_intervals, bool)
 
 
 def _fails_at(operations: Sequence[Operation], model: Model, configurations: int) -> int | None:
+    """Return the index of the first completion that no linearization explains; None if valid or undecided."""
     problem = compile_problem(operations, model)
     outcome = search(problem, Meter(configurations, BYTES_MAX, time.monotonic() + SECONDS_MAX))
     if outcome.valid is not False:
         return None
-    rets = Levels(problem).rets
-    return problem.operations[rets[min(outcome.level, len(rets) - 1)]].complete_index
+    # `outcome.level` is the number of returns that the search passed, so it indexes the first return that it did not.
+    by_return = Levels(problem).rets
+    return problem.operations[by_return[min(outcome.level, len(by_return) - 1)]].complete_index

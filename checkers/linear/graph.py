@@ -19,8 +19,8 @@ Theory of operation
 
     - If a required operation is read-only (`Effect.PURE`) and fits the state, it gets the only edge. In any
       linearization it can be moved to this point: no state changes, and nothing that remains precedes it.
-    - A node is not added if the graph has one that differs only in having used a subset of its optional operations.
-      That node has every path that this one has.
+    - A new node is not added if an existing node is the same except that it has used only a subset of the new node's
+      optional operations. The existing node can make every move that the new one could.
     - Of optional operations that a built-in model cannot tell apart, only the earliest unused one is tried.
 """
 
@@ -52,7 +52,7 @@ class Configuration(NamedTuple):
     """A node of the graph.
 
     Attributes:
-        position: with the required operations in the order of their returns, the first that has not taken effect.
+        position: the index of the first required operation that has not taken effect, in the order of returns.
         ahead: bit i is set if the required operation at `position` + i has taken effect.
         state: index of the model's state in `_Graph.states`.
         optional: bit i is set if optional operation i has taken effect.
@@ -172,10 +172,13 @@ class _Graph:
         self._bytes_left = bytes_max
         self._deadline_s = deadline_s
         self._state_indexes: dict[State, int] = {window.start: 0}
+        #: The memoized steps: (state index, id of the operation) -> the next state's index, or None if rejected.
         self._targets: dict[tuple[int, int], int | None] = {}
         self._is_pure = [effect_of(model, operation) is Effect.PURE for operation in self.required]
         self._interchangeable = _interchangeable(self.optional, model)
+        #: For each (position, ahead, state), the `Configuration.optional` masks of the nodes that exist.
         self._optional_sets: dict[tuple[int, int, int], list[int]] = {(0, 0, 0): [0]}
+        #: For each position, the required operations that are in flight just before its return; filled on demand.
         self._pending: list[list[int]] = []
         self._pending_source = _pending_at_each_return(self.required)
 
@@ -184,14 +187,18 @@ class _Graph:
         while len(self._pending) <= node.position:
             self._pending.append(next(self._pending_source))
             self._allocate(_ELEMENT_BYTES * len(self._pending[-1]))
-        next_of: dict[int, int] = {}  # by process; its operations overlap if their timestamps are equal
+        # For each process, its earliest remaining operation. A process can have several in flight if their timestamps
+        # are equal, and only the earliest may go next.
+        next_by_process: dict[int, int] = {}
         for index in self._pending[node.position]:
             if not node.ahead >> (index - node.position) & 1:
-                next_of.setdefault(self.required[index].process, index)
+                next_by_process.setdefault(self.required[index].process, index)
         if node.is_fallback:
-            self._add_optional_edges(node, {process: self.required[i].call for process, i in next_of.items()})
+            self._add_optional_edges(
+                node, {process: self.required[i].call for process, i in next_by_process.items()}
+            )
             return
-        remaining = next_of.values()
+        remaining = next_by_process.values()
         for index in remaining:
             if self._is_pure[index] and self._step(node, self.required[index]) is not None:
                 self._add_edge(node, _after_required(node, index, node.state))
@@ -204,10 +211,15 @@ class _Graph:
             self.digraph.add_edge(node, Configuration(*node[:-1], is_fallback=True))
 
     def _add_optional_edges(self, node: Configuration, next_calls: dict[int, int]) -> None:
+        """Add an edge for one operation of each interchangeable group.
+
+        `next_calls` has, for each process, the call of its earliest remaining required operation.
+        """
         next_return = _return_of(self.required[node.position])
         for group in self._interchangeable:
             if self.optional[group[0]].call > next_return:
                 break
+            # Find the group's first unused operation that does not follow a remaining required one of its process.
             for index in group:
                 operation = self.optional[index]
                 if not node.optional >> index & 1 and operation.call < next_calls.get(
@@ -225,11 +237,11 @@ class _Graph:
                 )
 
     def _add_edge(self, source: Configuration, target: Configuration) -> None:
-        known = self._optional_sets.setdefault((target.position, target.ahead, target.state), [])
-        if known and any(optional & target.optional == optional for optional in known):
+        known_masks = self._optional_sets.setdefault((target.position, target.ahead, target.state), [])
+        if known_masks and any(optional & target.optional == optional for optional in known_masks):
             return
-        if len(known) < _SUBSETS_MAX:
-            known.append(target.optional)
+        if len(known_masks) < _SUBSETS_MAX:
+            known_masks.append(target.optional)
         self._allocate(_NODE_BYTES + (target.ahead.bit_length() + target.optional.bit_length()) // 8)
         self.digraph.add_edge(source, target)
 
@@ -267,6 +279,7 @@ def _return_of(operation: Operation) -> int:
 
 
 def _after_required(node: Configuration, index: int, state: int) -> Configuration:
+    """Return the node after the required operation `index` has taken effect and left this state."""
     position, ahead = node.position, node.ahead | 1 << (index - node.position)
     while ahead & 1:
         position, ahead = position + 1, ahead >> 1

@@ -21,7 +21,13 @@ from splitbrain.checkers.linear.process_order import OrderSearch, queue_hint
 from splitbrain.checkers.linear.registers import solve
 from splitbrain.checkers.linear.witness import WitnessError, verify
 from splitbrain.checkers.models import Model, by_key, model_by_name
-from splitbrain.checkers.models.validation import as_recorded, look_back, retrying, returning, validate_model
+from splitbrain.checkers.models.validation import (
+    as_recorded,
+    check_purity,
+    interrupting_hung_calls,
+    retrying,
+    validate_model,
+)
 
 
 def linearizations(
@@ -54,26 +60,30 @@ def linearizations(
     if not isinstance(history, History):
         history = History.of(history)
     model = model_by_name(model, history.initial) if isinstance(model, str) else validate_model(model)
+    # `retrying` starts over if a user's model turns out to read a field of `Operation` that the search had ignored.
     return retrying(_linearizations, as_recorded(history, model), model, (budget or Budget()).started())
 
 
 def _linearizations(history: History, model: Model, budget: Budget) -> dict[Hashable, tuple[Operation, ...]]:
-    with collector_paused(), returning(model, budget.seconds):
-        is_tied = has_ties(history)
-        groups = groups_of(in_line_order(history) if is_tied else history, model)
+    with collector_paused(), interrupting_hung_calls(model, budget.seconds):
+        # A tie is a client's operation that begins at the timestamp at which its previous one ended. With ties, first
+        # assume that events happened in their recorded order. Keys that then have no linearization get the slower
+        # `OrderSearch`, which keeps only the order within each process.
+        history_has_ties = has_ties(history)
+        groups = groups_of(in_line_order(history) if history_has_ties else history, model)
         orders = _by_intervals(history, groups, model, budget)
-        remaining = (
+        unordered_groups = (
             {key: ops for key, ops in groups_of(history, model).items() if key not in orders}
-            if is_tied
+            if history_has_ties
             else {}
         )
-        hints = likely_orders(history, remaining, model, budget) if remaining else {}
+        hints = likely_orders(history, unordered_groups, model, budget) if unordered_groups else {}
         meter = Meter(budget.configurations, budget.bytes_max, now_s() + budget.seconds_left())
-        for key, operations in remaining.items():
+        for key, operations in unordered_groups.items():
             with suppress(Exhausted):
                 if order := OrderSearch({key: operations}, model, meter, real_time=True, hints=hints).run():
                     orders[key] = tuple(operation for _, operation in order)
-        look_back(model)
+        check_purity(model)
     return {key: orders[key] for key in groups if key in orders}
 
 
@@ -104,7 +114,7 @@ def _by_intervals(
 def _register_orders(
     groups: Mapping[Hashable, Sequence[Operation]], model: Model
 ) -> dict[Hashable, tuple[Operation, ...]]:
-    """Return the linearizations of the keys that `checkers.compiled.zones` decides."""
+    """Return the linearizations of registers in which each value is written once (`checkers.linear.registers`)."""
     columns = columns_of(groups, model)
     if columns is None:
         return {}
@@ -117,26 +127,28 @@ def _register_orders(
         key = columns.keys[columns.key[row]]
         if key in orders:
             orders[key].append(all_operations[columns.origin[row]])
-    complete_orders = {key: _with_silent_reads(order, groups[key]) for key, order in orders.items()}
+    complete_orders = {key: _with_omitted_reads(order, groups[key]) for key, order in orders.items()}
     return {
         key: order for key, order in complete_orders.items() if _is_linearization(order, groups[key], model)
     }
 
 
-def _with_silent_reads(order: Sequence[Operation], operations: Sequence[Operation]) -> tuple[Operation, ...]:
+def _with_omitted_reads(order: Sequence[Operation], operations: Sequence[Operation]) -> tuple[Operation, ...]:
     """Insert the reads that the order omits because they constrain nothing.
 
     Each goes right after the last operation that returned before its call.
     """
     included = {operation.invoke_index for operation in order}
-    silent = [op for op in operations if op.ret is not None and op.invoke_index not in included]
+    omitted_reads = [op for op in operations if op.ret is not None and op.invoke_index not in included]
     by_ret = sorted((op.ret, position + 1) for position, op in enumerate(order) if op.ret is not None)
+    # An entry is (position in `order`, 0 to go before the operation at that position or 1 for that operation itself,
+    # tie-breaker, operation).
     entries = [(position, 1, 0, operation) for position, operation in enumerate(order)]
-    at = insert_at = 0
-    for number, operation in enumerate(silent):
-        while at < len(by_ret) and by_ret[at][0] < operation.call:
-            insert_at = max(insert_at, by_ret[at][1])
-            at += 1
+    returned_count = insert_at = 0
+    for number, operation in enumerate(omitted_reads):
+        while returned_count < len(by_ret) and by_ret[returned_count][0] < operation.call:
+            insert_at = max(insert_at, by_ret[returned_count][1])
+            returned_count += 1
         entries.append((insert_at, 0, number, operation))
     return tuple(operation for *_, operation in sorted(entries, key=lambda entry: entry[:3]))
 

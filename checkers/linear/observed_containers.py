@@ -1,8 +1,13 @@
 """Shortcuts for the search of a queue or stack whose history has ``size`` or ``peek``.
 
-`checkers.linear.containers` cannot prove such a history, and a plain search tries every order of concurrent puts long
-before a take shows the right one. `guided_order` puts elements in the order of their takes, and may find a
-linearization. The model `counting` allows more orders, so what it refutes is a violation.
+A *put* is an enqueue or push, a *take* is a dequeue or pop, and an *observation* is an operation that leaves the
+container unchanged. `checkers.linear.containers` cannot prove a history with ``size`` or ``peek`` valid. The general
+search is slow on it: it tries every order of concurrent puts, long before a take shows which order was right. There are
+two shortcuts, one for each verdict:
+
+- `guided_order` may prove the history valid. It searches only orders in which the puts match the order of the takes.
+- The model `counting` may prove it invalid. That model tracks only the number of elements, so it accepts everything
+  that the real model accepts, and a history that it rejects has a violation.
 """
 
 from __future__ import annotations
@@ -23,12 +28,12 @@ def applies(model: Machine, operations: Sequence[Operation]) -> bool:
     """Whether the object is an ordered container with a ``size`` or ``peek``, and null is never an element."""
     if "peek" not in model.steps or model.start != ():
         return False
-    put = _names(model)[0]
+    put = _put_and_take_names(model)[0]
     has_null = any(op.f == put and op.argument is None for op in operations)
     return not has_null and any(op.f in {"size", "peek"} for op in operations)
 
 
-def _names(model: Machine) -> tuple[str, str]:
+def _put_and_take_names(model: Machine) -> tuple[str, str]:
     """Return the names of the model's put and take operations."""
     return ("push", "pop") if "push" in model.steps else ("enqueue", "dequeue")
 
@@ -44,12 +49,13 @@ class _Configuration(NamedTuple):
 def guided_order(model: Machine, operations: Sequence[Operation], meter: Meter) -> list[Operation] | None:
     """Search depth first for a linearization. A failure proves nothing."""
     guide = _Guide(model, operations)
-    stack, seen = [guide.moves(guide.with_calls((), 0, []))], set[int]()
+    # The stack holds the untried moves at each depth. A move is (operation, configuration after it).
+    stack, visited_hashes = [guide.moves(guide.with_calls((), 0, []))], set[int]()
     order: list[Operation] = []
     with suppress(Exhausted):
         while stack:
             del order[len(stack) - 1 :]
-            move = next((move for move in stack[-1] if hash(move[1]) not in seen), None)
+            move = next((move for move in stack[-1] if hash(move[1]) not in visited_hashes), None)
             if move is None:
                 stack.pop()
                 continue
@@ -57,8 +63,8 @@ def guided_order(model: Machine, operations: Sequence[Operation], meter: Meter) 
             order.append(operation)
             if guide.is_complete(after):
                 return order
-            meter.spend(len(seen))
-            seen.add(hash(after))
+            meter.spend(len(visited_hashes))
+            visited_hashes.add(hash(after))
             stack.append(guide.moves(after))
     return None
 
@@ -68,16 +74,19 @@ class _Guide:
 
     def __init__(self, model: Machine, operations: Sequence[Operation]) -> None:
         self._model = model
-        self._put, take = _names(model)
-        self._operations = [op for op in operations if op.ret is not None or op.f in {self._put, take}]
+        self._put_name, take = _put_and_take_names(model)
+        self._operations = [op for op in operations if op.ret is not None or op.f in {self._put_name, take}]
         self._rets = [NEVER if op.ret is None else op.ret for op in self._operations]
-        # For each element, the earliest and the latest time at which it can leave.
+        # For each element, the earliest and the latest time at which it can leave. An element that no completed take
+        # returned can leave only through an indeterminate take.
         takes = [op for op in operations if op.f == take]
-        untaken = min((op.call for op in takes if op.ret is None), default=NEVER)
-        self._earliest = defaultdict(
-            lambda: untaken, {op.result: op.call for op in takes if op.ret is not None}
+        first_indeterminate_take = min((op.call for op in takes if op.ret is None), default=NEVER)
+        self._earliest_exit = defaultdict(
+            lambda: first_indeterminate_take, {op.result: op.call for op in takes if op.ret is not None}
         )
-        self._latest = defaultdict(lambda: NEVER, {op.result: op.ret for op in takes if op.ret is not None})
+        self._latest_exit = defaultdict(
+            lambda: NEVER, {op.result: op.ret for op in takes if op.ret is not None}
+        )
 
     def with_calls(self, state: Any, called: int, pending: list[int]) -> _Configuration:
         """Add the operations that are called before the first pending one returns."""
@@ -94,7 +103,7 @@ class _Guide:
     def moves(self, configuration: _Configuration) -> Iterator[tuple[Operation, _Configuration]]:
         """Yield each operation that may come next, with the configuration after it."""
         state, called, pending = configuration
-        puts = (self._rets[index] for index in pending if self._operations[index].f == self._put)
+        puts = (self._rets[index] for index in pending if self._operations[index].f == self._put_name)
         for index in sorted(pending, key=partial(self._rank, put_deadline=min(puts, default=NEVER))):
             operation = self._operations[index]
             after = self._step(state, operation)
@@ -105,34 +114,44 @@ class _Guide:
                 return
 
     def _rank(self, index: int, put_deadline: int) -> tuple[int, int]:
-        """Return a move's sort key: observations first, then by deadline. Puts share one, and follow their takes."""
+        """Return a move's sort key: observations come first, and the other operations in the order of their returns.
+
+        All pending puts count as returning at `put_deadline`, the earliest of their returns. Among themselves they are
+        ordered by when their elements are taken.
+        """
         operation, ret = self._operations[index], self._rets[index]
-        if operation.f != self._put:
+        if operation.f != self._put_name:
             is_observation = operation.f in {"size", "peek"} or (ret < NEVER and operation.result is None)
             return -1 if is_observation else ret, 0
-        earliest, latest = self._earliest[operation.argument], self._latest[operation.argument]
+        earliest, latest = self._earliest_exit[operation.argument], self._latest_exit[operation.argument]
+        # These puts need no guidance: an indeterminate one whose element is never taken, and any in a priority queue.
         if ret == latest == NEVER or self._model.name == "priority-queue":
             return ret, 0
-        return put_deadline, -earliest - latest if self._put == "push" else earliest + latest
+        # A queue must receive first the element that leaves first, and a stack the element that leaves last.
+        return put_deadline, -earliest - latest if self._put_name == "push" else earliest + latest
 
     def _step(self, state: Any, operation: Operation) -> Any:
         """Return the next state; None if the model rejects the operation, or the takes contradict a put's position."""
-        if operation.f != self._put:
+        if operation.f != self._put_name:
             after = self._model.step(state, operation)
             return None if isinstance(after, Inconsistent) else after
         new: Any = operation.argument
         if self._model.name == "priority-queue":
             return tuple(sorted((*state, new)))
-        if self._put == "push":
-            is_wrong = min(map(self._latest.__getitem__, state), default=NEVER) < self._earliest[new]
+        # In a stack, no element below the new one may have to leave first. In a queue, the new element must not have to
+        # leave before one that is ahead of it.
+        if self._put_name == "push":
+            is_wrong = (
+                min(map(self._latest_exit.__getitem__, state), default=NEVER) < self._earliest_exit[new]
+            )
         else:
-            is_wrong = self._latest[new] < max(map(self._earliest.__getitem__, state), default=-1)
+            is_wrong = self._latest_exit[new] < max(map(self._earliest_exit.__getitem__, state), default=-1)
         return None if is_wrong else (*state, new)
 
 
 def counting(model: Machine) -> Machine:
     """Return the model whose state is only the number of elements."""
-    put, take = _names(model)
+    put, take = _put_and_take_names(model)
     steps = {
         put: (Effect.GENERAL, lambda count, *_: count + 1),
         take: (Effect.GENERAL, _take),
@@ -158,6 +177,7 @@ def _put_with_length(count: int, _argument: Any, result: Any, known: bool) -> St
 
 
 def _without_element(operation: Operation) -> Hashable:
+    """Return what the model `counting` can tell about an operation: everything except which element it carries."""
     return (
         operation.f,
         operation.status,
@@ -166,6 +186,7 @@ def _without_element(operation: Operation) -> Hashable:
 
 
 def _take(count: int, _argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
+    """Apply a take to the element count. `known` is False if the operation's result is unknown."""
     if known and (result is None) != (count == 0):
         return Inconsistent(f"returned {'nothing' if count else 'an element'} while the size was {count}")
     return max(0, count - 1)

@@ -10,7 +10,8 @@ Contract
 
 Theory of operation
     This uses the zones of `checkers.compiled.zones` (Gibbons and Korach 1997). A value's *block* is its write and its
-    reads; f is the block's first return and s its last call. Two blocks *clash* iff f_A < s_B and f_B < s_A.
+    reads, which are adjacent in any linearization. Write f for a block's first return and s for its last call. Block A
+    must precede block B if f_A < s_B. Two blocks *clash*, which is a violation, iff each must precede the other.
     Completions arrive in order, so the first one fixes f, and s only grows. Each change is tested for a clash.
 
     *Forgetting.* Let T be the earliest call that is still pending, so every future completion was called at T or later.
@@ -22,10 +23,11 @@ Theory of operation
 
     An event's *moment* is twice its time, plus one for a return, so that calls precede returns of the same time.
 
-    *Ties.* If a client's operations on a key touch (`checkers.history.ties`), the block of the first precedes that of
-    the second. With such edges a cycle may have more than two blocks, so the ancestors of a block are searched. They
-    are also forgotten with it: one more read of any of them would close a cycle. Cycles through several keys are not
-    seen.
+    *Ties.* If a client invokes an operation on a key at the timestamp at which its previous one completed
+    (`checkers.history.ties`), the block of the earlier operation must precede that of the later one. With such edges
+    a cycle may have more than two blocks, so all *ancestors* of a block, those that must precede it, are searched. When
+    a block is forgotten its ancestors are too, because one more read of any of them would close a cycle. Cycles through
+    several keys are not detected.
 
 >>> from splitbrain.checkers.history import Op
 >>> online = Online()
@@ -55,7 +57,7 @@ from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.linear.problem import NEVER
 from splitbrain.checkers.verdict import Verdict
 
-_SHOWN = 48  # the most characters of a value in a message
+_VALUE_CHARS = 48  # the most characters of a value in a message
 
 
 @dataclass(slots=True)
@@ -111,21 +113,24 @@ class Online:
     unfit: str | None = None
     _keys: dict[Hashable, _Key] = field(default_factory=dict)
     #: For each process with a pending operation: the moment of the call, the invocation, the key, and `_Block.follows`.
-    _open: dict[int, tuple[int, Op, Hashable, tuple[Hashable, ...]]] = field(default_factory=dict)
+    _pending: dict[int, tuple[int, Op, Hashable, tuple[Hashable, ...]]] = field(default_factory=dict)
+    #: The completions at the current timestamp, which are applied once a later timestamp arrives.
     _ended: list[_Completion] = field(default_factory=list)
-    _lines: int = 0
+    _event_count: int = (
+        0  # the number of events so far, which serves as the clock if the history is not timed
+    )
     #: For a process and a key, the value that it has last read or written at the current moment.
-    _latest: dict[tuple[int, Hashable], tuple[Hashable]] = field(default_factory=dict, init=False)
+    _latest_value: dict[tuple[int, Hashable], tuple[Hashable]] = field(default_factory=dict, init=False)
 
     def add(self, op: Op) -> None:
         """Process the next event; it is ignored once the verdict is final."""
-        moment = 2 * (op.time_ns if self.timed else self._lines)
-        self._lines += 1
+        moment = 2 * (op.time_ns if self.timed else self._event_count)
+        self._event_count += 1
         if type(op.process) is not int or self.evidence or self.unfit:
             return
         if self._ended and self._ended[0].moment < moment:
-            self._settle()
-            self._latest.clear()
+            self._apply_completions()
+            self._latest_value.clear()
         if op.type == "invoke":
             self._invoke(op, op.process, moment)
         else:
@@ -138,7 +143,7 @@ class Online:
 
     def verdict(self) -> Verdict:
         """Return the verdict so far, assuming that no further event has the last timestamp."""
-        self._settle()
+        self._apply_completions()
         return Verdict(
             valid="unknown" if self.unfit else "invalid" if self.evidence else "valid",
             model=self.model,
@@ -150,76 +155,77 @@ class Online:
             anomaly_names=(self._anomaly,) if self._anomaly else (),
         )
 
-    def _key(self, name: Hashable) -> _Key:
-        if name not in self._keys:
+    def _key(self, key: Hashable) -> _Key:
+        if key not in self._keys:
             initial = freeze(self.initial)
-            self._keys[name] = _Key({initial: _Block(-1, -1, initial)})
-        return self._keys[name]
+            self._keys[key] = _Key({initial: _Block(-1, -1, initial)})
+        return self._keys[key]
 
     def _invoke(self, op: Op, process: int, moment: int) -> None:
-        name = freeze(op.key)
+        key = freeze(op.key)
         if op.f not in READS | WRITES:
             self.unfit = f"index {op.index}: online checking supports only reads and writes, not {op.f!r}"
             return
-        if process in self._open:
+        if process in self._pending:
             self.unfit = (
                 f"index {op.index}: process {process} invokes {op.f!r} while another operation is open"
             )
             return
         self.operations += 1
-        follows = self._latest.get((process, name), ())
-        self._open[process] = (moment, op, name, follows)
+        follows = self._latest_value.get((process, key), ())
+        self._pending[process] = (moment, op, key, follows)
         if op.f in WRITES:
             value = freeze(op.value)
-            blocks = self._key(name).blocks
+            blocks = self._key(key).blocks
             if value in blocks:
                 self.unfit = (
-                    f"index {op.index}: the value {show(value, _SHOWN)} is written twice, but "
+                    f"index {op.index}: the value {show(value, _VALUE_CHARS)} is written twice, but "
                     "online checking requires unique values; check the history without --online"
                 )
                 return
             blocks[value] = _Block(NEVER, moment, value, follows)
 
     def _complete(self, op: Op, process: int, moment: int) -> None:
-        if process not in self._open:
+        if process not in self._pending:
             self.unfit = (
                 f"index {op.index}: process {process} completes {op.f!r} but has no pending invocation"
             )
             return
-        call, invocation, name, follows = self._open.pop(process)
+        call, invocation, key, follows = self._pending.pop(process)
         if op.f != invocation.f:
             self.unfit = (
                 f"index {op.index}: process {process} completes {op.f!r} but had invoked {invocation.f!r}"
             )
             return
-        self._ended.append(_Completion(op, invocation, name, call, moment, follows))
-        if op.type == "ok" and not self._is_silent(op):
-            self._latest[process, name] = (freeze(op.value if op.f in READS else invocation.value),)
+        self._ended.append(_Completion(op, invocation, key, call, moment, follows))
+        if op.type == "ok" and not self._is_uninformative_read(op):
+            self._latest_value[process, key] = (freeze(op.value if op.f in READS else invocation.value),)
 
-    def _is_silent(self, op: Op) -> bool:
+    def _is_uninformative_read(self, op: Op) -> bool:
         return op.f in READS and op.value is None and self.silent_nil
 
-    def _settle(self) -> None:
+    def _apply_completions(self) -> None:
         """Apply the completions whose timestamp has passed."""
         while self._ended and not self.evidence and not self.unfit:
-            earliest = min((opened[0] for opened in self._open.values()), default=NEVER)
+            # T: the earliest call among the operations that are pending, or completed but not yet applied.
+            earliest = min((call for call, _, _, _ in self._pending.values()), default=NEVER)
             earliest = min(earliest, self._ended[0].moment, *(one.call for one in self._ended[1:]))
-            self._end(self._ended.pop(0), earliest)
+            self._apply_completion(self._ended.pop(0), earliest)
 
-    def _end(self, ended: _Completion, earliest: int) -> None:
+    def _apply_completion(self, ended: _Completion, earliest: int) -> None:
         """Apply one completion; `earliest` is the time T of the module docstring."""
         op, invocation = ended.op, ended.invocation
         blocks = self._key(ended.name).blocks
         if op.type == "ok":
             self.answers += 1
-            if not self._is_silent(op):
+            if not self._is_uninformative_read(op):
                 self._extend(ended, blocks, freeze(op.value if invocation.f in READS else invocation.value))
         elif op.type == "fail" and invocation.f in WRITES:
             block = blocks.pop(freeze(invocation.value), None)
             if block is not None and block.first_ret < NEVER:
                 self.evidence = (
                     f"the write at index {op.index} failed, but a client read its value "
-                    f"{show(block.value, _SHOWN)}"
+                    f"{show(block.value, _VALUE_CHARS)}"
                 )
                 self._anomaly = "read of a failed write"
         _forget(blocks, earliest)
@@ -230,7 +236,7 @@ class Online:
         if block is None:
             if op.f in READS:
                 self.evidence = (
-                    f"the {op.f} at index {op.index} returned {show(value, _SHOWN)}, a value that was "
+                    f"the {op.f} at index {op.index} returned {show(value, _VALUE_CHARS)}, a value that was "
                     f"either never written or overwritten before the {op.f} was called"
                 )
                 self._anomaly = "stale read or value never written"  # overwritten values are forgotten
@@ -241,15 +247,15 @@ class Online:
             block.follows += ended.follows
         if value in block.follows:
             self.evidence = (
-                f"a client read the value {show(value, _SHOWN)} before it wrote it (index {op.index})"
+                f"a client read the value {show(value, _VALUE_CHARS)} before it wrote it (index {op.index})"
             )
             return
         for other in _ancestors(block, blocks):
             if other is not block and (block.first_ret < other.last_call or value in other.follows):
                 self.evidence = (
                     f"the history stops being linearizable at index {op.index}: to explain the "
-                    f"results, the value {show(value, _SHOWN)} would have to be written both before "
-                    f"and after the value {show(other.value, _SHOWN)}"
+                    f"results, the value {show(value, _VALUE_CHARS)} would have to be written both before "
+                    f"and after the value {show(other.value, _VALUE_CHARS)}"
                 )
                 self._anomaly = "stale read" if op.f in READS else ""
                 return
@@ -277,9 +283,11 @@ def _forget(blocks: dict[Hashable, _Block], earliest: int) -> None:
     settled = [block for block in blocks.values() if block.first_ret < earliest]
     if len(settled) < 2:
         return
-    latest, second = sorted(settled, key=lambda block: block.last_call)[:-3:-1]
+    # The block with the latest last call is the best candidate to close any other. To close that block itself, the
+    # runner-up is the best candidate.
+    latest, runner_up = sorted(settled, key=lambda block: block.last_call)[:-3:-1]
     for block in settled:
-        closer = second if block is latest else latest
+        closer = runner_up if block is latest else latest
         if block.last_call < earliest and block.first_ret < closer.last_call:
-            for one in _ancestors(block, blocks) if block.follows else (block,):
-                blocks.pop(one.value, None)
+            for ancestor in _ancestors(block, blocks) if block.follows else (block,):
+                blocks.pop(ancestor.value, None)

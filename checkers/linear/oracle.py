@@ -42,17 +42,18 @@ def _is_object_linearizable(operations: Sequence[Operation], model: Model) -> bo
         raise ValueError(
             f"{len(operations)} operations are too many for the oracle: it takes {OPERATIONS_MAX}"
         )
+    # Sets of operations are bit masks. Every operation that returned is required; indeterminate ones are optional.
     required = sum(1 << index for index, operation in enumerate(operations) if operation.ret is not None)
-    seen: set[tuple[int, Hashable]] = set()
+    visited: set[tuple[int, Hashable]] = set()
     todo: list[tuple[int, Hashable]] = [(0, model.initial())]
     while todo:
-        done, state = todo.pop()
-        if (done, state) in seen:
+        linearized, state = todo.pop()
+        if (linearized, state) in visited:
             continue
-        seen.add((done, state))
-        if done & required == required:
+        visited.add((linearized, state))
+        if linearized & required == required:
             return True
-        waiting = [index for index in range(len(operations)) if not done >> index & 1]
+        waiting = [index for index in range(len(operations)) if not linearized >> index & 1]
         returns = [ret for ret in (operations[index].ret for index in waiting) if ret is not None]
         first_return = min(returns)
         for index in waiting:
@@ -60,12 +61,13 @@ def _is_object_linearizable(operations: Sequence[Operation], model: Model) -> bo
             same_process = (
                 operations[other] for other in waiting if operations[other].process == candidate.process
             )
+            # The candidate may go next unless a waiting operation precedes it, in real time or in its own process.
             if candidate.call < first_return and not any(
-                o.ret is not None and o.call < candidate.call for o in same_process
+                earlier.ret is not None and earlier.call < candidate.call for earlier in same_process
             ):
-                after = model.step(state, operations[index])
-                if not isinstance(after, Inconsistent):
-                    todo.append((done | 1 << index, after))
+                next_state = model.step(state, operations[index])
+                if not isinstance(next_state, Inconsistent):
+                    todo.append((linearized | 1 << index, next_state))
     return False
 
 

@@ -1,6 +1,9 @@
 """Turns a search with `checkers.linear.process_order` into a verdict and a shrunk counterexample.
 
-A counterexample is shrunk by *weakening* operations (`give_up`), which discards their results.
+That search looks for one order of all keys' operations that the model allows and that keeps each process's operations
+in sequence. If there is none, the counterexample starts as all operations of the conflicting keys. It is shrunk by
+*weakening* operations (`give_up`): their results are discarded, so they constrain the order less. If the weakened
+history still has no order, those results were not needed to show the violation.
 """
 
 from __future__ import annotations
@@ -20,14 +23,16 @@ from splitbrain.checkers.linear.process_order import OrderSearch
 from splitbrain.checkers.models import Model, effect_of
 from splitbrain.checkers.models.descriptions import described
 from splitbrain.checkers.models.effects import Effect
-from splitbrain.checkers.models.validation import look_back, remarks_of
+from splitbrain.checkers.models.validation import check_purity, remarks_of
 from splitbrain.checkers.verdict import Verdict
 
 ALGORITHM = "process-order"
 #: The search steps for shrinking a counterexample: in total, and for one candidate beyond its number of operations.
 _SHRINK_STEPS, _CANDIDATE_STEPS = 300_000, 3_000
+#: For each limit of a search, the command-line option that raises it.
 _OPTIONS = {"configurations": "--configurations", "bytes": "--mib", "seconds": "--seconds"}
 
+#: The operations of each key.
 Groups = Mapping[Hashable, Sequence[Operation]]
 
 
@@ -41,7 +46,7 @@ class OrderCheck:
     def __init__(self, groups: Groups, model: Model, *, real_time: bool, hints: Groups | None = None) -> None:
         self.stuck: Operation | None = None
         self._groups, self._model, self._real_time, self._hints = groups, model, real_time, hints
-        self._conflict: list[Hashable] = []
+        self._conflicting_keys: list[Hashable] = []  # the keys that together have no order
 
     def decide(self, budget: Budget) -> Verdict:
         """Return the verdict, without a counterexample."""
@@ -49,7 +54,7 @@ class OrderCheck:
         search = OrderSearch(self._groups, self._model, meter, real_time=self._real_time, hints=self._hints)
         count, cause = sum(map(len, self._groups.values())), None
         try:
-            with guarded(budget, 2 * count):
+            with guarded(budget, 2 * count):  # each operation has two events
                 search.run()
         except OverBudget as error:
             cause = str(error)
@@ -59,8 +64,8 @@ class OrderCheck:
                 f"raise it with {_OPTIONS[str(error)]}, or "
                 + ("record times with a finer clock" if self._real_time else "check a shorter history")
             )
-        look_back(self._model)
-        self.stuck, self._conflict = search.stuck, search.conflict
+        check_purity(self._model)
+        self.stuck, self._conflicting_keys = search.stuck, search.conflict
         return Verdict(
             valid="unknown" if cause else "invalid" if search.conflict else "valid",
             model=self._model.name,
@@ -76,51 +81,61 @@ class OrderCheck:
     def explained(self, verdict: Verdict, budget: Budget) -> Verdict:
         """Add the counterexample to an invalid verdict of `decide`."""
         deadline_s = now_s() + max(0.0, budget.seconds_left()) + OVERTIME_S
-        core = self._one_process({key: self._groups[key] for key in self._conflict}, deadline_s)
-        core = self._shrunk(core, deadline_s)
+        counterexample = self._reduce_to_one_process(
+            {key: self._groups[key] for key in self._conflicting_keys}, deadline_s
+        )
+        counterexample = self._shrink(counterexample, deadline_s)
+        # If several keys are involved, prefix the name of each operation with its key.
         shown = [
-            msgspec.structs.replace(op, f=f"{show(key, KEY_CHARS)}: {op.f}") if len(core) > 1 else op
-            for key, operations in core.items()
+            msgspec.structs.replace(op, f=f"{show(key, KEY_CHARS)}: {op.f}")
+            if len(counterexample) > 1
+            else op
+            for key, operations in counterexample.items()
             for op in (described(op, self._model) for op in operations if op.ret is not None)
         ]
         why = "no order explains these results and keeps each process's operations in sequence" + (
             ", even if different processes are concurrent at equal times" if self._real_time else ""
         )
-        key = None if len(core) > 1 else self._conflict[0]
+        key = None if len(counterexample) > 1 else self._conflicting_keys[0]
         explanation = explain_told(shown, self._model, key, verdict.operations, [why], summary=why)
         return replace(verdict, evidence=explanation.lines, figure=explanation.figure)
 
-    def _shrunk(self, core: Groups, deadline_s: float) -> Groups:
+    def _shrink(self, counterexample: Groups, deadline_s: float) -> Groups:
         """Weaken ever smaller chunks of operations, reads and late ones first, while the rest has no order."""
-        completed = [op for operations in core.values() for op in operations if op.ret is not None]
+        completed = [op for operations in counterexample.values() for op in operations if op.ret is not None]
         completed.sort(key=lambda op: (effect_of(self._model, op) is Effect.PURE, op.call))
-        size, steps_left = len(completed), _SHRINK_STEPS
-        while size > 1:
-            size = (size + 1) // 2
-            for start in reversed(range(0, len(completed), size)):
+        chunk_size, steps_left = len(completed), _SHRINK_STEPS
+        while chunk_size > 1:
+            chunk_size = (chunk_size + 1) // 2
+            for start in reversed(range(0, len(completed), chunk_size)):
                 if steps_left <= 0 or now_s() > deadline_s:
-                    return core
-                chunk = {op.invoke_index for op in completed[start : start + size]}
-                candidate = {key: give_up(operations, chunk, self._model) for key, operations in core.items()}
+                    return counterexample
+                chunk = {op.invoke_index for op in completed[start : start + chunk_size]}
+                candidate = {
+                    key: give_up(operations, chunk, self._model) for key, operations in counterexample.items()
+                }
                 count = sum(map(len, candidate.values()))
                 meter = Meter(_CANDIDATE_STEPS + 4 * count, Budget().bytes_max, deadline_s)
                 if self._has_no_order(candidate, meter):
-                    core = candidate
-                    del completed[start : start + size]
+                    counterexample = candidate
+                    del completed[start : start + chunk_size]
                 steps_left -= count + meter.used
-        return core
+        return counterexample
 
-    def _one_process(self, core: Groups, deadline_s: float) -> Groups:
+    def _reduce_to_one_process(self, counterexample: Groups, deadline_s: float) -> Groups:
         """Weaken all processes but one, if that one contradicts itself. Such a search is short."""
-        all_operations = [op for operations in core.values() for op in operations]
-        for process in list(dict.fromkeys(op.process for op in all_operations))[
-            : _SHRINK_STEPS // len(all_operations) // 4
-        ]:
+        all_operations = [op for operations in counterexample.values() for op in operations]
+        processes = list(dict.fromkeys(op.process for op in all_operations))
+        # Each attempt passes over all operations. Limit the attempts to about a quarter of the shrinking budget.
+        attempts_max = _SHRINK_STEPS // len(all_operations) // 4
+        for process in processes[:attempts_max]:
             others = {op.invoke_index for op in all_operations if op.process != process}
-            candidate = {key: give_up(operations, others, self._model) for key, operations in core.items()}
+            candidate = {
+                key: give_up(operations, others, self._model) for key, operations in counterexample.items()
+            }
             if self._has_no_order(candidate, Meter(_CANDIDATE_STEPS, Budget().bytes_max, deadline_s)):
                 return candidate
-        return core
+        return counterexample
 
     def _has_no_order(self, groups: Groups, meter: Meter) -> bool:
         try:

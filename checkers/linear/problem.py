@@ -6,6 +6,11 @@ Terms
     for each pair. An operation is identified by its *index* in `Problem.operations`. An *info* operation is one whose
     outcome is unknown.
 
+    An operation's *effect* is `PURE` if it never changes the state (a read), `OVERWRITE` if the state after it does not
+    depend on the state before (a write), and otherwise `GENERAL`. A register operation has a *code*: ``("read", v)``,
+    ``("read",)`` if any value fits, ``("write", v)``, ``("cas", old, new)``, or ``("differs", old)`` for a failed cas.
+    So ``code[1]`` is the value that an operation other than a write tests, and ``code[-1]`` is the value it writes.
+
 Simplifications, none of which changes the verdict
     *Pure info operations are dropped.* A read without a response has no effect and constrains nothing.
 
@@ -62,6 +67,11 @@ _OTHER = Words("a value that no operation saw")
 class Problem:
     """The operations of one object in the order of their calls, with a memoized transition function.
 
+    Args:
+        keys: for each operation, a value that is equal for operations of the same kind.
+        effects: for each operation, its effect.
+        step: takes a state and an operation's index, and returns the next state or an `Inconsistent`.
+
     Attributes:
         operations: the operations that remain after simplification; `call`, `ret` and `kind` are parallel to it.
         call: the positions of the invocations in the order of events.
@@ -97,20 +107,21 @@ class Problem:
         self._step = step
         #: For a register, the code of each kind; otherwise None.
         self.forms: list[RegisterCode] | None = None
-        #: For an append-only object, whether appends can extend a state to one that an operation accepts; else None.
-        #: If it is set, all `GENERAL` operations are blind (`checkers.models.effects`).
+        #: For an append-only object, a function of a state and an operation's index: whether appends can extend the
+        #: state to one that the operation accepts. Otherwise None. If it is set, all `GENERAL` operations are appends,
+        #: which are legal in every state (`Effect.BLIND`).
         self.grows: Callable[[Any, int], bool] | None = None
         self.memo: list[dict[int, int]] = [{} for _ in kinds]
-        self._reached: list[dict[int, bool]] = [{} for _ in kinds]
+        self._reaches_memo: list[dict[int, bool]] = [{} for _ in kinds]
         self.initial = 0
 
     def next(self, kind: int, state: int) -> int:
         """Return the state after an operation of this kind, or `ILLEGAL`."""
-        known = self.memo[kind].get(state)
-        if known is not None:
-            return known
-        after = self._step(self.states[state], self.sample[kind])
-        number = ILLEGAL if isinstance(after, Inconsistent) else self.number(after)
+        cached = self.memo[kind].get(state)
+        if cached is not None:
+            return cached
+        next_state = self._step(self.states[state], self.sample[kind])
+        number = ILLEGAL if isinstance(next_state, Inconsistent) else self.number(next_state)
         self.memo[kind][state] = number
         return number
 
@@ -122,9 +133,9 @@ class Problem:
     def reaches(self, kind: int, state: int) -> bool:
         """Whether the state may lead, without an overwrite, to one that accepts this kind. False is definite."""
         assert self.grows is not None, "asked of objects that only grow"
-        known = self._reached[kind].get(state)
+        known = self._reaches_memo[kind].get(state)
         if known is None:
-            known = self._reached[kind][state] = self.grows(self.states[state], self.sample[kind])
+            known = self._reaches_memo[kind][state] = self.grows(self.states[state], self.sample[kind])
         return known
 
     def number(self, state: Hashable) -> int:
@@ -191,19 +202,20 @@ def _needed(codes: Sequence[RegisterCode], infos: Sequence[bool]) -> list[bool]:
     if any(code[0] == "differs" for code in codes):
         return [True] * len(codes)
     observed: set[Hashable] = set()
-    sources: dict[Hashable, list[Hashable]] = {}
-    for code, info in zip(codes, infos, strict=True):
-        if code[0] == "cas" and info:
-            sources.setdefault(code[2], []).append(code[1])
+    # For each value, the values that an info cas would have replaced with it.
+    expected_by_new_value: dict[Hashable, list[Hashable]] = {}
+    for code, is_info in zip(codes, infos, strict=True):
+        if code[0] == "cas" and is_info:
+            expected_by_new_value.setdefault(code[2], []).append(code[1])
         elif code[0] != "write" and len(code) > 1:
             observed.add(code[1])
-    todo = [old for new in sources if new in observed for old in sources[new]]
+    todo = [old for new in expected_by_new_value if new in observed for old in expected_by_new_value[new]]
     while todo:
         value = todo.pop()
         if value not in observed:
             observed.add(value)
-            todo.extend(sources.get(value, ()))
-    return [not info or code[-1] in observed for code, info in zip(codes, infos, strict=True)]
+            todo.extend(expected_by_new_value.get(value, ()))
+    return [not is_info or code[-1] in observed for code, is_info in zip(codes, infos, strict=True)]
 
 
 def _merge_irrelevant(code: RegisterCode, relevant: set[Hashable]) -> RegisterCode:
@@ -239,9 +251,11 @@ def groups_of(history: History, model: Model) -> dict[Hashable, list[Operation]]
     for operation in history.operations:
         if operation.status == "mismatch" and not keep_mismatch:
             continue
-        problem = misfit(model, operation)
-        if problem is not None:
-            raise HistoryError(f"{history.where(operation.invoke_index)}: {problem}; choose another model")
+        misfit_reason = misfit(model, operation)
+        if misfit_reason is not None:
+            raise HistoryError(
+                f"{history.where(operation.invoke_index)}: {misfit_reason}; choose another model"
+            )
         groups.setdefault(object_of(operation), []).append(operation)
     return groups
 
@@ -278,24 +292,24 @@ class Levels:
 
     def _assign_slots(self) -> None:
         ret, call = self.problem.ret, self.problem.call
-        free: list[int] = []
-        slots = 0
-        window: list[int] = []
-        upcoming = 0
+        free_slots: list[int] = []
+        slot_count = 0
+        in_flight: list[int] = []
+        next_index = 0
         for returning in self.rets:
             horizon = ret[returning]
-            while upcoming < len(call) and call[upcoming] < horizon:
-                if ret[upcoming] != NEVER:
-                    if free:
-                        self.bit[upcoming] = 1 << free.pop()
+            while next_index < len(call) and call[next_index] < horizon:
+                if ret[next_index] != NEVER:
+                    if free_slots:
+                        self.bit[next_index] = 1 << free_slots.pop()
                     else:
-                        self.bit[upcoming] = 1 << slots
-                        slots += 1
-                    window.append(upcoming)
-                upcoming += 1
-            self.pending.append(tuple(window))
-            window.remove(returning)
-            free.append(self.bit[returning].bit_length() - 1)
+                        self.bit[next_index] = 1 << slot_count
+                        slot_count += 1
+                    in_flight.append(next_index)
+                next_index += 1
+            self.pending.append(tuple(in_flight))
+            in_flight.remove(returning)
+            free_slots.append(self.bit[returning].bit_length() - 1)
 
 
 # -- the budget of a search -------------------------------------------------------------------------------------

@@ -7,14 +7,22 @@ the two together have none.
     p0  |-- write x 1 --|-- read y -> null --|
     p1  |-- write y 1 --|-- read x -> null --|
 
+Terms
+    An *object* is one key. An *info* is an indeterminate operation, which may take effect or not. A *cut* is a set of
+    completed operations that have taken effect (`_Cut`). A *node* is a cut of one object with its state and its used
+    infos (`_Node`), and a *move* applies one more operation to a node. An operation's `number` is its index in the
+    order of invocations, and an `owner` is the index of the object that it belongs to.
+
 Theory of operation
     Each object is searched by itself, depth first (`_Object`). The search remembers which of its nodes are *viable*:
     the object's remaining operations can be ordered from there. `OrderSearch` then interleaves the objects, and enters
     only viable nodes. What can still go wrong is a cycle through several objects. Two rules keep that search small:
 
-    - Stubborn sets. It tries the moves of one object, and those of every object that one of these moves waits for. Any
-      solution can be rearranged to start with such a move, because moves of different objects commute.
-    - Backjumping. A dead end names the objects that cause it. Moves of other objects are undone without alternatives.
+    - Stubborn sets (a partial-order reduction). The search tries the moves of only one object. If one of those moves
+      must wait for an operation of another object, it tries that object's moves as well, and so on. Any solution can be
+      rearranged to start with such a move, because moves of different objects commute.
+    - Backjumping. Each dead end records the objects that cause it. When backtracking, moves of other objects are undone
+      without trying their alternatives, which would lead to the same dead end.
 """
 
 from __future__ import annotations
@@ -34,7 +42,7 @@ from splitbrain.checkers.linear.problem import (
 from splitbrain.checkers.linear.witness import verify_interleaving
 from splitbrain.checkers.models import Model
 
-_NONE = -1
+_NONE = -1  # in place of an operation's number: no operation
 #: Trying this many indeterminate operations counts as one step of the search.
 _INFOS_PER_STEP = 16
 
@@ -57,14 +65,15 @@ class _Precedence:
     def __init__(self, operations: Sequence[Operation], *, real_time: bool) -> None:
         self.process = [operation.process for operation in operations]
         self.ret = [NEVER if operation.ret is None else operation.ret for operation in operations]
+        # Without real time, every operation counts as called before all returns, so only process order remains.
         self._call = [operation.call if real_time else _NONE for operation in operations]
-        self._next = [_NONE] * len(operations)
+        self._next = [_NONE] * len(operations)  # the next completed operation of the same process
         first: dict[int, int] = {}
         for number in reversed(range(len(operations))):
             if self.ret[number] != NEVER:
                 self._next[number] = first.get(self.process[number], _NONE)
                 first[self.process[number]] = number
-        self._firsts = sorted(first.values())
+        self._first_of_each_process = sorted(first.values())
         self.start = self._cut([], 0)
 
     def after(self, cut: _Cut, number: int) -> _Cut:
@@ -78,11 +87,12 @@ class _Precedence:
         return self._cut(heads, cut.started)
 
     def _cut(self, heads: list[int], started: int) -> _Cut:
+        """Return the cut with these heads, after starting each further process whose first operation may come next."""
         heads.sort(key=self.ret.__getitem__)
-        while started < len(self._firsts) and (
-            not heads or self._call[self._firsts[started]] < self.ret[heads[0]]
+        while started < len(self._first_of_each_process) and (
+            not heads or self._call[self._first_of_each_process[started]] < self.ret[heads[0]]
         ):
-            heads.append(self._firsts[started])
+            heads.append(self._first_of_each_process[started])
             heads.sort(key=self.ret.__getitem__)
             started += 1
         return _Cut(tuple(heads), started)
@@ -118,16 +128,19 @@ def queue_hint(operations: Sequence[Operation]) -> tuple[Operation, ...]:
     taken = {op.result for op in dequeues}
     enqueues = [op for op in operations if op.f == "enqueue" and op.argument in taken]
     numbers = {op.argument: number for number, op in enumerate(enqueues)}
-    entering, leaving = _Precedence(enqueues, real_time=True), _Precedence(dequeues, real_time=True)
-    entered, left = entering.start, leaving.start
+    enqueue_order, dequeue_order = (
+        _Precedence(enqueues, real_time=True),
+        _Precedence(dequeues, real_time=True),
+    )
+    enqueued, dequeued = enqueue_order.start, dequeue_order.start
     order = [op for op in operations if op.f == "dequeue" and op.ret is not None]
-    while entered.heads and left.heads and len(enqueues) == len(dequeues) == len(taken):
-        pairs = ((numbers[dequeues[number].result], number) for number in leaving.ready(left))
-        pair = next((pair for pair in pairs if entering.blocker(entered, pair[0]) == _NONE), None)
+    while enqueued.heads and dequeued.heads and len(enqueues) == len(dequeues) == len(taken):
+        pairs = ((numbers[dequeues[number].result], number) for number in dequeue_order.ready(dequeued))
+        pair = next((pair for pair in pairs if enqueue_order.blocker(enqueued, pair[0]) == _NONE), None)
         if pair is None:
             break
         order.append(enqueues[pair[0]])
-        entered, left = entering.after(entered, pair[0]), leaving.after(left, pair[1])
+        enqueued, dequeued = enqueue_order.after(enqueued, pair[0]), dequeue_order.after(dequeued, pair[1])
     return tuple(order)
 
 
@@ -139,8 +152,9 @@ class _Node(NamedTuple):
     infos: int
 
 
-_Move = tuple[int, _Node]
-#: For a cut and a state, values of `_Node.infos`. A node with a subset of another's bits has all of its moves.
+_Move = tuple[int, _Node]  # an operation's number, and the node after it
+#: A set of nodes: for each (cut, state), which is ``node[:2]``, the values of `_Node.infos`. Of two such nodes, one
+#: that has used only a subset of the other's infos can make every move that the other can.
 _Nodes = dict[tuple[_Cut, int], list[int]]
 
 
@@ -152,7 +166,13 @@ def _covers(nodes: _Nodes, node: _Node) -> bool:
 
 @dataclass(slots=True)
 class _Value:
-    """The last operation of each process that observes or writes a register's value, and its indeterminate writes."""
+    """The operations that involve one value of a register.
+
+    Attributes:
+        observers: for each process, its last completed operation that read or expected the value.
+        writers: for each process, its last completed operation that wrote the value.
+        infos: the bits of the indeterminate operations that write the value.
+    """
 
     observers: dict[int, int] = field(default_factory=dict)
     writers: dict[int, int] = field(default_factory=dict)
@@ -181,24 +201,28 @@ class _Object:
         self.furthest = next(iter(self.order.start.heads), _NONE)
         self._meter = meter
         infos = (number for number, ret in enumerate(problem.ret) if ret == NEVER)
-        self._bits = {number: 1 << bit for bit, number in enumerate(infos)}
+        #: For each indeterminate operation, its bit in `_Node.infos`.
+        self._info_bits = {number: 1 << bit for bit, number in enumerate(infos)}
+        #: The viable nodes: for each (cut, state), pairs of `_Node.infos` and the operation to apply next.
         self._viable: dict[tuple[_Cut, int], list[tuple[int, int]]] = {}
-        self._dead: _Nodes = {}
+        self._dead: _Nodes = {}  # the nodes that are known not to be viable
+        #: The priority of each operation, lowest first: the hint's order, and then the order of returns.
         self._rank = [len(hint) + ret for ret in problem.ret]
+        #: For a completed operation, the indeterminate ones that the hint puts just before it.
         self._hinted_infos: dict[int, list[int]] = {}
-        self._follow(hint)
+        self._apply_hint(hint)
         #: Whether steps that keep the state are tried first: they may be reads that the model did not declare pure.
         self._guesses_reads = not hint and PURE not in problem.effect
         self._values: dict[int, _Value] = {}
         self._index_values()
 
-    def _follow(self, hint: Sequence[Operation]) -> None:
+    def _apply_hint(self, hint: Sequence[Operation]) -> None:
         """Rank the operations by the hint, and attach its indeterminate operations to the next completed one."""
         numbers = {operation.invoke_index: n for n, operation in enumerate(self.problem.operations)}
         infos: list[int] = []
         for rank, operation in enumerate(hint):
             number = numbers.get(operation.invoke_index, _NONE)
-            if number in self._bits:
+            if number in self._info_bits:
                 infos.append(number)
             elif number != _NONE:
                 self._rank[number] = rank
@@ -206,27 +230,30 @@ class _Object:
                     self._hinted_infos[number], infos = infos, []
 
     def _index_values(self) -> None:
+        """Fill `_values`, if the object is a register."""
         problem = self.problem
+        # A form is ("read", value), ("write", value), ("cas", old, new) and so on; only registers have forms.
         for number, form in enumerate(
             [problem.forms[kind] for kind in problem.kind] if problem.forms else ()
         ):
             process = self.order.process[number]
-            if form[0] in ("read", "cas") and len(form) > 1 and number not in self._bits:
+            if form[0] in ("read", "cas") and len(form) > 1 and number not in self._info_bits:
                 self._values.setdefault(problem.number(form[1]), _Value()).observers[process] = number
             if form[0] in ("write", "cas"):
                 value = self._values.setdefault(problem.number(form[-1]), _Value())
-                if number in self._bits:
-                    value.infos |= self._bits[number]
+                if number in self._info_bits:
+                    value.infos |= self._info_bits[number]
                 else:
                     value.writers[process] = number
 
     def after(self, node: _Node, number: int) -> _Node | None:
         """Apply an operation; None if it is illegal, or loses a register's value that must still be observed."""
         state = self.problem.next(self.problem.kind[number], node.state)
-        if state == ILLEGAL or (state == node.state and number in self._bits):
+        if state == ILLEGAL or (state == node.state and number in self._info_bits):
             return None
-        cut, infos = self.order.after(node.cut, number), node.infos | self._bits.get(number, 0)
+        cut, infos = self.order.after(node.cut, number), node.infos | self._info_bits.get(number, 0)
         old = self._values.get(node.state) if state != node.state else None
+        # The old value is lost if an operation must still observe it, and no remaining operation can write it again.
         is_lost = (
             old is not None
             and not old.infos & ~infos
@@ -240,11 +267,11 @@ class _Object:
         return self.problem.effect[self.problem.kind[number]] == PURE
 
     def _is_available(self, node: _Node, info: int) -> bool:
-        return not node.infos & self._bits[info] and self.order.blocker(node.cut, info) == _NONE
+        return not node.infos & self._info_bits[info] and self.order.blocker(node.cut, info) == _NONE
 
     def moves(self, node: _Node) -> Iterator[_Move]:
         """Yield every legal move."""
-        infos = (info for info in self._bits if self._is_available(node, info))
+        infos = (info for info in self._info_bits if self._is_available(node, info))
         for number in (*self.order.ready(node.cut), *infos):
             if after := self.after(node, number):
                 yield number, after
@@ -252,7 +279,7 @@ class _Object:
     def _new_moves(self, node: _Node, seen: _Nodes) -> Iterator[_Move]:
         """Yield the moves that are worth trying, the most promising first, and add their targets to `seen`."""
 
-        def unseen(number: int) -> list[_Move]:
+        def move_if_new(number: int) -> list[_Move]:
             after = self.after(node, number)
             if after is None or _covers(seen, after) or _covers(self._dead, after):
                 return []
@@ -262,19 +289,22 @@ class _Object:
         problem, ready = self.problem, self.order.ready(node.cut)
         for number in ready:
             if self.is_pure(number) and problem.next(problem.kind[number], node.state) != ILLEGAL:
-                yield from unseen(number)
+                yield from move_if_new(number)
                 return
         for number in ready if len(ready) > 1 and self._guesses_reads else ():
             if problem.next(problem.kind[number], node.state) == node.state:
-                yield from unseen(number)
+                yield from move_if_new(number)
         for number in sorted(ready, key=self._rank.__getitem__):
             for info in self._hinted_infos.get(number, ()):
-                yield from unseen(info) if self._is_available(node, info) else ()
-            yield from unseen(number)
-        # One of each kind, and all at once, so that nodes with few indeterminate operations cover those with more.
-        infos = {problem.kind[info]: info for info in reversed(self._bits) if self._is_available(node, info)}
-        self._meter.count(len(self._bits) // _INFOS_PER_STEP)
-        yield from [move for info in infos.values() for move in unseen(info)]
+                yield from move_if_new(info) if self._is_available(node, info) else ()
+            yield from move_if_new(number)
+        # Try one indeterminate operation of each kind. The list adds all their targets to `seen` before any is
+        # explored, so that deeper nodes, which have used more indeterminate operations, are recognized as covered.
+        infos = {
+            problem.kind[info]: info for info in reversed(self._info_bits) if self._is_available(node, info)
+        }
+        self._meter.count(len(self._info_bits) // _INFOS_PER_STEP)
+        yield from [move for info in infos.values() for move in move_if_new(info)]
 
     def known_move(self, node: _Node) -> int:
         """Return an operation that is known to lead from this node to a viable one, or `_NONE`."""
@@ -288,6 +318,7 @@ class _Object:
         if not root.cut.heads or self.known_move(root) != _NONE:
             return True
         seen: _Nodes = {root[:2]: [root.infos]}
+        # Each entry: the operation that led to a node, the node, and its untried moves.
         path = [(_NONE, root, self._new_moves(root, seen))]
         while path:
             move = next(path[-1][2], None)
@@ -302,8 +333,8 @@ class _Object:
                     number = entered_by
                 return True
             path.append((number, node, self._new_moves(node, seen)))
-        for core, infos in seen.items():
-            self._dead.setdefault(core, []).extend(infos)
+        for cut_and_state, infos in seen.items():
+            self._dead.setdefault(cut_and_state, []).extend(infos)
         return False
 
 
@@ -389,29 +420,32 @@ class OrderSearch:
         return order
 
     def _interleave(self) -> list[_Frame] | None:
+        """Return the steps of an order of all objects' operations, or set `conflict` and return None."""
         nodes = self._nodes
-        dead: dict[_Cut, list[dict[int, _Node]]] = {}
+        # For each cut, its known dead ends. A dead end is given by the nodes of the objects that cause it.
+        dead_ends: dict[_Cut, list[dict[int, _Node]]] = {}
         causes: set[int] = set()
         path = [_Frame(0, _NONE, nodes[0], self._order.start, causes, self._moves(self._order.start, causes))]
         while path[-1].cut.heads:
-            self._meter.spend(len(dead))
+            self._meter.spend(len(dead_ends))
             frame = path[-1]
             if move := next(frame.moves, None):
                 owner, (number, node) = move
                 cut, causes = self._order.after(frame.cut, self._positions[owner][number]), set()
                 path.append(_Frame(owner, number, nodes[owner], cut, causes, self._moves(cut, causes)))
                 nodes[owner] = node
-                known = (
+                matching_dead_ends = (
                     dead_end
-                    for dead_end in dead.get(cut, ())
+                    for dead_end in dead_ends.get(cut, ())
                     if all(nodes[n] == dead_end[n] for n in dead_end)
                 )
-                causes = set(next(known, ()))
+                causes = set(next(matching_dead_ends, ()))
                 if not causes:
                     continue
             else:
                 causes = frame.causes
-                dead.setdefault(frame.cut, []).append({owner: nodes[owner] for owner in causes})
+                dead_ends.setdefault(frame.cut, []).append({owner: nodes[owner] for owner in causes})
+            # A dead end: backjump by undoing moves up to and including the latest move of an object that causes it.
             while path:
                 frame = path.pop()
                 nodes[frame.owner] = frame.before

@@ -1,5 +1,10 @@
 """Checks registers whose responses carry revisions, in nearly linear time: the revisions give the order.
 
+A *revision* is a number that the store increases with each change, as etcd does, and reports in its responses. An
+operation's *code* is ``("read", v)``, ``("read",)`` if any value fits, ``("write", v)``, ``("cas", old, new)``, or
+``("differs", old)`` for a failed cas. So ``code[-1]`` is the value that a change writes. An *info* is an indeterminate
+operation, one whose outcome is unknown.
+
 Contract
     1. The input is the operations of one key, in which each acknowledged change has an `Op.revision`. Other histories
        give None, and go to the general search.
@@ -12,9 +17,11 @@ Theory of operation
     A *slot* is a change followed by the reads that saw its revision; the initial value has the first slot. Every
     linearization passes through the slots in the order of revisions, and reads within a slot commute. So the *fixed*
     operations, those with a revision, are linearizable iff
-        no two acknowledged changes have one revision,
-        reads saw the value of their slot, failed cas did not, and a cas expected the value of the previous slot,
-        none returned before one of an earlier slot was called, or a read before the change that it saw.
+        - no two acknowledged changes have the same revision;
+        - each read saw the value of its slot, each failed cas expected another value, and each successful cas
+          expected the value of the previous slot;
+        - no operation returned before an operation of an earlier slot was called, and no read returned before the
+          change of its own slot was called.
 
     *A slot without a writer* was made by an indeterminate write of the observed value, called before any operation of
     this or a later slot returned. That deadline grows with the revision, so for each value the first slot gets the
@@ -47,7 +54,7 @@ from splitbrain.checkers.models import Model, Register, RegisterCode
 from splitbrain.checkers.models.revisions import RevisionRegister
 from splitbrain.checkers.verdict.words import counted
 
-_SHOWN = 48  # the most characters of a value in a message
+_VALUE_CHARS = 48  # the most characters of a value in a message
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +92,8 @@ class _Slot:
 
 
 class _Clash(Exception):
+    """Raised when operations contradict each other; `found` is the resulting negative result."""
+
     def __init__(self, why: str, *operations: Operation) -> None:
         super().__init__(why)
         self.found = Found(clash=operations, why=why)
@@ -94,7 +103,7 @@ class _UndecidedError(Exception):
     pass
 
 
-def tells(operations: Sequence[Operation]) -> bool:
+def has_revisions(operations: Sequence[Operation]) -> bool:
     """Whether any operation has a revision."""
     return any(operation.revision is not None for operation in operations)
 
@@ -105,7 +114,7 @@ def decide(operations: Sequence[Operation], model: Model) -> Found | None:
     Returns:
         None if this module cannot decide, which includes every model but `Register` and `RevisionRegister`.
     """
-    if not isinstance(model, Register | RevisionRegister) or not tells(operations):
+    if not isinstance(model, Register | RevisionRegister) or not has_revisions(operations):
         return None
     check = _Check(model)
     try:
@@ -131,7 +140,7 @@ def _call(operation: Operation) -> int:
 
 def _text(operation: Operation, code: RegisterCode) -> str:
     """Describe an operation, for example ``write 3 [4..7] of process 2``."""
-    values = " to ".join(show(value, _SHOWN) for value in code[1:])
+    values = " to ".join(show(value, _VALUE_CHARS) for value in code[1:])
     end = "" if operation.complete_index is None else operation.complete_index
     action = "failed cas from" if code[0] == "differs" else operation.f
     return f"{action} {values} [{operation.invoke_index}..{end}] of process {operation.process}"
@@ -175,7 +184,9 @@ class _Check:
                     self.infos.setdefault(code[-1], []).append(operation)
             elif revision is None:
                 self._add_loose(operation, changes=changes)
-            elif revision < changes:  # the initial value has revision 0
+            elif revision < (
+                1 if changes else 0
+            ):  # revision 0 is the initial value, so no change can create it
                 raise _UndecidedError
             elif not changes:
                 self.reads.setdefault(revision, []).append(operation)
@@ -195,26 +206,26 @@ class _Check:
 
     def make_slots(self) -> None:
         """Create a slot for each revision that was written or observed."""
-        first = self.slots[0]
-        if first.value is not None and self.reads:
-            self._find_start(first)
+        initial_slot = self.slots[0]
+        if initial_slot.value is not None and self.reads:
+            self._find_initial_revision(initial_slot)
         for revision in sorted(self.writers.keys() | self.reads.keys()):
             reads = self.reads.get(revision, [])
             writer = self.writers.get(revision)
-            if revision == first.revision and writer is None:
-                first.reads = reads
+            if revision == initial_slot.revision and writer is None:
+                initial_slot.reads = reads
                 continue
             value = self.code(writer)[-1] if writer is not None else self._observed_value(reads)
             self.slots.append(_Slot(revision, value, writer, reads))
 
-    def _find_start(self, first: _Slot) -> None:
+    def _find_initial_revision(self, initial_slot: _Slot) -> None:
         """Give the initial value the lowest observed revision, if the reads of that revision saw it."""
         lowest = min(self.reads)
         if lowest in self.writers or lowest > min(self.writers, default=NEVER):
             return
-        if self._observed_value(self.reads[lowest]) == first.value:
-            first.revision = lowest
-            self.is_exact = first.value not in self.infos and self.is_exact
+        if self._observed_value(self.reads[lowest]) == initial_slot.value:
+            initial_slot.revision = lowest
+            self.is_exact = initial_slot.value not in self.infos and self.is_exact
 
     def _observed_value(self, reads: Sequence[Operation]) -> Hashable:
         """Return the value that reads saw at a revision without an acknowledged change."""
@@ -234,14 +245,14 @@ class _Check:
             infos = sorted(self.infos.get(value, []), key=lambda operation: operation.call)
             if len(infos) < len(indexes):
                 read = self.slots[indexes[len(infos)]].reads[0]
-                times = (
+                remark = (
                     f" (only {counted(len(infos), 'write')} of that value had an unknown outcome)"
                     if infos
                     else ""
                 )
                 why = (
                     f"{self.text(read)} returned its value with revision {read.revision}, but no write "
-                    f"could have stored that value at that revision{times}"
+                    f"could have stored that value at that revision{remark}"
                 )
                 raise _Clash(why, read)
             self.spare[value] = len(infos) - len(indexes)
@@ -280,7 +291,7 @@ class _Check:
                 why = (
                     f"{self.text(slot.writer)} created revision {slot.revision}, but the value before it was "
                 )
-                why += f"{show(before.value, _SHOWN)} ({self._describe_origin(before)})"
+                why += f"{show(before.value, _VALUE_CHARS)} ({self._describe_origin(before)})"
                 raise _Clash(why, *(op for op in (before.writer, slot.writer) if op is not None))
 
     def _describe_origin(self, slot: _Slot) -> str:
@@ -292,12 +303,15 @@ class _Check:
 
     def _check_read(self, read: Operation, slot: _Slot) -> None:
         code = self.code(read)
+        # A read must equal the slot's value, and a failed cas must differ from it.
         if len(code) == 1 or (code[1] == slot.value) is (code[0] == "read"):
             return
-        where = f"but the value at revision {slot.revision} was {show(slot.value, _SHOWN)}"
-        others = [op for op in slot.fixed if op is not read and self.code(op)[-1] == slot.value][:1]
-        seen = f": {self.text(others[0])}" if others else ""
-        raise _Clash(f"{self.text(read)} saw revision {slot.revision}, {where}{seen}", *others, read)
+        actual_value = f"but the value at revision {slot.revision} was {show(slot.value, _VALUE_CHARS)}"
+        witnesses = [op for op in slot.fixed if op is not read and self.code(op)[-1] == slot.value][:1]
+        evidence = f": {self.text(witnesses[0])}" if witnesses else ""
+        raise _Clash(
+            f"{self.text(read)} saw revision {slot.revision}, {actual_value}{evidence}", *witnesses, read
+        )
 
     def check_times(self) -> None:
         """Check that no operation returned before its slot's change, or anything in an earlier slot, was called."""
@@ -312,6 +326,7 @@ class _Check:
                 latest = read if latest is None else max(latest, read, key=_call)
 
     def _backwards(self, operation: Operation, revision: int, later: Operation) -> _Clash:
+        """Return the clash in which `later` was called after the operation returned, yet must take effect before it."""
         first = f"{self.text(operation)} returned revision {revision}"
         later_revision = self.assigned_revisions.get(later.invoke_index, later.revision)
         return _Clash(
@@ -324,15 +339,19 @@ class _Check:
         """Place the loose operations into slots, and return the whole linearization."""
         slots = self.slots
         slot_index = _SlotIndex(slots)
+        # For each slot, the latest call among its change and all operations of earlier slots.
         latest_calls: list[int] = []
         latest = -1
         for slot in slots:
             latest = max(latest, -1 if slot.writer is None else slot.writer.call)
             latest_calls.append(latest)
             latest = max([latest, *(read.call for read in slot.reads)])
+        # For each slot, the earliest return among the operations of all later slots.
         firsts = self._first_returns()[1:]
         returns = [NEVER if first is None else _ret(first) for first in firsts]
         loose_by_slot: list[list[Operation]] = [[] for _ in slots]
+        # A heap of the placed loose operations, as (return, invocation index, slot). `floor` is the highest slot of one
+        # that has already returned; operations that are called later cannot go into an earlier slot.
         returning: list[tuple[int, int, int]] = []
         floor = 0
         for operation in sorted(self.loose, key=lambda operation: operation.call):
@@ -380,10 +399,10 @@ class _SlotIndex:
         for at, slot in enumerate(slots):
             self._by_value.setdefault(slot.value, []).append(at)
         #: For each slot the next one with another value.
-        self._other = [len(slots)] * len(slots)
+        self._next_different = [len(slots)] * len(slots)
         for at in range(len(slots) - 2, -1, -1):
             same = slots[at].value == slots[at + 1].value
-            self._other[at] = self._other[at + 1] if same else at + 1
+            self._next_different[at] = self._next_different[at + 1] if same else at + 1
         self._values = [slot.value for slot in slots]
 
     def next(self, code: RegisterCode, start: int) -> int | None:
@@ -391,7 +410,7 @@ class _SlotIndex:
         if start >= self._count or len(code) == 1:
             return start if start < self._count else None
         if code[0] == "differs":
-            at = self._other[start] if self._values[start] == code[1] else start
+            at = self._next_different[start] if self._values[start] == code[1] else start
             return at if at < self._count else None
         matching = self._by_value.get(code[1], [])
         at = bisect_left(matching, start)

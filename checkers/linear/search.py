@@ -15,6 +15,10 @@ Theory of operation
     linearized with it (Lowe's just-in-time linearization). The history is linearizable iff a configuration passes the
     last level: any remaining operation never returned, and may be omitted.
 
+    An operation is *pure* if it never changes the state (a read), an *overwrite* if the state after it does not depend
+    on the state before (a write), and *blind* if it is legal in every state (an append). Operations, kinds and states
+    are small integers, which `Problem` defines; `Problem.next` returns a negative number for an illegal step.
+
     Reductions:
 
     R1  A pure operation that is legal now is linearized at once, since it changes nothing for the others.
@@ -58,7 +62,7 @@ from splitbrain.checkers.linear.lookahead import Lookahead
 from splitbrain.checkers.linear.problem import OVERWRITE, PURE, Exhausted, Levels, Meter, Problem
 
 #: The least number of configurations in the first turn.
-_FIRST_SHARE = 2_000
+_FIRST_TURN_STEPS = 2_000
 #: The first turn has this many configurations for each operation, so that an easy search need not start over.
 EASY_PER_OPERATION = 16
 #: Larger groups of configurations skip the quadratic comparison in `_undominated`.
@@ -126,7 +130,7 @@ class Searcher:
         self.problem = problem
         self.levels = Levels(problem)
         self.meter = meter
-        self.held = 0
+        self.held = 0  # the number of configurations in memory, for the meter's limit on bytes
         self.ahead = Lookahead(problem, self.levels) if problem.grows is not None else None
         self.start = Config(problem.initial, 0, 0, (0,) * len(self.levels.info_kinds), None)
 
@@ -153,7 +157,7 @@ class Searcher:
         `bit` is the slot of the returning operation.
         """
         returning = self.levels.rets[level]
-        seen = _Antichain()
+        visited = _Antichain()
         # Each item: a configuration, whether it is one of `configs`, and whether it ends in an unobserved overwrite.
         work: list[tuple[Config, bool, bool]] = []
         for config in configs:
@@ -161,11 +165,11 @@ class Searcher:
                 passed.add(_without(config, bit))
             else:
                 settled, _ = self._settle(config, level)
-                if seen.add(settled):
+                if visited.add(settled):
                     work.append((settled, True, False))
         at = 0
         while at < len(work):
-            config, is_root, unseen = work[at]
+            config, is_root, is_unobserved = work[at]
             at += 1
             if config.used & bit:
                 passed.add(_without(config, bit))
@@ -173,14 +177,14 @@ class Searcher:
             if is_root and config.opt & bit:
                 passed.add(_without(config, bit))
             self.meter.spend(self.held + len(work))
-            for index, after in self._moves(config, level, unseen):
+            for index, after in self._moves(config, level, is_unobserved):
                 if index == returning:
                     passed.add(_without(after, bit))
                     continue
                 settled, observed = self._settle(after, level)
-                if seen.add(settled):
-                    wrote = self.problem.effect[self.problem.kind[index]] == OVERWRITE
-                    work.append((settled, False, wrote and not observed))
+                if visited.add(settled):
+                    is_overwrite = self.problem.effect[self.problem.kind[index]] == OVERWRITE
+                    work.append((settled, False, is_overwrite and not observed))
         return [config for config, _, _ in work]
 
     def _settle(self, config: Config, level: int) -> tuple[Config, bool]:
@@ -205,10 +209,10 @@ class Searcher:
             return config, observed
         return Config(state, used, opt & ~used, config.infos, config.trail), observed
 
-    def _moves(self, config: Config, level: int, unseen: bool) -> list[tuple[int, Config]]:  # noqa: FBT001
+    def _moves(self, config: Config, level: int, is_unobserved: bool) -> list[tuple[int, Config]]:  # noqa: FBT001
         """Return the operations that may be linearized next (R2, R5), each with the resulting configuration.
 
-        `unseen` means that the last move was an overwrite that nothing has observed, so no overwrite may follow.
+        `is_unobserved` means that the last move was an overwrite that nothing has observed, so no overwrite may follow.
         """
         problem, levels = self.problem, self.levels
         returning = levels.rets[level]
@@ -221,15 +225,16 @@ class Searcher:
         watchers += [levels.info_kinds[n] for n in infos if problem.effect[levels.info_kinds[n]] != OVERWRITE]
         for index in candidates:
             kind = problem.kind[index]
-            wrote = problem.effect[kind] == OVERWRITE
-            if wrote and unseen:
+            is_overwrite = problem.effect[kind] == OVERWRITE
+            if is_overwrite and is_unobserved:
                 continue
             state = problem.next(kind, config.state)
-            if state < 0 or (state == config.state and not wrote and index != returning):
+            if state < 0 or (state == config.state and not is_overwrite and index != returning):
                 continue
             bit = levels.bit[index]
-            opt = self._absorbed(config, level) if wrote else config.opt
-            if wrote and index != returning:
+            opt = self._absorbed(config, level) if is_overwrite else config.opt
+            if is_overwrite and index != returning:
+                # The overwrite is idle if it changes neither the state nor which other operations are optional.
                 idle = state == config.state and opt & ~bit == config.opt & ~bit
                 if idle or not self._wanted(state, watchers):
                     continue
@@ -237,11 +242,11 @@ class Searcher:
             moves.append((index, Config(state, config.used | bit, opt & ~bit, config.infos, trail)))
         for number in infos:
             kind = levels.info_kinds[number]
-            wrote = problem.effect[kind] == OVERWRITE
-            if kind in kinds or (wrote and unseen):
+            is_overwrite = problem.effect[kind] == OVERWRITE
+            if kind in kinds or (is_overwrite and is_unobserved):
                 continue
             state = problem.next(kind, config.state)
-            opt = self._absorbed(config, level) if wrote else config.opt
+            opt = self._absorbed(config, level) if is_overwrite else config.opt
             idle = state == config.state and opt == config.opt
             if state < 0 or idle or not self._wanted(state, watchers):
                 continue
@@ -254,6 +259,7 @@ class Searcher:
     def _candidates(self, config: Config, level: int) -> tuple[list[int], set[int]]:
         """Return the pending operations that R2 allows next, and their kinds."""
         problem, levels = self.problem, self.levels
+        # For each kind, and separately for optional and other operations, the operation that returns first.
         best: dict[tuple[int, bool], int] = {}
         for index in levels.pending[level]:
             if config.used & levels.bit[index]:
@@ -293,8 +299,8 @@ class Searcher:
         return [
             (index, after)
             for index, after in moves
-            if (index == returning or ahead.seen(after.state, after.used, level))
-            and not ahead.hopeless(after.state, after.used, level)
+            if (index == returning or ahead.is_observable(after.state, after.used, level))
+            and not ahead.is_hopeless(after.state, after.used, level)
         ]
 
     def _absorbed(self, config: Config, level: int) -> int:
@@ -327,10 +333,11 @@ class Searcher:
 
     def dfs(self) -> Outcome:
         """Search depth-first, trying first the states that the next observer accepts, and remembering every visit."""
-        levels = len(self.levels.rets)
+        level_count = len(self.levels.rets)
+        # For each level on the current path, the configurations that are still to be tried, the best one last.
         stack: list[list[Config]] = [[self.start]]
-        visited: list[_Antichain] = [_Antichain() for _ in range(levels + 1)]
-        wanted = self._next_observers()
+        visited: list[_Antichain] = [_Antichain() for _ in range(level_count + 1)]
+        next_observer_kinds = self._next_observers()
         deepest, frontier = 0, [self.start]
         self.held = 0
         try:
@@ -340,21 +347,21 @@ class Searcher:
                     stack.pop()
                     continue
                 config = stack[-1].pop()
-                if level == levels:
-                    return self._outcome(levels, [config], "wgl-dfs", valid=True)
+                if level == level_count:
+                    return self._outcome(level_count, [config], "wgl-dfs", valid=True)
                 if not visited[level].add(config):
                     continue
                 self.held += 1
-                after = self.expand([config], level)
-                if not after:
+                successors = self.expand([config], level)
+                if not successors:
                     continue
-                after.reverse()
-                kind = wanted[level + 1]
+                successors.reverse()
+                kind = next_observer_kinds[level + 1]
                 if kind >= 0:
-                    after.sort(key=lambda c: self.problem.next(kind, c.state) >= 0)
-                stack.append(after)
+                    successors.sort(key=lambda c: self.problem.next(kind, c.state) >= 0)
+                stack.append(successors)
                 if level + 1 >= deepest:
-                    frontier = [*(frontier if level + 1 == deepest else []), *after][:_FRONTIER_MAX]
+                    frontier = [*(frontier if level + 1 == deepest else []), *successors][:_FRONTIER_MAX]
                     deepest = level + 1
         except Exhausted as exhausted:
             return self._outcome(deepest, frontier, "wgl-dfs", cause=str(exhausted), valid=None)
@@ -398,41 +405,41 @@ def search(problem: Problem, meter: Meter, orders: Sequence[str] = ("dfs", "bfs"
     If no turn decides, return the outcome of the turn that got farthest. Its cause is that of the last turn, because
     earlier turns only ran out of their shares.
     """
-    share = max(_FIRST_SHARE, EASY_PER_OPERATION * len(problem.operations))
+    turn_steps = max(_FIRST_TURN_STEPS, EASY_PER_OPERATION * len(problem.operations))
     searcher = Searcher(problem, meter)
     total = meter.left
     spent = 0
-    best: Outcome | None = None
+    farthest: Outcome | None = None
     while True:
         for order in orders:
-            meter.left = min(share, total - spent) if len(orders) > 1 else total
+            meter.left = min(turn_steps, total - spent) if len(orders) > 1 else total
             before = meter.used
             searcher.held = 0
             outcome = searcher.dfs() if order == "dfs" else searcher.bfs()
             spent += meter.used - before
             if outcome.valid is not None:
                 return outcome
-            if best is None or outcome.level >= best.level:
-                best = outcome
+            if farthest is None or outcome.level >= farthest.level:
+                farthest = outcome
             if spent >= total or outcome.cause == "seconds" or len(orders) == 1:
-                return replace(best, cause=outcome.cause)
-        if share >= total:
-            return replace(best, cause=outcome.cause)  # type: ignore[return-value,type-var]  # set by the first turn
-        share *= 4
+                return replace(farthest, cause=outcome.cause)
+        if turn_steps >= total:
+            return replace(farthest, cause=outcome.cause)  # type: ignore[return-value,type-var]  # set by the first turn
+        turn_steps *= 4
 
 
 class _Antichain:
     """A set of configurations in which none dominates another with equal state and masks (R6)."""
 
     def __init__(self) -> None:
-        self._by_core: dict[tuple[int, int, int], list[Config]] = {}
+        self._by_state_and_masks: dict[tuple[int, int, int], list[Config]] = {}
 
     def add(self, config: Config) -> bool:
         """Add the configuration and evict those that it dominates; return False if it is itself dominated."""
-        core = config[:3]
-        others = self._by_core.get(core)
+        state_and_masks = config[:3]
+        others = self._by_state_and_masks.get(state_and_masks)
         if others is None:
-            self._by_core[core] = [config]
+            self._by_state_and_masks[state_and_masks] = [config]
             return True
         infos = config.infos
         if not infos or any(_at_most(other.infos, infos) for other in others):
@@ -442,7 +449,7 @@ class _Antichain:
         return True
 
     def configs(self) -> list[Config]:
-        return [config for group in self._by_core.values() for config in group]
+        return [config for group in self._by_state_and_masks.values() for config in group]
 
 
 def _states(configs: Sequence[Config]) -> tuple[int, ...]:
@@ -454,6 +461,7 @@ def _at_most(one: tuple[int, ...], other: tuple[int, ...]) -> bool:
 
 
 def _without(config: Config, bit: int) -> Config:
+    """Return the configuration with this slot freed, as it is after the slot's operation has returned."""
     return Config(config.state, config.used & ~bit, config.opt & ~bit, config.infos, config.trail)
 
 
@@ -478,5 +486,6 @@ def _undominated(configs: list[Config]) -> list[Config]:
 
 
 def _dominates(one: Config, other: Config) -> bool:
+    """Whether `one` can make every move that `other` can; both must be in the same state."""
     different = (one.used ^ other.used) | (one.opt ^ other.opt)
     return not different & ~one.opt and _at_most(one.infos, other.infos)

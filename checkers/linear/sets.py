@@ -1,13 +1,17 @@
 """Linearizability of a set with removes: a depth-first search that delays every update.
 
 Theory of operation
+    The state has one bit for each element, which is set if the element is present. The search passes the operations'
+    returns in order, and the j-th return is *level* j.
+
     An *update* (add, remove) writes one bit, and an *observer* (read, contains) reads all bits or one. Updates of
     different elements commute. So an update that changes its bit can be delayed until an observer needs the change,
     or until an update of that element returns. The search therefore never orders unrelated updates, and ignores an
     indeterminate one until it is needed.
 
     - An observer that matches the state is linearized at once.
-    - An update is *optional* once its bit has had the value that it writes: it can stand there without an effect.
+    - A pending update is *optional* once its bit has had the value that the update writes. It could have been
+      linearized at that moment without an effect, so it may return without being applied.
     - Of several pending updates that make the same change, the one that returns first is used. The others become
       optional, and remain available for longer.
 
@@ -35,13 +39,13 @@ class _Configuration(NamedTuple):
     state: int  # a bit for each element
     done: frozenset[int]  # pending operations that are linearized
     optional: frozenset[int]  # pending updates that need not be applied
-    spent: int  # a bit for each indeterminate update that was applied
+    used_indeterminate: int  # a bit for each indeterminate update that was applied
 
 
 def violation(operations: Sequence[Operation]) -> frozenset[Hashable] | None:
-    """Return elements whose operations are not linearizable: none for a valid history, None if undecided.
+    """Return the elements whose operations are not linearizable, for a set that starts empty.
 
-    The set starts empty.
+    The result is the empty set if the history is valid, and None if this module cannot decide it.
     """
     relevant = [op for op in operations if op.f in _UPDATES or op.ret is not None]
     reads = [() if op.result is None else op.result for op in relevant if op.f == "read"]
@@ -65,17 +69,19 @@ class _Search:
 
     def __init__(self, operations: Sequence[Operation]) -> None:
         self.operations = operations
-        self.bits: dict[Hashable, int] = {}
-        #: For each operation, the bits that it reads or writes, and their values.
+        self.bits: dict[Hashable, int] = {}  # for each element, its bit in the state
+        #: For each operation, the bits that it reads or writes (-1 is all bits), and their values.
         self.masks = [-1 if op.f == "read" else self._bit(op.argument) for op in operations]
         self.values = list(map(self._value, operations))
         self.is_update = [op.f in _UPDATES for op in operations]
         self.returns = [NEVER if op.ret is None else op.ret for op in operations]
-        #: By mask and value, the call of each indeterminate update and its bit in `spent`, earliest first.
+        #: By mask and value, the call of each indeterminate update and its bit in `used_indeterminate`, earliest first.
         self.indeterminate: dict[tuple[int, int], list[tuple[int, int]]] = {}
-        calls = sorted((op.call, n) for n, op in enumerate(operations) if op.ret is None)
-        for number, (call, n) in enumerate(calls):
-            self.indeterminate.setdefault((self.masks[n], self.values[n]), []).append((call, 1 << number))
+        calls = sorted((op.call, index) for index, op in enumerate(operations) if op.ret is None)
+        for number, (call, index) in enumerate(calls):
+            self.indeterminate.setdefault((self.masks[index], self.values[index]), []).append(
+                (call, 1 << number)
+            )
         self.pending = list(self._levels())
 
     def _bit(self, element: Hashable) -> int:
@@ -90,17 +96,17 @@ class _Search:
     def _levels(self) -> Iterator[list[int]]:
         """Yield the pending operations at each return, in the order in which they return."""
         events: list[tuple[int, bool, int]] = []
-        for n, operation in enumerate(self.operations):
+        for index, operation in enumerate(self.operations):
             if operation.ret is not None:
-                events += [(operation.call, False, n), (operation.ret, True, n)]
+                events += [(operation.call, False, index), (operation.ret, True, index)]
         pending: list[int] = []
-        for _, is_return, n in sorted(events):
+        for _, is_return, index in sorted(events):
             if is_return:
                 pending.sort(key=self.returns.__getitem__)
                 yield pending
                 pending = pending[1:]
             else:
-                pending.append(n)
+                pending.append(index)
 
     def run(self) -> bool | None:
         """Return whether the operations are linearizable, or None at the step limit."""
@@ -123,47 +129,64 @@ class _Search:
 
     def _settle(self, node: _Configuration) -> _Configuration:
         """Linearize the observers that match the state, and make the updates that match it optional."""
-        level, state, done, optional, spent = node
-        for n in self.pending[level]:
-            if n not in done and n not in optional and state & self.masks[n] == self.values[n]:
-                if self.is_update[n]:
-                    optional |= {n}
+        level, state, done, optional, used_indeterminate = node
+        for index in self.pending[level]:
+            if (
+                index not in done
+                and index not in optional
+                and state & self.masks[index] == self.values[index]
+            ):
+                if self.is_update[index]:
+                    optional |= {index}
                 else:
-                    done |= {n}
-        return _Configuration(level, state, done, optional, spent)
+                    done |= {index}
+        return _Configuration(level, state, done, optional, used_indeterminate)
 
     def _successors(self, node: _Configuration) -> Iterator[_Configuration | None]:
-        level, state, done, optional, spent = node
+        """Yield the ways to go on: pass the next return, apply the returning update, or satisfy a pending observer.
+
+        None stands for a way that turned out to be impossible.
+        """
+        level, state, done, optional, used_indeterminate = node
         pending = self.pending[level]
         returning = pending[0]
         if returning in done or returning in optional:
-            yield _Configuration(level + 1, state, done - {returning}, optional - {returning}, spent)
+            yield _Configuration(
+                level + 1, state, done - {returning}, optional - {returning}, used_indeterminate
+            )
         if returning in done:
             return
         if self.is_update[returning]:
             yield self._flip(node, self.masks[returning])
-        for n in pending:
-            if not self.is_update[n] and n not in done:
-                yield self._flip(node, (state & self.masks[n]) ^ self.values[n])
+        for index in pending:
+            if not self.is_update[index] and index not in done:
+                yield self._flip(node, (state & self.masks[index]) ^ self.values[index])
 
     def _flip(self, node: _Configuration, bits: int) -> _Configuration | None:
         """Apply an update for each of the bits; None if one has no update available."""
-        level, state, done, optional, spent = node
+        level, state, done, optional, used_indeterminate = node
         pending = self.pending[level]
         now = self.returns[pending[0]]
         state ^= bits
         while bits:
-            bit = bits & -bits
+            bit = bits & -bits  # the lowest set bit
             bits ^= bit
             change = (bit, state & bit)
-            for n in pending:
-                if self.is_update[n] and n not in done and (self.masks[n], self.values[n]) == change:
-                    done, optional = done | {n}, optional - {n}
+            # Prefer a pending update that makes this change, and otherwise use up an indeterminate one.
+            for index in pending:
+                if (
+                    self.is_update[index]
+                    and index not in done
+                    and (self.masks[index], self.values[index]) == change
+                ):
+                    done, optional = done | {index}, optional - {index}
                     break
             else:
                 candidates = self.indeterminate.get(change, ())
-                chosen = next((flag for call, flag in candidates if call < now and not spent & flag), 0)
+                chosen = next(
+                    (flag for call, flag in candidates if call < now and not used_indeterminate & flag), 0
+                )
                 if not chosen:
                     return None
-                spent |= chosen
-        return _Configuration(level, state, done, optional, spent)
+                used_indeterminate |= chosen
+        return _Configuration(level, state, done, optional, used_indeterminate)

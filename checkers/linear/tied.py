@@ -1,9 +1,11 @@
 """Decides linearizability for a history with ties, after the check in the recorded order of events has not passed.
 
-A *tie* is a pair of consecutive operations of one client that share a timestamp (`checkers.history.ties`), so their
-intervals do not express their order. A *relaxation* is a history whose intervals impose only part of the true order.
-If the fast algorithms refute a relaxation, the history is invalid, and they also give the best counterexamples.
-Otherwise the exact search of `checkers.linear.process_order` decides.
+A *tie* occurs when a client invokes an operation at the very timestamp at which its previous one completed
+(`checkers.history.ties`). The two intervals then look concurrent, although the client ran the operations in order. The
+fast algorithms see only intervals, so they cannot be given all of that order. A *relaxation* is a version of the
+history whose intervals impose part of it. A relaxation allows more linearizations than the true order does, so if the
+fast algorithms find none, the history is invalid; they also give the best counterexamples. Otherwise the slower, exact
+search of `checkers.linear.process_order` decides.
 """
 
 from __future__ import annotations
@@ -33,23 +35,30 @@ def decide(
     explain: bool,
 ) -> Verdict:
     """Return the verdict; `by_intervals` checks a history by the order of its intervals alone."""
-    loose = by_intervals(history)
-    if loose.valid != "valid" or loose.algorithm == "dependency graph":  # that graph respects process order
-        return loose
+    # Treating all tied operations as concurrent is the weakest relaxation, so only a pass needs further work. A pass by
+    # the dependency graph (for transactions) is final too, because that graph includes the order within each process.
+    concurrent_verdict = by_intervals(history)
+    if concurrent_verdict.valid != "valid" or concurrent_verdict.algorithm == "dependency graph":
+        return concurrent_verdict
     ties = Ties(history)
+    # If at most one client is tied at any timestamp, a single relaxation expresses the whole order.
     if ties.width == 1:
         return by_intervals(ties.relaxation())
     steps = min(budget.configurations, _FIRST_STEPS + _STEPS_PER_EVENT * len(history))
-    short, groups = replace(budget, configurations=steps), groups_of(history, model)
-    exact = OrderCheck(groups, model, real_time=True, hints=likely_orders(history, groups, model, short))
-    verdict = exact.decide(short)
-    if exact.stuck is not None and (explain or verdict.valid == "unknown"):
-        for relaxation in ties.relaxations(exact.stuck.process):
+    short_budget, groups = replace(budget, configurations=steps), groups_of(history, model)
+    exact_check = OrderCheck(
+        groups, model, real_time=True, hints=likely_orders(history, groups, model, short_budget)
+    )
+    verdict = exact_check.decide(short_budget)
+    # The exact search could not get past an operation. Try the relaxations that keep the order of that operation's
+    # process: they may settle an unknown verdict, or give a better counterexample.
+    if exact_check.stuck is not None and (explain or verdict.valid == "unknown"):
+        for relaxation in ties.relaxations(exact_check.stuck.process):
             if budget.seconds_left() <= 0:
                 break
-            if (refuted := by_intervals(relaxation)).valid == "invalid":
-                return refuted
+            if (relaxed_verdict := by_intervals(relaxation)).valid == "invalid":
+                return relaxed_verdict
     if verdict.valid == "unknown" and budget.seconds_left() > 0:
-        verdict = exact.decide(budget)
-    verdict = replace(verdict, notes=loose.notes)
-    return exact.explained(verdict, budget) if explain and verdict.valid == "invalid" else verdict
+        verdict = exact_check.decide(budget)
+    verdict = replace(verdict, notes=concurrent_verdict.notes)
+    return exact_check.explained(verdict, budget) if explain and verdict.valid == "invalid" else verdict

@@ -1,8 +1,12 @@
 """Builds and verifies witnesses: the linearizations that prove a history linearizable.
 
-`replay` turns the choices of a search into an order. It adds the operations that the search linearized implicitly, by
-the same rules (R1, R3 and R4 of `checkers.linear.search`). `verify` shares only the model with the searches, which is
-why a valid verdict can be trusted.
+`replay` turns the choices of a search (its `Trail`) into an order. The trail omits the operations that the search
+linearized implicitly, so `replay` adds them by the same rules (R1, R3 and R4 of `checkers.linear.search`). As there,
+the j-th return is *level* j, a *pure* operation never changes the state, and an *optional* operation is one for which a
+position is known where it has no visible effect. It is inserted there if it returns without having been chosen.
+
+`verify` checks an order against the model. It shares only the model with the searches, so a bug in a search cannot
+produce a false valid verdict.
 """
 
 from __future__ import annotations
@@ -27,6 +31,8 @@ def replay(problem: Problem, levels: Levels, trail: Trail | None) -> list[Operat
 
 
 class _Replay:
+    """The state of one `replay`. Operations are identified by their indexes in `Problem.operations`."""
+
     def __init__(self, problem: Problem, levels: Levels) -> None:
         self.problem = problem
         self.levels = levels
@@ -46,7 +52,7 @@ class _Replay:
         for level, returning in enumerate(self.levels.rets):
             self._settle(level)
             for index in reversed(choices.get(level, [])):
-                self._put(level, index)
+                self._linearize(level, index)
                 self._settle(level)
             if returning not in self.placed:
                 if returning not in self.optional:
@@ -69,12 +75,15 @@ class _Replay:
             else:
                 self.optional.setdefault(index, len(self.order))
 
-    def _put(self, level: int, index: int) -> None:
+    def _linearize(self, level: int, index: int) -> None:
         """Linearize a chosen operation. An overwrite makes the operations that it hides optional (R3)."""
-        kind, unseen = self.problem.kind[index], self.problem.unseen
+        kind, hidden_effects = self.problem.kind[index], self.problem.unseen
         if self.problem.effect[kind] == OVERWRITE:
             for other in self.levels.pending[level]:
-                if other not in self.placed and self.problem.effect[self.problem.kind[other]] in unseen:
+                if (
+                    other not in self.placed
+                    and self.problem.effect[self.problem.kind[other]] in hidden_effects
+                ):
                     self.optional.setdefault(other, len(self.order))
         self.state = self.problem.next(kind, self.state)
         if self.state == ILLEGAL:
@@ -85,6 +94,8 @@ class _Replay:
     def _merged(self) -> list[Operation]:
         """Insert the optional operations; those at one position go in the order in which they became optional."""
         optional_rank = {index: number for number, index in enumerate(self.optional)}
+        # An entry is (position in `order`, 0 to go before the operation at that position or 1 for that operation
+        # itself, tie-breaker, operation).
         entries = [(position, 1, 0, index) for position, index in enumerate(self.order)]
         entries += [(self.optional[index], 0, optional_rank[index], index) for index in self.inserted]
         return [self.problem.operations[entry[-1]] for entry in sorted(entries)]
@@ -149,6 +160,7 @@ def _verify_steps(order: Sequence[Operation], operations: Sequence[Operation], m
         after = model.step(state, operation)
         if isinstance(after, Inconsistent):
             raise WitnessError(f"{operation} is impossible there: {after.reason}")
+        # A user's model may return None or an error message by mistake, where it should have rejected the operation.
         if user_model is not None and (after is None or isinstance(after, str)):
             user_model.check_string_state(state, operation, after)
         state = after

@@ -14,8 +14,9 @@ The contract of a model
        ``effect``: how an operation can change the state; see `Effect`.
        ``register_code``: the object is a register; see `RegisterCode`.
        ``reaches``: the object is append-only; see `reaches_of`.
-    4. ``uses`` declares which arguments and results `step` reads (`checkers.judge.usage`), and ``uses_process`` that it
-       reads `Operation.process`.
+    4. ``uses`` maps each operation's name to the parts that `step` reads: its argument, its result, or both. That lets
+       `checkers.judge.usage` notice data in a history that the model would ignore. ``uses_process`` declares that
+       `step` reads `Operation.process`.
 
 A user-defined model is a class of about ten lines:
 
@@ -104,6 +105,7 @@ __all__ = [
 
 
 def _register(name: str, **variant: bool) -> Callable[[Any], Model]:
+    """Return the factory of a `Register` with these options."""
     return lambda initial: Register(name, freeze(initial), **variant)
 
 

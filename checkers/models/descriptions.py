@@ -32,13 +32,17 @@ def described(operation: Operation, model: Model) -> Operation:
 
 def state_text(state: State, model: Model, limit: int = DESCRIPTION_CHARS_MAX) -> str:
     """Return the model's description of a state, or else the state as JSON of at most `limit` characters."""
+    # A nondeterministic model may be in any of several states.
     if isinstance(state, AnyOf):
         return _shortened(" or ".join(sorted(state_text(member, model, limit) for member in state.states)))
     return _call_describer(model, "describe_state", state) if describes_states(model) else show(state, limit)
 
 
 def states_after(order: Iterable[Operation], model: Model) -> Iterator[str]:
-    """For each operation of a linearization, yield a suffix with the model's description of the next state, or ""."""
+    """For each operation of a linearization, yield text to append to its line in a report: `` (then: STATE)``.
+
+    The text is empty if the model has no ``describe_state``.
+    """
     state = model.initial()
     for operation in order:
         state = model.step(state, operation) if describes_states(model) else state

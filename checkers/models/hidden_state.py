@@ -6,8 +6,12 @@ Theory of operation
     repeated. If hidden state has changed since the start, each step is run once with the current values and once with
     the initial ones. Different results prove a dependence.
 
-    A step that rejects the operation both times may still depend on hidden state, if the recorded result was wrong in
-    both cases. So the operation is also tried with results that the hidden values suggest.
+    A step that rejects the operation both times may still depend on hidden state: the operation's recorded result may
+    be wrong for both the current and the initial values. So the operation is also tried with other results, derived
+    from the hidden values (such as a hidden list's length or last element), in the hope that one run accepts it.
+
+    The *kind* of a step is the operation's name together with whether the step rejected it. A step's *rank* is its
+    position among the sampled steps of its kind, from 0. An *answer* is a result that an operation is tried with.
 
 Invariants
     1. The test restores the hidden state afterwards, apart from what the model's own steps changed.
@@ -34,13 +38,18 @@ from splitbrain.checkers.history.values import freeze
 from splitbrain.checkers.models.effects import Inconsistent, State
 
 _BYTES_MAX = 1 << 22  # a value with a larger pickle is not tracked
-_SAMPLE = 256  # a `Sample` is halved when it has twice this many steps
-#: The time for each of the two phases of `dependence`: a fraction of the check's time, and a minimum.
+_SAMPLE_SIZE = 256  # a `Sample` is halved when it has twice this many steps
+#: The time for each of the two phases of `find_impure_step`: a fraction of the check's time, and a minimum.
 _TIME_FRACTION, _TIME_MIN_S = 0.02, 0.02
 #: How many rejected steps of each kind are tried with other results, and with how many results.
 _TRIED_STEPS, _TRIED_ANSWERS = 3, 8
-_indices = count(-2, -1)  # invocation indexes that no real operation has
-_BY_REFERENCE = (FunctionType, BuiltinFunctionType, ModuleType, type)
+_fake_indexes = count(-2, -1)  # invocation indexes that no real operation has
+_BY_REFERENCE = (
+    FunctionType,
+    BuiltinFunctionType,
+    ModuleType,
+    type,
+)  # the types that a snapshot does not copy
 
 #: One call of `step`: the state, the operation, and the returned value.
 StepCall = tuple[State, Operation, State | Inconsistent]
@@ -49,31 +58,32 @@ StepCall = tuple[State, Operation, State | Inconsistent]
 class Sample:
     """A bounded sample of the calls of `step`, spread evenly over the whole check."""
 
-    __slots__ = ("_count", "_every", "began_s", "steps")
+    __slots__ = ("_count", "_interval", "began_s", "steps")
 
     def __init__(self) -> None:
         self.steps: list[StepCall] = []
         self.began_s = time.process_time()
-        self._every = 1
+        self._interval = 1
         self._count = 0
 
     def add(self, step_call: StepCall) -> None:
         """Count a call, and keep it if it falls on the current sampling interval."""
         self._count += 1
-        if self._count % self._every == 0:
+        if self._count % self._interval == 0:
             self.steps.append(step_call)
-            if len(self.steps) == 2 * _SAMPLE:
+            if len(self.steps) == 2 * _SAMPLE_SIZE:
                 self.steps = self.steps[1::2]
-                self._every *= 2
+                self._interval *= 2
 
     def by_kind(self) -> list[tuple[int, StepCall]]:
-        """Return the steps with their ranks within their kinds, lowest rank first. A kind is an f and its verdict."""
-        seen: dict[Hashable, int] = {}
+        """Return (rank, step) pairs, lowest rank first, so that every kind occurs before any kind repeats."""
+        last_ranks: dict[Hashable, int] = {}
         ranked = []
         for step_call in self.steps:
-            kind = (step_call[1].f, isinstance(step_call[2], Inconsistent))
-            seen[kind] = seen.get(kind, -1) + 1
-            ranked.append((seen[kind], step_call))
+            _, operation, returned = step_call
+            kind = (operation.f, isinstance(returned, Inconsistent))
+            last_ranks[kind] = last_ranks.get(kind, -1) + 1
+            ranked.append((last_ranks[kind], step_call))
         return sorted(ranked, key=lambda entry: entry[0])
 
 
@@ -82,25 +92,32 @@ class Snapshot:
 
     def __init__(self, model: Any) -> None:
         self._model = model
-        self._referred: dict[int, Any] = {id(model): model}
-        self._before = {name: self._pickled(location.get()) for name, location in _locations(model).items()}
+        #: The objects that are pickled by identity instead of being copied, by `id`.
+        self._by_identity: dict[int, Any] = {id(model): model}
+        #: The pickle of each location's value, by the location's name; None if the value cannot be tracked.
+        self._initial_pickles = {
+            name: self._pickled(location.get()) for name, location in _locations(model).items()
+        }
 
     def changed(self) -> dict[str, Location]:
         """Return the locations whose values differ from the snapshot, by name."""
         return {
             name: location
             for name, location in _locations(self._model).items()
-            if name not in self._before
-            or (self._before[name] is not None and self._pickled(location.get()) != self._before[name])
+            if name not in self._initial_pickles
+            or (
+                self._initial_pickles[name] is not None
+                and self._pickled(location.get()) != self._initial_pickles[name]
+            )
         }
 
     def restore(self, locations: Mapping[str, Location]) -> None:
         """Restore these locations to fresh copies of their values in the snapshot."""
         for name, location in locations.items():
-            packed = self._before.get(name)
-            if packed is not None:
-                location.put(_Unpickler(packed, self._referred).load())
-            elif name not in self._before:
+            pickled = self._initial_pickles.get(name)
+            if pickled is not None:
+                location.put(_Unpickler(pickled, self._by_identity).load())
+            elif name not in self._initial_pickles:
                 location.drop()
 
     def _pickled(self, value: Any) -> bytes | None:
@@ -109,7 +126,7 @@ class Snapshot:
         try:
             with warnings.catch_warnings():  # copies of some iterators are deprecated
                 warnings.simplefilter("ignore")
-                _Pickler(file, self._referred).dump(value)
+                _Pickler(file, self._by_identity).dump(value)
         except Exception:  # noqa: BLE001  (a user's classes may raise anything)
             return None
         return file.getvalue()
@@ -142,39 +159,42 @@ def _locations(model: Any) -> dict[str, Location]:
     locations: dict[str, Location] = {}
     attributes = getattr(model, "__dict__", {})
     locations.update((f"self.{name}", Location(attributes, name)) for name in attributes)
-    todo: list[FunctionType] = []
-    for owner in type(model).__mro__[:-1]:
+    methods: list[FunctionType] = []
+    for owner in type(model).__mro__[:-1]:  # all classes but `object`
         for name, value in vars(owner).items():
             function = getattr(value, "__func__", getattr(value, "__wrapped__", value))
             if isinstance(function, FunctionType):
-                todo.append(function)
-            elif isinstance(value, MemberDescriptorType) and hasattr(model, name):
+                methods.append(function)
+            elif isinstance(value, MemberDescriptorType) and hasattr(
+                model, name
+            ):  # an attribute in `__slots__`
                 locations[f"self.{name}"] = Location(model, name)
             elif not name.startswith("__") and _is_data(value):
                 locations.setdefault(f"{owner.__name__}.{name}", Location(owner, name))
-    return locations | _variables(todo)
+    return locations | _globals_used_by(methods)
 
 
-def _variables(todo: list[FunctionType]) -> dict[str, Location]:
+def _globals_used_by(todo: list[FunctionType]) -> dict[str, Location]:
     """Return the globals that these functions use, directly or through other functions of their modules."""
     locations: dict[str, Location] = {}
-    seen: set[FunctionType] = set()
+    visited: set[FunctionType] = set()
     while todo:
         function = todo.pop()
-        if function in seen:
+        if function in visited:
             continue
-        seen.add(function)
-        names = function.__globals__
+        visited.add(function)
+        module_globals = function.__globals__
         for name in function.__code__.co_names:
-            value = names.get(name)
-            if isinstance(value, FunctionType) and value.__globals__ is names:
+            value = module_globals.get(name)
+            if isinstance(value, FunctionType) and value.__globals__ is module_globals:
                 todo.append(value)
-            elif name in names and _is_data(value):
-                locations[name] = Location(names, name)
+            elif name in module_globals and _is_data(value):
+                locations[name] = Location(module_globals, name)
     return locations
 
 
 def _is_data(value: Any) -> bool:
+    """Whether a value is data, as opposed to a module, a callable or a descriptor such as a property."""
     return not isinstance(value, ModuleType) and not callable(value) and not hasattr(type(value), "__get__")
 
 
@@ -192,22 +212,22 @@ class _Pickler(pickle.Pickler):
 
     def __init__(self, file: _BoundedBuffer, referred: dict[int, Any]) -> None:
         super().__init__(file, 5)
-        self._referred = referred
+        self._by_identity = referred
 
     def persistent_id(self, value: Any) -> int | None:
         number = id(value)
         if isinstance(value, _BY_REFERENCE):
-            self._referred[number] = value
-        return number if number in self._referred else None
+            self._by_identity[number] = value
+        return number if number in self._by_identity else None
 
 
 class _Unpickler(pickle.Unpickler):
     def __init__(self, packed: bytes, referred: Mapping[int, Any]) -> None:
         super().__init__(io.BytesIO(packed))
-        self._referred = referred
+        self._by_identity = referred
 
     def persistent_load(self, number: int) -> Any:
-        return self._referred[number]
+        return self._by_identity[number]
 
 
 # -- the test at the end of a check --------------------------------------------------------------------------------
@@ -216,7 +236,7 @@ class _Unpickler(pickle.Unpickler):
 FAILED = Inconsistent("the step failed")
 
 
-def dependence(
+def find_impure_step(
     model: Any, snapshot: Snapshot, sample: Sample
 ) -> tuple[State, Operation, tuple[str, ...]] | None:
     """Find a step whose result depends on more than the state and the operation; None if there is none.
@@ -227,55 +247,63 @@ def dependence(
     steps = sample.by_kind()
     began_s = time.process_time()
     until_s = began_s + max(_TIME_MIN_S, _TIME_FRACTION * (began_s - sample.began_s))
+    # Phase 1: repeat the sampled steps, and look for one that now returns something else.
     unrepeatable = next(
         (
             step_call
-            for _, step_call in _in_time(steps, until_s)
-            if not _same(ask(model, step_call[0], step_call[1]), step_call[2])
+            for _, step_call in _until_deadline(steps, until_s)
+            if not _same(try_step(model, step_call[0], step_call[1]), step_call[2])
         ),
         None,
     )
-    locations = snapshot.changed()
-    if unrepeatable is None and not locations:
+    changed_locations = snapshot.changed()
+    if unrepeatable is None and not changed_locations:
         return None
+    # Phase 2, with as much time again: compare each step under the current and the initial hidden values.
     until_s += until_s - began_s
-    for rank, (state, operation, answer) in _in_time(steps, until_s):
-        is_rejected = isinstance(answer, Inconsistent)
+    for rank, (state, operation, returned) in _until_deadline(steps, until_s):
+        is_rejected = isinstance(returned, Inconsistent)
         tries_other_results = is_rejected and (
             rank == 0 or (rank < _TRIED_STEPS and time.process_time() < until_s)
         )
-        for variant in _variants(operation, locations) if tries_other_results else [operation]:
-            current = ask(model, state, variant)
-            if not _same(current, _ask_with_initial_values(model, snapshot, locations, state, variant)):
+        for variant in _variants(operation, changed_locations) if tries_other_results else [operation]:
+            current_result = try_step(model, state, variant)
+            if not _same(
+                current_result, _step_with_initial_values(model, snapshot, changed_locations, state, variant)
+            ):
                 responsible = (
                     name
-                    for name, location in locations.items()
+                    for name, location in changed_locations.items()
                     if not _same(
-                        current, _ask_with_initial_values(model, snapshot, {name: location}, state, variant)
+                        current_result,
+                        _step_with_initial_values(model, snapshot, {name: location}, state, variant),
                     )
                 )
-                return state, operation, tuple(responsible) or tuple(locations)
-    return None if unrepeatable is None else (unrepeatable[0], unrepeatable[1], tuple(locations))
+                return state, operation, tuple(responsible) or tuple(changed_locations)
+    if unrepeatable is None:
+        return None
+    state, operation, _ = unrepeatable
+    return state, operation, tuple(changed_locations)
 
 
-def _in_time(steps: list[tuple[int, StepCall]], until_s: float) -> Iterator[tuple[int, StepCall]]:
+def _until_deadline(steps: list[tuple[int, StepCall]], until_s: float) -> Iterator[tuple[int, StepCall]]:
     """Yield ranked steps until the deadline, and in any case the first of each kind."""
-    for step in steps:
-        if step[0] and time.process_time() > until_s:
+    for rank, step_call in steps:
+        if rank > 0 and time.process_time() > until_s:
             return
-        yield step
+        yield rank, step_call
 
 
-def ask(model: Any, state: State, operation: Operation) -> State | Inconsistent:
+def try_step(model: Any, state: State, operation: Operation) -> State | Inconsistent:
     """Call a user's `step`; return `FAILED` if it raises."""
     try:
-        answer: State | Inconsistent = model.step(state, operation)
+        returned: State | Inconsistent = model.step(state, operation)
     except (Exception, SystemExit):  # noqa: BLE001  (the model need not handle a made-up operation)
         return FAILED
-    return answer
+    return returned
 
 
-def _ask_with_initial_values(
+def _step_with_initial_values(
     model: Any,
     snapshot: Snapshot,
     locations: Mapping[str, Location],
@@ -286,7 +314,7 @@ def _ask_with_initial_values(
     current = {name: location.get() for name, location in locations.items()}
     snapshot.restore(locations)
     try:
-        return ask(model, state, operation)
+        return try_step(model, state, operation)
     finally:
         for name, location in locations.items():
             location.put(current[name])
@@ -302,17 +330,17 @@ def _same(one: State | Inconsistent, other: State | Inconsistent) -> bool:
 def _variants(operation: Operation, locations: Mapping[str, Location]) -> Iterator[Operation]:
     """Yield the operation, and then copies of it with results that the hidden values suggest."""
     yield operation
-    answers = (answer for location in locations.values() for answer in suggested(location.get()))
+    answers = (answer for location in locations.values() for answer in plausible_results(location.get()))
     for answer in islice(dict.fromkeys(answers), _TRIED_ANSWERS):
-        yield answered(operation, answer)
+        yield with_result(operation, answer)
 
 
-def answered(operation: Operation, answer: Hashable) -> Operation:
+def with_result(operation: Operation, answer: Hashable) -> Operation:
     """Copy the operation with another result, and with a new index, since the model may cache by index."""
-    return msgspec.structs.replace(operation, result=answer, invoke_index=next(_indices))
+    return msgspec.structs.replace(operation, result=answer, invoke_index=next(_fake_indexes))
 
 
-def suggested(value: Any) -> Iterator[Hashable]:
+def plausible_results(value: Any) -> Iterator[Hashable]:
     """Yield plausible results of an operation on a value: itself, and a collection's size, sum, extremes and ends."""
     parts = list(value.values()) if isinstance(value, dict) else value
     summaries: tuple[Callable[[Any], Any], ...] = (freeze,)

@@ -17,17 +17,17 @@ from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import freeze, show
 from splitbrain.checkers.models.effects import Inconsistent, State, Use
 
-_CHARS = 40  # the most characters of a value in a message
+_VALUE_CHARS = 40  # the most characters of a value in a message
 
 
 class LockState(NamedTuple):
     """The state of one lock.
 
     Attributes:
-        holder: the argument that the holder acquired it with, or None.
+        holder: the owner that the holder gave as the argument of its ``acquire``; None if it gave none.
         process: the holder's process, if it gave no argument.
-        holds: how many releases make the lock free.
-        token: the holder's token; None if the lock is free or the answer was lost.
+        holds: how many releases make the lock free; 0 if it is free.
+        token: the holder's token; None if the lock is free, or if the outcome of the ``acquire`` is unknown.
         highest: the highest token that is known to have been granted.
     """
 
@@ -39,7 +39,7 @@ class LockState(NamedTuple):
 
     def describe(self) -> str:
         """Name the holder."""
-        return f"process {self.process}" if self.holder is None else show(self.holder, _CHARS)
+        return f"process {self.process}" if self.holder is None else show(self.holder, _VALUE_CHARS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +67,7 @@ class OwnedLock:
             return f"model {self.name} does not support the operation {operation.f!r} (it supports acquire, release)"
         is_granted = operation.f == "acquire" and operation.status == "ok"
         if self.is_fenced and is_granted and type(operation.result) is not int:
-            return f"acquire must return an integer token, not {show(operation.result, _CHARS)}"
+            return f"acquire must return an integer token, not {show(operation.result, _VALUE_CHARS)}"
         return None
 
     def step(self, state: LockState, operation: Operation, /) -> State | Inconsistent:
@@ -77,10 +77,12 @@ class OwnedLock:
         )
 
     def _acquire(self, state: LockState, operation: Operation) -> State | Inconsistent:
-        holder, process = operation.argument, operation.process if operation.argument is None else None
+        holder = operation.argument
+        process = operation.process if holder is None else None
         token = operation.result if self.is_fenced and type(operation.result) is int else None
         if state.holds and not (self.is_reentrant and (holder, process) == (state.holder, state.process)):
             return Inconsistent(f"acquired the lock while {state.describe()} held it")
+        # Either the lock is not fenced, or the acquire is indeterminate and its token is unknown.
         if token is None:
             return LockState(holder, process, state.holds + 1, state.token, state.highest)
         if state.token is not None and token != state.token:
@@ -98,13 +100,16 @@ class OwnedLock:
 
     def _is_holder(self, state: LockState, operation: Operation) -> bool:
         """Whether a release comes from the holder, identified by its argument (an owner or a token) or its process."""
-        named = operation.argument
-        if named is None:
+        owner_or_token = operation.argument
+        # A release without an argument can be rejected only if the holder is identified by its process too.
+        if owner_or_token is None:
             return state.process in (None, operation.process)
-        if self.is_fenced and type(named) is int and named != state.holder:
-            is_new = state.highest is None or named > state.highest
-            return named == state.token or (state.token is None and is_new)
-        return named == state.holder or (state.holder is None and state.process == operation.process)
+        if self.is_fenced and type(owner_or_token) is int and owner_or_token != state.holder:
+            # The argument is a token. If the holder's token is unknown, it may be any that is higher than all known
+            # ones.
+            is_higher = state.highest is None or owner_or_token > state.highest
+            return owner_or_token == state.token or (state.token is None and is_higher)
+        return owner_or_token == state.holder or (state.holder is None and state.process == operation.process)
 
 
 def _factory(name: str, *, is_reentrant: bool = False, is_fenced: bool = False) -> Callable[[Any], OwnedLock]:
@@ -112,7 +117,7 @@ def _factory(name: str, *, is_reentrant: bool = False, is_fenced: bool = False) 
         if initial is not None:
             raise ValueError(
                 f"model {name} takes no initial value, because the lock starts free; remove "
-                f"{show(freeze(initial), _CHARS)}"
+                f"{show(freeze(initial), _VALUE_CHARS)}"
             )
         return OwnedLock(name, is_reentrant, is_fenced)
 

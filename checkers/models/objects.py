@@ -6,8 +6,17 @@ Each type of object is a table that maps the name of an operation to its `Effect
 A step gets the state, the argument, the result, and whether the result is known. It is unknown for an indeterminate
 (``info``) operation, and the step then returns the state that follows if the operation takes effect.
 
-An ``ok`` dequeue or pop of null found the container empty. A counter is None until its first update, and a read may
-then return null or 0.
+An ``ok`` dequeue or pop that returned null found the container empty.
+
+States
+    A counter is a number, or None until its first update; a read may then return null or 0. A set is a frozenset. A
+    list, stack or ordered queue is a tuple. A mutex is a boolean, and a semaphore is its number of free permits.
+
+    An unordered queue is a set of *bags* (sorted tuples), one for each content that it may have, because an
+    indeterminate dequeue may have removed any element.
+
+    A lease is a lock that may expire at any time, and that grants an increasing token with each acquire. Its state is
+    the highest token so far and the current holder's token.
 """
 
 from __future__ import annotations
@@ -22,7 +31,7 @@ from splitbrain.checkers.history.values import FALSE, TRUE, Set, freeze, show, s
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State, Use
 from splitbrain.checkers.verdict.words import counted
 
-_SHOWN = 60  # the most characters of a value in a message
+_VALUE_CHARS = 60  # the most characters of a value in a message
 
 Step = Callable[[Any, Any, Any, bool], State | Inconsistent]
 
@@ -36,7 +45,8 @@ class Machine:
         start: the state before the first operation.
         steps: for each ``f``, its effect and its step ``(state, argument, result, known) -> state | Inconsistent``.
         numeric: whether the arguments of updates must be numbers.
-        optional: the operations that may omit their argument even so.
+        by_key: whether each key is an independent object.
+        optional: the updates that may omit their argument although `numeric` is set.
         operation_symmetry: if given, operations that it maps to equal values are interchangeable.
     """
 
@@ -61,7 +71,7 @@ class Machine:
         return self.steps[operation.f][0] if operation.f in self.steps else Effect.GENERAL
 
     def misfit(self, operation: Operation) -> str | None:
-        """See `checkers.models.misfit`."""
+        """Return why the operation does not belong to this model, or None if it does."""
         if operation.f not in self.steps:
             return (
                 f"model {self.name} does not support the operation {operation.f!r} (it supports "
@@ -69,18 +79,22 @@ class Machine:
             )
         argument = operation.argument
         step = self.steps[operation.f][1]
-        form = _RESULT_FORMS.get(step)
-        is_echo = operation.result == argument and self.effect(operation) is not Effect.PURE
-        if form is not None and operation.status == "ok" and not is_echo and not form[1](operation.result):
-            return f"{operation.f} must return {form[0]}, not {show(operation.result, _SHOWN)}"
-        if step is _swap_number:
+        if step in _RESULT_FORMS and operation.status == "ok":
+            description, is_acceptable = _RESULT_FORMS[step]
+            # The completion of an update often just repeats its argument, which is not a real result.
+            is_echo = operation.result == argument and self.effect(operation) is not Effect.PURE
+            if not is_echo and not is_acceptable(operation.result):
+                return f"{operation.f} must return {description}, not {show(operation.result, _VALUE_CHARS)}"
+        if step is _cas_number:
             is_pair = (
                 type(argument) is tuple
                 and len(argument) == 2
                 and _is_count(argument[0])
                 and is_amount(argument[1])
             )
-            return None if is_pair else f"cas needs two numbers [old, new], not {show(argument, _SHOWN)}"
+            return (
+                None if is_pair else f"cas needs two numbers [old, new], not {show(argument, _VALUE_CHARS)}"
+            )
         if (
             self.numeric
             and self.effect(operation) is not Effect.PURE
@@ -97,13 +111,13 @@ class Machine:
 
 
 def _wrong_result(result: Hashable, expected: Hashable) -> Inconsistent:
-    got, held = show_apart(result, expected, _SHOWN)
-    return Inconsistent(f"returned {got} instead of {held}")
+    result_text, expected_text = show_apart(result, expected, _VALUE_CHARS)
+    return Inconsistent(f"returned {result_text} instead of {expected_text}")
 
 
 def _not_held(result: Hashable, elements: tuple[Hashable, ...]) -> Inconsistent:
-    state = f"held only {show(elements, _SHOWN)}" if elements else "was empty"
-    return Inconsistent(f"returned {show(result, _SHOWN)} while the collection {state}")
+    state = f"held only {show(elements, _VALUE_CHARS)}" if elements else "was empty"
+    return Inconsistent(f"returned {show(result, _VALUE_CHARS)} while the collection {state}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,8 +131,8 @@ class GrowingList(Machine):
 
     def reaches(self, state: Any, operation: Operation) -> bool:
         """Whether appends can extend the state to what a read returned; see `checkers.models.reaches_of`."""
-        seen = () if operation.result is None else operation.result
-        return operation.f != "read" or (isinstance(seen, tuple) and seen[: len(state)] == state)
+        elements = () if operation.result is None else operation.result
+        return operation.f != "read" or (isinstance(elements, tuple) and elements[: len(state)] == state)
 
 
 def _read_list(state: Any, _argument: Any, result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
@@ -126,6 +140,7 @@ def _read_list(state: Any, _argument: Any, result: Any, _known: bool) -> State |
 
 
 def _is_count(value: Any) -> bool:
+    """Whether the value can be that of a counter: a number, or None."""
     return value is None or is_amount(value)
 
 
@@ -144,7 +159,7 @@ def _write_number(_state: Any, argument: Any, _result: Any, _known: bool) -> Sta
     return exact(argument)
 
 
-def _swap_number(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
+def _cas_number(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
     if _matches_count(argument[0], state):
         return exact(argument[1])
     return Inconsistent(f"expected {show(argument[0])} while the value was {show(state or 0)}")
@@ -158,7 +173,7 @@ def _subtract_number(state: Any, argument: Any, _result: Any, _known: bool) -> S
     return plus(state or 0, -1 if argument is None else -argument)
 
 
-def _returning(change: Step, *, is_new: bool) -> Step:
+def _with_checked_count(change: Step, *, is_new: bool) -> Step:
     """Wrap a counter's update so that it checks the result against the new value (`is_new`) or the old one."""
 
     def step(state: Any, argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
@@ -173,7 +188,7 @@ def _returning(change: Step, *, is_new: bool) -> Step:
     return step
 
 
-def _reporting(change: Step) -> Step:
+def _with_checked_flag(change: Step) -> Step:
     """Wrap a set's update so that it checks a boolean result against whether the set changed."""
 
     def step(state: Any, argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
@@ -191,7 +206,7 @@ def _contains(state: Any, argument: Any, result: Any, _known: bool) -> State | I
 
 def _wrong_membership(state: Any, element: Any, result: Any) -> Inconsistent:
     where = "in" if element in state else "not in"
-    return Inconsistent(f"returned {show(result)} while {show(element, _SHOWN)} was {where} the set")
+    return Inconsistent(f"returned {show(result)} while {show(element, _VALUE_CHARS)} was {where} the set")
 
 
 def _add_element(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
@@ -213,7 +228,7 @@ def _append(state: Any, argument: Any, _result: Any, _known: bool) -> State | In
     return (*state, argument)
 
 
-def _taking(choose: Callable[[Any], int]) -> Step:
+def _take_step(choose: Callable[[Any], int]) -> Step:
     """Return the step that removes the element at the index that `choose` picks."""
 
     def take(state: Any, _argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
@@ -279,39 +294,40 @@ def _unlock(state: Any, _argument: Any, _result: Any, _known: bool) -> State | I
     return False if state else Inconsistent("released the lock while it was free")
 
 
-#: Stand-ins for a lease's token. After an indeterminate acquire (`_LEASE_LOST`), the holder's token is unknown.
-_LEASE_FREE, _LEASE_LOST = 0, -1
+#: Stand-ins for the holder's token: the lease is not held, or it is held after an indeterminate acquire.
+_LEASE_FREE, _LEASE_UNKNOWN_TOKEN = 0, -1
 
 
 def _acquire_lease(state: Any, _argument: Any, result: Any, known: bool) -> State | Inconsistent:  # noqa: FBT001
     """Grant the lease, which may have expired at any time; only its token must increase."""
     highest = state[0]
     if not known:
-        return (highest, _LEASE_LOST)
+        return (highest, _LEASE_UNKNOWN_TOKEN)
     if isinstance(result, int) and result > highest:
         return (result, result)
-    return Inconsistent(f"got the token {show(result, _SHOWN)} after token {highest} had been granted")
+    return Inconsistent(f"got the token {show(result, _VALUE_CHARS)} after token {highest} had been granted")
 
 
-def _holding_lease(*, after: bool) -> Step:
-    """Return the step of a renewal (`after` is true) or release, which needs the latest token."""
+def _lease_holder_step(*, stays_held: bool) -> Step:
+    """Return the step of a renewal (`stays_held`) or a release. Either must present the current holder's token."""
 
     def step(state: Any, argument: Any, _result: Any, _known: bool) -> State | Inconsistent:  # noqa: FBT001
         highest, token = state
         if not isinstance(argument, int) or (
-            token != argument and not (token == _LEASE_LOST and argument > highest)
+            token != argument and not (token == _LEASE_UNKNOWN_TOKEN and argument > highest)
         ):
             holder = {
                 _LEASE_FREE: "the lease was not held",
-                _LEASE_LOST: "the lease was held with a newer token",
+                _LEASE_UNKNOWN_TOKEN: "the lease was held with a newer token",
             }
             situation = holder.get(token, f"the lease was held with token {token}")
-            return Inconsistent(f"succeeded with the token {show(argument, _SHOWN)} while {situation}")
-        return (max(highest, argument), argument if after else _LEASE_FREE)
+            return Inconsistent(f"succeeded with the token {show(argument, _VALUE_CHARS)} while {situation}")
+        return (max(highest, argument), argument if stays_held else _LEASE_FREE)
 
     return step
 
 
+#: These choose the index of the element that a dequeue, pop or peek returns.
 _first: Callable[[Any], int] = lambda _state: 0  # noqa: E731
 _last: Callable[[Any], int] = lambda state: len(state) - 1  # noqa: E731
 _smallest: Callable[[Any], int] = lambda state: min(range(len(state)), key=state.__getitem__)  # noqa: E731
@@ -322,13 +338,15 @@ _COUNTER: dict[str, tuple[Effect, Step]] = {
     "add": (_GENERAL, _add_number),
     "subtract": (_GENERAL, _subtract_number),
     "write": (Effect.OVERWRITE, _write_number),
-    "cas": (_GENERAL, _swap_number),
+    "cas": (_GENERAL, _cas_number),
 }
 #: The operations of a counter whose argument defaults to 1.
-_BY_ONE = frozenset({"add", "subtract"})
+_ARGUMENT_DEFAULTS_TO_ONE = frozenset({"add", "subtract"})
 #: The updates of a counter that return its value: the new value (True) or the old one (False).
 _RETURNING = {
-    is_new: {f: (_GENERAL, _returning(_COUNTER[f][1], is_new=is_new)) for f in _BY_ONE}
+    is_new: {
+        f: (_GENERAL, _with_checked_count(_COUNTER[f][1], is_new=is_new)) for f in _ARGUMENT_DEFAULTS_TO_ONE
+    }
     for is_new in (True, False)
 }
 _SET = {
@@ -338,9 +356,9 @@ _SET = {
     "contains": (_PURE, _contains),
     "size": (_PURE, _size),
 }
-_REPORTING_SET = _SET | {f: (_GENERAL, _reporting(_SET[f][1])) for f in ("add", "remove")}
+_REPORTING_SET = _SET | {f: (_GENERAL, _with_checked_flag(_SET[f][1])) for f in ("add", "remove")}
 _LIST = {"read": (_PURE, _read_list), "append": (Effect.BLIND, _append)}
-_STACK = {"push": (_GENERAL, _append), "pop": (_GENERAL, _taking(_last)), **_observers(_last)}
+_STACK = {"push": (_GENERAL, _append), "pop": (_GENERAL, _take_step(_last)), **_observers(_last)}
 _BAG = {
     "enqueue": (_GENERAL, _enqueue_to_bags),
     "dequeue": (_GENERAL, _dequeue_from_bags),
@@ -349,8 +367,8 @@ _BAG = {
 _MUTEX = {"acquire": (_GENERAL, _lock), "release": (_GENERAL, _unlock)}
 _LEASE = {
     "acquire": (_GENERAL, _acquire_lease),
-    "renew": (_GENERAL, _holding_lease(after=True)),
-    "release": (_GENERAL, _holding_lease(after=False)),
+    "renew": (_GENERAL, _lease_holder_step(stays_held=True)),
+    "release": (_GENERAL, _lease_holder_step(stays_held=False)),
 }
 _SEMAPHORE = {"acquire": (_GENERAL, _acquire_permits), "release": (_GENERAL, _add_number)}
 
@@ -369,7 +387,7 @@ _USES: Mapping[Step, Use] = {
         ),
         Use.ARGUMENT,
     ),
-    **dict.fromkeys((_write_number, _swap_number, _LEASE["renew"][1], _LEASE["release"][1]), Use.ARGUMENT),
+    **dict.fromkeys((_write_number, _cas_number, _LEASE["renew"][1], _LEASE["release"][1]), Use.ARGUMENT),
     **dict.fromkeys((_read_list, _read_number, _read_set, _dequeue_from_bags), Use.RESULT),
     **dict.fromkeys((_lock, _unlock), Use.NOTHING),
 }
@@ -388,18 +406,21 @@ _RESULT_FORMS: Mapping[Step, tuple[str, Callable[[Any], bool]]] = {
 
 def _returning_counter(name: str, *, is_new: bool) -> Callable[[Any], Machine]:
     steps = _COUNTER | _RETURNING[is_new]
-    return lambda initial: Machine(name, _count(name, initial), steps, numeric=True, optional=_BY_ONE)
+    return lambda initial: Machine(
+        name, _initial_count(name, initial), steps, numeric=True, optional=_ARGUMENT_DEFAULTS_TO_ONE
+    )
 
 
-def _count(name: str, initial: Any) -> State:
-    return exact(_number(name, initial, 0)) or None
+def _initial_count(name: str, initial: Any) -> State:
+    """Return a counter's initial state, in which 0 is represented by None."""
+    return exact(_initial_number(name, initial, 0)) or None
 
 
 def _queue(choose: Callable[[Any], int]) -> Mapping[str, tuple[Effect, Step]]:
-    return {"enqueue": (_GENERAL, _append), "dequeue": (_GENERAL, _taking(choose)), **_observers(choose)}
+    return {"enqueue": (_GENERAL, _append), "dequeue": (_GENERAL, _take_step(choose)), **_observers(choose)}
 
 
-def _number(name: str, initial: Any, default: int) -> int | float:
+def _initial_number(name: str, initial: Any, default: int) -> int | float:
     value = default if initial is None else initial
     if isinstance(value, bool) or not isinstance(value, int | float):
         # Every bad initial value is a ValueError, even one of the wrong type.
@@ -407,7 +428,7 @@ def _number(name: str, initial: Any, default: int) -> int | float:
     return value
 
 
-def _elements(name: str, initial: Any) -> tuple[Hashable, ...]:
+def _initial_elements(name: str, initial: Any) -> tuple[Hashable, ...]:
     if initial is not None and not isinstance(initial, list | tuple):
         raise ValueError(f"initial value {show(freeze(initial))} of {name} is not a list: give its elements")
     return tuple(map(freeze, initial or ()))
@@ -424,11 +445,11 @@ def _collection_factory(
     """Return the factory of a collection's model; `as_state` converts the initial elements into a state."""
 
     def make(initial: Any) -> Machine:
-        elements = _elements(name, initial)
+        elements = _initial_elements(name, initial)
         non_numbers = [element for element in elements if numeric and not isinstance(element, int | float)]
         if non_numbers:
             raise ValueError(
-                f"initial value {show(elements, _SHOWN)} of {name} has {show(non_numbers[0])}: give numbers"
+                f"initial value {show(elements, _VALUE_CHARS)} of {name} has {show(non_numbers[0])}: give numbers"
             )
         return Machine(name, as_state(elements), steps, numeric, optional=optional)
 
@@ -439,14 +460,20 @@ def _collection_factory(
 OBJECTS: dict[str, Callable[[Any], Machine]] = {
     "add-and-get": _returning_counter("add-and-get", is_new=True),
     "get-and-add": _returning_counter("get-and-add", is_new=False),
-    "append-list": lambda initial: GrowingList("append-list", _elements("append-list", initial), _LIST),
+    "append-list": lambda initial: GrowingList(
+        "append-list", _initial_elements("append-list", initial), _LIST
+    ),
     "counter": lambda initial: Counter(
-        "counter", _count("counter", initial), _COUNTER, numeric=True, optional=_BY_ONE
+        "counter",
+        _initial_count("counter", initial),
+        _COUNTER,
+        numeric=True,
+        optional=_ARGUMENT_DEFAULTS_TO_ONE,
     ),
     "fifo-queue": _collection_factory("fifo-queue", _queue(_first)),
     "lease": lambda initial: Machine(
         "lease",
-        (_number("lease", initial, 0), _LEASE_FREE),
+        (_initial_number("lease", initial, 0), _LEASE_FREE),
         _LEASE,
         numeric=True,
         optional=frozenset({"acquire"}),
@@ -457,7 +484,7 @@ OBJECTS: dict[str, Callable[[Any], Machine]] = {
     ),
     "semaphore": lambda initial: Machine(
         "semaphore",
-        _number("semaphore", initial, 1),
+        _initial_number("semaphore", initial, 1),
         _SEMAPHORE,
         numeric=True,
         optional=frozenset(_SEMAPHORE),

@@ -1,4 +1,9 @@
-"""The interface of a model, and the defaults of its optional parts."""
+"""The interface of a model, and accessors for its optional attributes.
+
+A model is a sequential specification of an object, such as a register or a queue. Only `Model`'s three members are
+required. Each function below reads one optional attribute, and supplies the default if the model lacks it. The status
+``mismatch`` marks a compare-and-set that failed because the value differed.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +44,10 @@ RegisterCode = tuple[Hashable, ...]
 
 
 def by_key(model: Model) -> bool:
-    """Whether each key is an independent object (P-compositionality); False by default."""
+    """Whether each `Operation.key` is an independent object that can be checked separately; False by default.
+
+    A model that defines ``partition_key`` splits its operations by that function instead.
+    """
     return bool(getattr(model, "by_key", False)) and not hasattr(model, "partition_key")
 
 
@@ -78,6 +86,7 @@ def uses_of(model: Model) -> Mapping[str, Use] | None:
 
 def effect_of(model: Model, operation: Operation) -> Effect:
     """Return the effect that the model declares for the operation. The default, `GENERAL`, is always sound."""
+    # A failed compare-and-set changes nothing. But with revisions, it may reveal one that the state must record.
     if operation.status == "mismatch" and not uses_revisions(model):
         return Effect.PURE
     method: Callable[[Operation], Effect] | None = getattr(model, "effect", None)

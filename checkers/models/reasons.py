@@ -1,19 +1,21 @@
 """Detects a user's `step` that rejects an operation by returning a string or None, instead of `Inconsistent(reason)`.
 
 Theory of operation
-    Strings and None are legal states, so one return value proves nothing. The step is therefore probed with other
-    operation results, called *answers* here. A step that compares the answer with the state returns one thing for the
-    correct answer, and a string for every other answer, even an absurd one. A correct model never behaves like that,
-    because it rejects wrong answers.
+    Strings and None are legal states, so one return value proves nothing. The step is therefore probed: it is called
+    with copies of the operation that have other results, called *answers* here. A step with this mistake returns a
+    proper state for the correct answer, and a string (or None) for every other answer, even an absurd one. A correct
+    model never behaves like that, because it returns `Inconsistent` for wrong answers.
 
     The correct answer is unknown, so candidates are derived from states, such as their size or their sum.
 
 Rules
-    1. A string that embeds a value from the client is a state: it varies with the answer only by that value.
-    2. An answer such as true, 0 or null may report whether the operation happened, so the next state may rightly depend
-       on it. It is evidence only if false changes the state, true does not, and other steps raise on the string.
-    3. A value that is not proved to be a reason is treated as a state. If it looks like a sentence, the verdict gets a
-       remark.
+    1. A model may store the client's answer in a string state. Two returned strings that differ only in the answer that
+       they contain therefore count as the same response.
+    2. A *flag*, an answer such as true, 0 or null, may report whether the operation happened, so the next state may
+       rightly depend on it. Flags prove the mistake only if true leaves the state unchanged, false gives a string or
+       None, and other steps raise an exception when they get that value as their state.
+    3. A value that is not proved to be a rejection is treated as a state. If it looks like a sentence, the caller
+       (`checkers.models.validation`) adds a note to the verdict.
 """
 
 from __future__ import annotations
@@ -29,17 +31,21 @@ import msgspec
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import FALSE, TRUE, freeze
 from splitbrain.checkers.models.effects import Inconsistent, State
-from splitbrain.checkers.models.hidden_state import FAILED, answered, ask, suggested
+from splitbrain.checkers.models.hidden_state import FAILED, plausible_results, try_step, with_result
 
 _ABSURD_ANSWERS: tuple[Hashable, ...] = ("an impossible result", 987_654_321_987)
-#: The answers of rule 2.
+#: The flags of rule 2.
 _FLAGS = frozenset({None, TRUE, FALSE, 0, 1, ""})
 #: How many earlier states are probed, and how many candidate answers are taken from one string or map.
-_STATES, _LITERALS = 4, 6
+_PROBED_STATES_MAX, _CANDIDATES_MAX = 4, 6
 
 
-def is_reason(
-    model: Any, state: State, operation: Operation, after: State, asked: Sequence[tuple[State, Operation]]
+def is_rejection(
+    model: Any,
+    state: State,
+    operation: Operation,
+    after: State,
+    earlier_steps: Sequence[tuple[State, Operation]],
 ) -> bool:
     """Whether the value that a step returned is meant as a rejection, rather than as a state.
 
@@ -48,39 +54,48 @@ def is_reason(
         state: the state that the step was called with.
         operation: the operation that it was called with.
         after: the string or None that it returned.
-        asked: the states and operations of some earlier steps.
+        earlier_steps: the states and operations of some earlier steps.
     """
-    if is_said(state, operation, after) or _rejects_absurd_answers(model, after, operation):
+    # It is a state if the client supplied it, or if the model, when in that state, properly rejects a wrong answer.
+    if comes_from_client(state, operation, after) or _rejects_absurd_answers(model, after, operation):
         return False
-    others = dict.fromkeys(before for before, _ in asked if before not in (state, after))
-    states = [state, _invented_state(state), *list(others)[-_STATES:]]
-    return (
-        any(
-            _compares_answer(model, probed, operation, _literals_in(after) if probed == state else ())
-            for probed in states
-        )
-        or _acts_like_cas(model, states[:2], operation)
-        or (
-            any(_rejects_false(model, probed, operation) for probed in states)
-            and any(
-                ask(model, after, earlier) is FAILED and ask(model, before, earlier) is not FAILED
-                for before, earlier in asked
-            )
-        )
+    earlier_states = dict.fromkeys(before for before, _ in earlier_steps if before not in (state, after))
+    invented_state = _invented_state(state)
+    states = [state, invented_state, *list(earlier_states)[-_PROBED_STATES_MAX:]]
+    if any(
+        _compares_answer(model, probed, operation, _literals_in(after) if probed == state else ())
+        for probed in states
+    ):
+        return True
+    if _acts_like_cas(model, [state, invented_state], operation):
+        return True
+    # Rule 2: false gives a string or None, and an earlier step that worked raises if it gets `after` as its state.
+    return any(_rejects_false(model, probed, operation) for probed in states) and any(
+        try_step(model, after, earlier) is FAILED and try_step(model, before, earlier) is not FAILED
+        for before, earlier in earlier_steps
     )
 
 
-def _compares_answer(model: Any, state: State, operation: Operation, named: Iterable[Hashable]) -> bool:
-    """Whether one answer is correct in this state, and all others give a string or None."""
-    wrong = _results_for_absurd_answers(model, state, operation)
-    return wrong is not None and any(
-        answer not in _FLAGS and _is_accepted(model, state, operation, answer, wrong)
-        for answer in (*_candidate_answers(state, operation), *named)
+def _compares_answer(
+    model: Any, state: State, operation: Operation, extra_answers: Iterable[Hashable]
+) -> bool:
+    """Whether one answer is accepted in this state, while absurd ones give a string or None.
+
+    `extra_answers` are tried in addition to the candidates that are derived from the state.
+    """
+    rejections = _results_for_absurd_answers(model, state, operation)
+    return rejections is not None and any(
+        answer not in _FLAGS and _is_accepted(model, state, operation, answer, rejections)
+        for answer in (*_candidate_answers(state, operation), *extra_answers)
     )
 
 
 def _acts_like_cas(model: Any, states: Sequence[State], operation: Operation) -> bool:
-    """Whether the step acts like a compare-and-set: it updates a state in its argument, and gives strings in others."""
+    """Whether the step acts like a compare-and-set that reports a failed comparison with a string or None.
+
+    That is, it returns a string or None in states that its argument (``[old, new]``) does not contain, and a value
+    from the client in a state that the argument does contain.
+    """
     argument = operation.argument
     if not isinstance(argument, tuple) or any(
         _results_for_absurd_answers(model, state, operation) is None
@@ -88,18 +103,21 @@ def _acts_like_cas(model: Any, states: Sequence[State], operation: Operation) ->
         if state not in argument
     ):
         return False
-    possible = [(state, ask(model, state, operation)) for state in argument]
+    transitions = [(state, try_step(model, state, operation)) for state in argument]
     return any(
-        not isinstance(after, Inconsistent) and is_said(state, operation, after) for state, after in possible
+        not isinstance(after, Inconsistent) and comes_from_client(state, operation, after)
+        for state, after in transitions
     )
 
 
 def _rejects_false(model: Any, state: State, operation: Operation) -> bool:
     """Whether, for some argument, the answer true keeps the state and false gives a string or None."""
-    for argument in (operation.argument, *suggested(state)):
+    for argument in (operation.argument, *plausible_results(state)):
         probe = msgspec.structs.replace(operation, argument=argument)
-        yes, no = (ask(model, state, answered(probe, answer)) for answer in (TRUE, FALSE))
-        if yes == state and isinstance(no, str | None) and no != state:
+        after_true, after_false = (
+            try_step(model, state, with_result(probe, answer)) for answer in (TRUE, FALSE)
+        )
+        if after_true == state and isinstance(after_false, str | None) and after_false != state:
             return True
     return False
 
@@ -111,7 +129,7 @@ def _invented_state(state: State) -> State:
     return "an impossible state" if isinstance(state, str) else state
 
 
-def is_said(state: State, operation: Operation, after: State) -> bool:
+def comes_from_client(state: State, operation: Operation, after: State) -> bool:
     """Whether the returned value comes from the client: its argument, its result, or the state plus its argument."""
     argument = operation.argument
     if after is None:
@@ -124,7 +142,7 @@ def is_said(state: State, operation: Operation, after: State) -> bool:
 
 def _rejects_absurd_answers(model: Any, state: State, operation: Operation) -> bool:
     """Whether the step returns `Inconsistent` for an absurd answer in this state."""
-    returned = [ask(model, state, answered(operation, answer)) for answer in _ABSURD_ANSWERS]
+    returned = [try_step(model, state, with_result(operation, answer)) for answer in _ABSURD_ANSWERS]
     return any(isinstance(result, Inconsistent) and result is not FAILED for result in returned)
 
 
@@ -132,7 +150,7 @@ def _results_for_absurd_answers(model: Any, state: State, operation: Operation) 
     """Return what the step gives for absurd answers, if each is a string or None other than the state; else None."""
     returned = []
     for answer in _ABSURD_ANSWERS:
-        result = ask(model, state, answered(operation, answer))
+        result = try_step(model, state, with_result(operation, answer))
         if result is FAILED:
             continue
         if (
@@ -146,11 +164,15 @@ def _results_for_absurd_answers(model: Any, state: State, operation: Operation) 
 
 
 def _is_accepted(
-    model: Any, state: State, operation: Operation, answer: Hashable, wrong: tuple[State, ...]
+    model: Any, state: State, operation: Operation, answer: Hashable, rejections: tuple[State, ...]
 ) -> bool:
-    """Whether the step accepts this answer, and returns something other than the `wrong` values."""
-    after = ask(model, state, answered(operation, answer))
-    return not isinstance(after, Inconsistent) and after not in wrong and _masked(after, answer) not in wrong
+    """Whether the step accepts this answer: it returns neither `Inconsistent` nor one of the `rejections`."""
+    after = try_step(model, state, with_result(operation, answer))
+    return (
+        not isinstance(after, Inconsistent)
+        and after not in rejections
+        and _masked(after, answer) not in rejections
+    )
 
 
 def _masked(after: State, answer: Hashable) -> State:
@@ -160,9 +182,9 @@ def _masked(after: State, answer: Hashable) -> State:
 
 def _candidate_answers(state: Any, operation: Operation) -> Iterator[Hashable]:
     """Yield candidates for the correct answer in this state."""
-    yield from suggested(state)
+    yield from plausible_results(state)
     if isinstance(state, tuple):  # it may be a map, stored as pairs
-        yield from (part[-1] for part in state[:_LITERALS] if isinstance(part, tuple) and part)
+        yield from (part[-1] for part in state[:_CANDIDATES_MAX] if isinstance(part, tuple) and part)
     argument: Any = operation.argument
     with suppress(TypeError):
         yield state + argument
@@ -174,7 +196,7 @@ def _literals_in(after: State) -> Iterator[Hashable]:
     """Yield the Python literals that a message mentions, such as the 5 in ``expected 5``."""
     text = after if isinstance(after, str) else ""
     starts = [match.start() for match in re.finditer(r"(?<!\w)[\w\"'(\[{-]", text)]
-    for start in starts[-_LITERALS:]:
+    for start in starts[-_CANDIDATES_MAX:]:
         for end in (len(text), *(match.end() for match in re.finditer(r"\w+", text[start:]))):
             with suppress(Exception):
                 yield freeze(ast.literal_eval(text[start:][:end]))

@@ -1,4 +1,12 @@
-"""Models of registers: one value, a string with appends, and several values with transactions."""
+"""Models of registers: one value, a string with appends, and several values with transactions.
+
+A model's `step` returns the state after an operation, or `Inconsistent` if a correct object could not have given that
+result. Its optional methods are described in `checkers.models.protocol`: `misfit` says why an operation does not belong
+to the model at all, and `effect` says how an operation can change the state, which lets the search prune.
+
+*Nil* is JSON's null, or None. `TRUE` and `FALSE` are JSON's booleans, which never equal a number. The status
+``mismatch`` marks a compare-and-set (cas) that failed because the value differed.
+"""
 
 from __future__ import annotations
 
@@ -72,8 +80,8 @@ class Register:
         """Return the operation's `RegisterCode`, or None if the model does not support it."""
         f, argument = operation.f, operation.argument
         if f in READS:
-            silent = operation.result is None and not self.strict_nil
-            return ("read",) if silent else ("read", operation.result)
+            fits_any_state = operation.result is None and not self.strict_nil
+            return ("read",) if fits_any_state else ("read", operation.result)
         if f in WRITES:
             return ("write", argument)
         if f == "cas" and self.cas and isinstance(argument, tuple) and len(argument) == 2:
@@ -160,17 +168,19 @@ class ReportingKv:
         return self.register.misfit(operation)
 
     def step(self, state: State, operation: Operation, /) -> State | Inconsistent:
-        """See `Model.step`. Go returns the empty string for an absent key."""
+        """Check the reported previous value against the state, and then apply the operation to the register."""
         result = operation.result
-        shows_state = result == state or (state is None and result == "")
+        # Go clients return the empty string for an absent key.
+        result_matches_state = result == state or (state is None and result == "")
+        # A boolean result of a put or delete says whether the key existed, unless the put itself writes a boolean.
         if result in (TRUE, FALSE) and (operation.f == "delete" or _writes_no_boolean(operation)):
-            shows_state = shows_state or bool(result) == (state is not None)
-        if _reports_previous(operation) and not shows_state:
+            result_matches_state = result_matches_state or bool(result) == (state is not None)
+        if _reports_previous(operation) and not result_matches_state:
             return Inconsistent(_wrong_value_text(state, f"returned {show(result)}"))
-        if operation.f in READS and shows_state:
+        if operation.f in READS and result_matches_state:
             return state
         after = self.register.step(state, operation)
-        # A cas that reported another value than it expected leaves the state unchanged.
+        # A cas that correctly reported a previous value other than the expected one has failed, and changes nothing.
         return state if _reports_previous(operation) and isinstance(after, Inconsistent) else after
 
 
@@ -180,12 +190,13 @@ def _writes_no_boolean(operation: Operation) -> bool:
 
 def _reports_previous(operation: Operation) -> bool:
     """Whether the operation is an update whose result reveals the previous value."""
-    is_silent = operation.f == "cas" and operation.result in (TRUE, operation.argument)
+    # A cas that returns true, or repeats its argument, only acknowledges its success.
+    is_acknowledgement = operation.f == "cas" and operation.result in (TRUE, operation.argument)
     return (
         operation.f not in READS
         and operation.status == "ok"
         and operation.result != NO_RESULT
-        and not is_silent
+        and not is_acknowledgement
     )
 
 
@@ -196,8 +207,8 @@ def reporting_kv(initial: Any) -> Model:
     )
 
 
-def _wrong_value_text(state: State, saw: str) -> str:
-    return f"{saw} while the value was {show(state)}"
+def _wrong_value_text(state: State, action: str) -> str:
+    return f"{action} while the value was {show(state)}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -289,9 +300,8 @@ class MultiRegister:
     def effect(self, operation: Operation) -> Effect:
         """See `Effect`."""
         steps = _transaction(operation)
-        reads_reveal = (
-            self.default is ANYTHING
-        )  # then even a read changes the state, by revealing a key's value
+        # If initial values are unknown, even a read changes the state, by revealing a key's value.
+        reads_reveal = self.default is ANYTHING
         if (
             not reads_reveal
             and steps is not None
@@ -311,7 +321,7 @@ class MultiRegister:
             if _without_colon(action) in {"write", "w"}:
                 values[key] = value
             elif value is None and not (self.strict_nil and operation.status == "ok"):
-                continue
+                continue  # a read without a value constrains nothing
             elif values.get(key, self.default) is ANYTHING:
                 values[key] = value
             elif values.get(key, self.default) != value:
@@ -329,9 +339,9 @@ class MultiRegister:
             _without_colon(step[0]) in {"read", "r", "write", "w"} for step in steps
         ):
             return None
-        wrong = operation.result if operation.status == "ok" else operation.argument
+        malformed = operation.result if operation.status == "ok" else operation.argument
         return (
-            f"{operation.f} needs [[read, key, value], [write, key, value], ...], not {show(wrong, 60)} "
+            f"{operation.f} needs [[read, key, value], [write, key, value], ...], not {show(malformed, 60)} "
             "(transactions of append and r are for --checker list-append)"
         )
 
@@ -372,5 +382,5 @@ def strict_multi_register(initial: Any) -> Model:
 
 
 def _wrong_string(result: Hashable, state: str) -> str:
-    got, held = show_apart("" if result is None else result, state)
-    return f"returned {'null (an absent key)' if result is None else got} while the value was {held}"
+    result_text, state_text = show_apart("" if result is None else result, state)
+    return f"returned {'null (an absent key)' if result is None else result_text} while the value was {state_text}"

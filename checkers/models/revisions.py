@@ -1,7 +1,8 @@
 """Models of stores with revisions: a register, and a whole key-value store with transactions.
 
-`Operation.revision` is part of the result: it identifies the change that the operation made or observed, and must be
-correct. An operation without a revision, which includes every indeterminate one, is checked only by its value.
+A *revision* is a number that the store increases with each change, as etcd does. `Operation.revision` is part of the
+result: it identifies the change that the operation made or observed, and must be correct. An operation without a
+revision, which includes every indeterminate one, is checked only by its value.
 
 A read of nil means that the key is absent, and a failed compare-and-set that the value differed.
 """
@@ -18,7 +19,7 @@ from splitbrain.checkers.history.values import Map, freeze, show
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State, Use
 from splitbrain.checkers.models.registers import Register
 
-_SHOWN = 48  # the most characters of a value in a message
+_VALUE_CHARS = 48  # the most characters of a value in a message
 
 #: The value, the last known revision, and the number of *hidden* changes since then, whose revisions are unknown.
 RegisterState = tuple[Hashable, int, int]
@@ -44,12 +45,13 @@ class RevisionRegister:
         return Register(self.name).uses
 
     def initial(self) -> RegisterState:
+        # An initial value counts as one hidden change after revision -1, so its revision may be any number from 0 on.
         return (None, 0, 0) if self.start is None else (self.start, -1, 1)
 
     def effect(self, operation: Operation) -> Effect:
         """See `Effect`. A read with a revision is not pure: it may reveal the revision of a hidden change."""
-        silent = operation.revision is None or operation.status == "info"
-        return Effect.PURE if operation.f in READS and silent else Effect.GENERAL
+        has_no_revision = operation.revision is None or operation.status == "info"
+        return Effect.PURE if operation.f in READS and has_no_revision else Effect.GENERAL
 
     def code(self, operation: Operation) -> tuple[Hashable, ...] | None:
         """Return the operation's `checkers.models.RegisterCode`, or None if the model does not support it."""
@@ -82,11 +84,13 @@ class RevisionRegister:
         reported = None if operation.status == "info" else operation.revision
         if code[0] == "differs" and value == code[1]:
             return Inconsistent(
-                f"failed its comparison although the value was the expected {show(value, _SHOWN)}"
+                f"failed its comparison although the value was the expected {show(value, _VALUE_CHARS)}"
             )
         if code[0] in {"read", "cas"} and value != code[1]:
             verb = "read" if code[0] == "read" else "expected"
-            return Inconsistent(f"{verb} {show(code[1], _SHOWN)} while the value was {show(value, _SHOWN)}")
+            return Inconsistent(
+                f"{verb} {show(code[1], _VALUE_CHARS)} while the value was {show(value, _VALUE_CHARS)}"
+            )
         if code[0] in {"read", "differs"}:
             return _after_read(state, reported)
         if operation.f == "delete" and value is None and reported is None:
@@ -99,10 +103,11 @@ def _after_read(state: RegisterState, reported: int | None) -> RegisterState | I
     value, revision, hidden = state
     if reported is None or (not hidden and reported == revision):
         return state
+    # Each hidden change raised the revision by at least one. The read now reveals where they ended.
     if hidden and reported >= revision + hidden:
         return value, reported, 0
     return Inconsistent(
-        f"saw revision {reported} while the current revision was {_at_least(revision, hidden)}"
+        f"saw revision {reported} while the current revision was {_revision_text(revision, hidden)}"
     )
 
 
@@ -115,16 +120,17 @@ def _after_change(
         return value, revision, hidden + 1
     if reported > revision + hidden:
         return value, reported, 0
-    return Inconsistent(f"created revision {reported} after revision {_at_least(revision, hidden)}")
+    return Inconsistent(f"created revision {reported} after revision {_revision_text(revision, hidden)}")
 
 
-def _at_least(revision: int, hidden: int) -> str:
+def _revision_text(revision: int, hidden: int) -> str:
     return f"{revision + hidden} or more" if hidden else str(revision)
 
 
 #: A key's value, the revisions of its creation and its last change, and the number of changes since its creation.
 _Record = tuple[Hashable, int, int, int]
 _ABSENT: _Record = (None, 0, 0, 0)
+#: For each target of a transaction's condition, the position of that field in a `_Record`.
 _TARGETS = {"value": 0, "create": 1, "mod": 2, "version": 3}
 _RELATIONS: dict[Hashable, Callable[[Any, Any], bool]] = {
     "=": operator.eq,
@@ -189,19 +195,19 @@ class RevisionKv:
     def step(self, state: Any, operation: Operation, /) -> State | Inconsistent:
         """See `checkers.models.Model.step`."""
         store = _Store(*state)
-        problem = _KV_STEPS.get(operation.f, _on_write)(store, operation)
-        if problem is None and operation.status != "info" and operation.revision is not None:
-            seen = store.revision if operation.f == "txn" else store.last_change(operation.key)
-            if operation.revision != seen:
-                problem = f"returned revision {operation.revision} while the current revision was {seen}"
-        return store.state() if problem is None else Inconsistent(problem)
+        rejection = _KV_STEPS.get(operation.f, _on_write)(store, operation)
+        if rejection is None and operation.status != "info" and operation.revision is not None:
+            expected_revision = store.revision if operation.f == "txn" else store.last_change(operation.key)
+            if operation.revision != expected_revision:
+                rejection = f"returned revision {operation.revision} while the current revision was {expected_revision}"
+        return store.state() if rejection is None else Inconsistent(rejection)
 
 
 class _Store:
     """A mutable copy of the state, to which one operation is applied."""
 
     def __init__(self, revision: int, records: Map) -> None:
-        self.before = revision
+        self.before = revision  # all changes of one operation share the revision after this one
         self.revision = revision
         self.records: dict[Hashable, _Record] = dict(records)
         self._deleted: set[Hashable] = set()
@@ -210,7 +216,8 @@ class _Store:
         return self.records.get(key, _ABSENT)[0]
 
     def last_change(self, key: Hashable) -> int:
-        return self.revision if key in self._deleted else self.records.get(key, _ABSENT)[2]
+        _, _, modified, _ = self.records.get(key, _ABSENT)
+        return self.revision if key in self._deleted else modified
 
     def put(self, key: Hashable, value: Hashable) -> None:
         self.revision = self.before + 1
@@ -225,10 +232,11 @@ class _Store:
         return 1
 
     def holds(self, compare: Any) -> bool:
+        """Whether a transaction's condition is true."""
         key, target, relation, operand = compare
-        held = self.records.get(key, _ABSENT)[_TARGETS[target]]
+        actual = self.records.get(key, _ABSENT)[_TARGETS[target]]
         try:
-            return _RELATIONS[relation](held, operand)
+            return _RELATIONS[relation](actual, operand)
         except TypeError:  # values of different types are unordered
             return False
 
@@ -237,10 +245,12 @@ class _Store:
 
 
 def _on_read(store: _Store, operation: Operation) -> str | None:
-    held = store.value(operation.key)
-    if operation.status == "info" or operation.result == held:
+    current_value = store.value(operation.key)
+    if operation.status == "info" or operation.result == current_value:
         return None
-    return f"read {show(operation.result, _SHOWN)} while the value was {show(held, _SHOWN)}"
+    return (
+        f"read {show(operation.result, _VALUE_CHARS)} while the value was {show(current_value, _VALUE_CHARS)}"
+    )
 
 
 def _on_write(store: _Store, operation: Operation) -> str | None:
@@ -255,15 +265,15 @@ def _on_delete(store: _Store, operation: Operation) -> str | None:
 
 def _on_cas(store: _Store, operation: Operation) -> str | None:
     old, new = cast("tuple[Hashable, Hashable]", operation.argument)
-    held = store.value(operation.key)
+    current_value = store.value(operation.key)
     if operation.status == "mismatch":
         return (
-            f"failed its comparison although the value was the expected {show(held, _SHOWN)}"
-            if held == old
+            f"failed its comparison although the value was the expected {show(current_value, _VALUE_CHARS)}"
+            if current_value == old
             else None
         )
-    if held != old:
-        return f"expected {show(old, _SHOWN)} while the value was {show(held, _SHOWN)}"
+    if current_value != old:
+        return f"expected {show(old, _VALUE_CHARS)} while the value was {show(current_value, _VALUE_CHARS)}"
     store.put(operation.key, new)
     return None
 
@@ -272,9 +282,11 @@ def _on_txn(store: _Store, operation: Operation) -> str | None:
     result = freeze(_run(store, _decide(store, operation.argument)))
     if operation.status == "info" or operation.result in (None, result):
         return None
-    return f"returned {show(operation.result, _SHOWN)} instead of {show(result, _SHOWN)}"
+    return f"returned {show(operation.result, _VALUE_CHARS)} instead of {show(result, _VALUE_CHARS)}"
 
 
+#: Each handler applies an operation to the store, and returns why its result is impossible, or None. Writes, which are
+#: not listed, go to `_on_write`.
 _KV_STEPS: dict[str, Callable[[_Store, Operation], str | None]] = {
     "read": _on_read,
     "get": _on_read,
@@ -298,19 +310,19 @@ def _run(store: _Store, decided: tuple[bool, list[Any]]) -> dict[str, Any]:
     """Execute the commands that `_decide` chose, and return the transaction's result."""
     succeeded, commands = decided
     results: list[Any] = []
-    for name, *rest in commands:
+    for name, *arguments in commands:
         if name == "put":
-            store.put(*rest)
+            store.put(*arguments)
             results.append(None)
         elif name == "txn":
-            results.append(_run(store, rest[0]))
+            results.append(_run(store, arguments[0]))
         else:
-            results.append(store.value(rest[0]) if name == "get" else store.delete(rest[0]))
+            results.append(store.value(arguments[0]) if name == "get" else store.delete(arguments[0]))
     return {"succeeded": succeeded, "results": results}
 
 
 #: The length of each command of a transaction, including its name.
-_LENGTHS = {"get": 2, "delete": 2, "put": 3, "txn": 2}
+_COMMAND_LENGTHS = {"get": 2, "delete": 2, "put": 3, "txn": 2}
 
 
 def _bad_txn(txn: Hashable) -> str | None:
@@ -325,11 +337,11 @@ def _bad_txn(txn: Hashable) -> str | None:
         if len(compare) != 4 or compare[1] not in _TARGETS or compare[2] not in _RELATIONS:
             return f"a condition must be [key, target, relation, operand], not {show(compare)}"
     for command in (*parts.get("then", ()), *parts.get("else", ())):
-        if len(command) != _LENGTHS.get(command[0] if command else ""):
+        if len(command) != _COMMAND_LENGTHS.get(command[0] if command else ""):
             return f"a command must be get, put, delete or txn with its arguments, not {show(command)}"
-        inner = _bad_txn(command[1]) if command[0] == "txn" else None
-        if inner is not None:
-            return inner
+        nested_problem = _bad_txn(command[1]) if command[0] == "txn" else None
+        if nested_problem is not None:
+            return nested_problem
     return None
 
 

@@ -8,8 +8,13 @@ Rules
        ones, are run twice. Every step is checked for a mutated state and for a result of the wrong type.
     4. Modules that only user-defined models need are imported on first use.
 
-The wrapper also discovers a model's *traits*: which further attributes of an operation it reads, and whether it is
-nondeterministic. A new trait invalidates the search so far, so the check restarts (`NewTraitError`).
+The wrapper also discovers a model's *traits*: which further attributes of an operation it reads (`_DETAILS`), and
+whether it is nondeterministic. A search assumes that the model has no trait that it has not shown yet, so a new trait
+invalidates the search so far, and the check restarts (`NewTraitError`).
+
+As in Jepsen, `f` is the name of an operation. A *refusal* is an update that returned false, which by convention means
+that it did not take effect. A model's declared *effects* (`Effect`) tell the search which operations are reads and
+which are overwrites.
 """
 
 from __future__ import annotations
@@ -35,7 +40,7 @@ from splitbrain.checkers.models.effects import AnyOf, Effect, Inconsistent, Stat
 if TYPE_CHECKING:
     from splitbrain.checkers.models.hidden_state import Snapshot
 
-_SHOWN = 60  # the most characters of a value in a message
+_VALUE_CHARS = 60  # the most characters of a value in a message
 #: For each f, how many returned strings are probed by `checkers.models.reasons`, and how many earlier steps it gets.
 _PROBES_MAX = 16
 #: For each f, the first 500 steps are run twice, and then every 61st.
@@ -52,11 +57,11 @@ _OPTIONAL = (
 )
 #: The searches treat operations that differ only in these attributes as equal, until a step reads one of them.
 _DETAILS = ("process", "call", "ret", "invoke_index", "complete_index", "call_ns", "ret_ns", "revision")
-_PLAIN_TYPES = frozenset({int, str, frozenset, tuple})
+_PLAIN_TYPES = frozenset({int, str, frozenset, tuple})  # results of these types are certainly meant as states
 _NO_STATE = Inconsistent("has no possible next state")
 
 _Result = TypeVar("_Result")
-_probes = count()
+_probe_numbers = count()  # numbers the probes of `UserModel._ignores_result`, to make each unique
 
 
 class ModelError(Exception):
@@ -85,23 +90,29 @@ def terms_of(model: object) -> ModelTerms | None:
 
 
 def as_recorded(history: History, model: object) -> History:
-    """For a user-defined model, return the history with the values and times that its file has."""
+    """For a user-defined model, return the history with the values and times that its file has.
+
+    This undoes translations that the reader made for the built-in models, where the user's model handles the
+    original names and values itself.
+    """
     terms = terms_of(model) if history.is_parsed else None
     if terms is None:
         return history
     if history.reread is not None:
+        # Rereading parses only the history itself, so carry over the notes about other files that were not used.
         unread_files = [
             assumption for assumption in history.assumptions if assumption.subject.startswith("the file ")
         ]
         original, history = history, history.reread(terms)
         history.truncated, history.assumptions = original.truncated, (*history.assumptions, *unread_files)
+    # The model may read the times, so expose them, but keep the listed order of events with equal times.
     if not history.timed and any(op.time_ns for op in history.lines):
         history = history.with_lines(history.lines)
         history.timed = history.is_line_order = True
     return history
 
 
-def _watching(names: Iterable[str], read: set[str]) -> type[Operation]:
+def _recording_operation_class(names: Iterable[str], read: set[str]) -> type[Operation]:
     """Return a subclass of `Operation` that adds each of these attributes to `read` when it is read."""
 
     def recording(name: str) -> property:
@@ -152,7 +163,7 @@ def _is_plain_state(result: object) -> bool:
     return len(result) != 2 or _PLAIN_TYPES.issuperset(map(type, result))
 
 
-class _At:
+class _StepText:
     """The state and operation of a step, formatted only if a message needs them."""
 
     __slots__ = ("operation", "state")
@@ -163,7 +174,7 @@ class _At:
 
     def __str__(self) -> str:
         operation = self.operation
-        argument = "" if operation.argument is None else f" {show(operation.argument, _SHOWN)}"
+        argument = "" if operation.argument is None else f" {show(operation.argument, _VALUE_CHARS)}"
         return f"at {operation.f}{argument} (index {operation.invoke_index}) in the state {_repr(self.state)}"
 
 
@@ -173,8 +184,8 @@ class UserModel:
     Attributes:
         remarks: notes on behaviour that may be intended but often is not, by topic.
         details_read: the attributes in `_DETAILS` that its steps have read so far.
-        is_nondeterministic: whether it has returned an `AnyOf`. A state is then the set of all possible ones, which
-            even a read may shrink, so the model's hints are not used.
+        is_nondeterministic: whether it has returned an `AnyOf`. A state is then the set of all possible states. Even a
+            read may shrink that set, so the model's ``effect`` and ``reaches`` no longer hold, and are hidden.
     """
 
     def __init__(self, model: Model) -> None:
@@ -185,15 +196,17 @@ class UserModel:
         self.remarks: dict[str, str] = {}
         self.details_read: tuple[str, ...] = ()
         self.is_nondeterministic = False
-        self._read: set[str] = set()
-        self._watched = _watching(_DETAILS, self._read)
+        self._attributes_read: set[str] = (
+            set()
+        )  # `_recording_class` adds an attribute's name to this when the model reads it
+        self._recording_class = _recording_operation_class(_DETAILS, self._attributes_read)
         self._has_effects = hasattr(model, "effect")
         # These are looked up for every operation, and `__getattr__` is slow to fail.
         for name in ("effect", "misfit"):
             if not hasattr(model, name):
                 setattr(self, name, None)
-        self._steps: dict[str, int] = {}  # the number of steps so far, by f
-        self._written: dict[Any, State] = {}  # the state that each declared overwrite produced
+        self._step_counts: dict[str, int] = {}  # the number of steps so far, by f
+        self._overwrite_results: dict[Any, State] = {}  # the state that each declared overwrite produced
         self._initial_states: list[State] = []
         self._sample = Sample()
         self._snapshot: Snapshot | None = None
@@ -277,16 +290,17 @@ class UserModel:
         return is_false and operation.f in REFUSABLE and not self.terms.is_literal
 
     @cached_property
-    def _result_watch(self) -> tuple[type[Operation], set[str]]:
+    def _result_recorder(self) -> tuple[type[Operation], set[str]]:
+        """A subclass of `Operation` that records reads of ``result``, and the set in which it records them."""
         read: set[str] = set()
-        return _watching(("result",), read), read
+        return _recording_operation_class(("result",), read), read
 
     def _ignores_result(self, state: State, operation: Operation) -> bool:
         """Whether the model's step never reads the operation's result. If so, add a remark."""
-        watched, read = self._result_watch
+        watched, read = self._result_recorder
         read.clear()
         # A unique description defeats any cache in the model.
-        unique = msgspec.structs.replace(operation, description=str(next(_probes)))
+        unique = msgspec.structs.replace(operation, description=str(next(_probe_numbers)))
         self._model.step(state, watched(*msgspec.structs.astuple(unique)))
         if not read:
             self.remarks.setdefault(
@@ -296,22 +310,24 @@ class UserModel:
             )
         return not read
 
-    def _ask(self, state: State, operation: Operation) -> State | Inconsistent:
+    def _call_step(self, state: State, operation: Operation) -> State | Inconsistent:
         """Call the model's step once, and record the traits that this reveals."""
         try:
+            # A refused cas is presented as a mismatch if the model handles those. Any other refusal changes nothing,
+            # unless the model reads the result and so handles the refusal itself.
             if operation.result is FALSE and self._is_refusal(operation):
                 if operation.f == "cas" and getattr(self._model, "uses_mismatch", False):
                     operation = msgspec.structs.replace(operation, status="mismatch")
                 elif self._ignores_result(state, operation):
                     return state
-            after = self._model.step(state, self._watched(*msgspec.structs.astuple(operation)))
+            after = self._model.step(state, self._recording_class(*msgspec.structs.astuple(operation)))
         except (Exception, SystemExit) as error:
-            at = _At(state, operation)
+            at = _StepText(state, operation)
             raise ModelError(
                 f"step of the model {self.name} failed {at} with {_error_text(error)}"
             ) from error
-        if len(self._read) > len(self.details_read):
-            self.details_read = tuple(sorted(self._read))
+        if len(self._attributes_read) > len(self.details_read):
+            self.details_read = tuple(sorted(self._attributes_read))
             raise NewTraitError
         if type(after) is AnyOf:
             self._notice_nondeterminism()
@@ -319,45 +335,47 @@ class UserModel:
 
     def _step(self, state: State, operation: Operation) -> State | Inconsistent:
         """Step one state. Sampled steps, and all steps of a model that declares effects, get every test."""
-        before = hash(state)
-        after = self._ask(state, operation)
-        steps = self._steps[operation.f] = self._steps.get(operation.f, 0) + 1
-        is_sampled = steps <= _REPEATED_FIRST or not steps % _REPEATED_EVERY
-        if hash(state) != before:
+        state_hash = hash(state)
+        after = self._call_step(state, operation)
+        step_count = self._step_counts[operation.f] = self._step_counts.get(operation.f, 0) + 1
+        is_sampled = step_count <= _REPEATED_FIRST or not step_count % _REPEATED_EVERY
+        if hash(state) != state_hash:
             raise ImpureError(
-                f"step() of the model {self.name} mutated the state {_At(state, operation)}: return a new state instead"
+                f"step() of the model {self.name} mutated the state {_StepText(state, operation)}: "
+                "return a new state instead"
             )
+        # The fast path: skip the remaining tests if the result is clearly well-formed.
         if not (is_sampled or self._has_effects):
             if after is state or type(after) is Inconsistent:
                 return after
             if _is_plain_state(after):
-                self._remember(state, operation, after)
+                self._add_to_sample(state, operation, after)
                 return after
-        at = _At(state, operation)
-        again = self._ask(state, operation) if is_sampled else after
-        if isinstance(after, Inconsistent) and isinstance(again, Inconsistent):
+        at = _StepText(state, operation)
+        repeated = self._call_step(state, operation) if is_sampled else after
+        if isinstance(after, Inconsistent) and isinstance(repeated, Inconsistent):
             if self._declared_effect(operation) is Effect.OVERWRITE:
                 raise ModelError(
                     f"effect() of the model {self.name} returned OVERWRITE, which means that the "
                     f"operation is possible in every state, but step() rejected it {at}: return "
                     "GENERAL"
                 )
-            self._remember(state, operation, after)
+            self._add_to_sample(state, operation, after)
             return after
         self._check_state(after, at)
-        if after != again:
+        if after != repeated:
             changed = "" if self._snapshot is None else " and ".join(self._snapshot.changed())
             raise ImpureError(
                 f"step of the model {self.name} is not pure: {at} it returned {_repr(after)}, then "
-                f"{_repr(again)}; it must be deterministic{changed and f', and {changed} changed'}"
+                f"{_repr(repeated)}; it must be deterministic{changed and f', and {changed} changed'}"
             )
         self._check_result_type(after, at)
         self._check_effect(operation, state, after, at)
-        self._remember(state, operation, after)
+        self._add_to_sample(state, operation, after)
         return after
 
-    def _remember(self, state: State, operation: Operation, after: State) -> None:
-        # For a refusal, `after` may come from `_ask` rather than from the model.
+    def _add_to_sample(self, state: State, operation: Operation, after: State) -> None:
+        """Add a step to the sample for the purity check, unless it is a refusal, which the model may not have seen."""
         if operation.result is not FALSE or not self._is_refusal(operation):
             self._sample.add((state, operation, after))
 
@@ -367,48 +385,48 @@ class UserModel:
         Raises:
             ModelError: the model returned it to reject the operation.
         """
-        from splitbrain.checkers.models.reasons import is_reason, is_said  # noqa: PLC0415  (rule 4)
+        from splitbrain.checkers.models.reasons import comes_from_client, is_rejection  # noqa: PLC0415  (rule 4)
 
         probes = self._probe_counts.get(operation.f, 0)
         if after == state or probes >= _PROBES_MAX or self.is_nondeterministic:
             return
-        asked = [(before, op) for before, op, _ in self._sample.steps[:_PROBES_MAX]]
-        if is_reason(self._model, state, operation, after, asked):
+        earlier_steps = [(before, op) for before, op, _ in self._sample.steps[:_PROBES_MAX]]
+        if is_rejection(self._model, state, operation, after, earlier_steps):
             raise ModelError(
-                f"step() of the model {self.name} returned {_repr(after)} {_At(state, operation)}, "
+                f"step() of the model {self.name} returned {_repr(after)} {_StepText(state, operation)}, "
                 "and does so for any wrong result: return "
                 f"Inconsistent({'reason' if after is None else _repr(after)}) to reject an "
                 "operation"
             )
         self._probe_counts[operation.f] = probes + 1
-        if isinstance(after, str) and " " in after and not is_said(state, operation, after):
+        if isinstance(after, str) and " " in after and not comes_from_client(state, operation, after):
             self.remarks.setdefault(
                 "text",
                 (
-                    f"step() of the model {self.name} returned {_repr(after)} {_At(state, operation)}, "
+                    f"step() of the model {self.name} returned {_repr(after)} {_StepText(state, operation)}, "
                     "which was treated as the next state; to reject the operation, return "
                     "Inconsistent(reason)"
                 ),
             )
 
-    def look_back(self) -> None:
+    def check_purity(self) -> None:
         """Check that the sampled steps do not depend on hidden state; see `checkers.models.hidden_state`.
 
         Raises:
             ImpureError: one of them does.
         """
-        from splitbrain.checkers.models.hidden_state import Sample, dependence  # noqa: PLC0415  (rule 4)
+        from splitbrain.checkers.models.hidden_state import Sample, find_impure_step  # noqa: PLC0415  (rule 4)
 
         if self._snapshot is None:
             return
-        dependent_step = dependence(self._model, self._snapshot, self._sample)
+        dependent_step = find_impure_step(self._model, self._snapshot, self._sample)
         self._sample = Sample()
         if dependent_step is None:
             return
         state, operation, names = dependent_step
         cause = " and ".join(names) or "something other than the state and the operation"
         raise ImpureError(
-            f"step of the model {self.name} is not pure: its result {_At(state, operation)} depends on "
+            f"step of the model {self.name} is not pure: its result {_StepText(state, operation)} depends on "
             f"{cause}{(names and ', which changed during the check') or ''}; keep everything that results depend on in "
             "the state"
         )
@@ -430,22 +448,24 @@ class UserModel:
     def _declared_effect(self, operation: Operation) -> Effect | None:
         return self.effect(operation) if self._has_effects else None
 
-    def _check_effect(self, operation: Operation, state: State, after: State, at: _At) -> None:
+    def _check_effect(self, operation: Operation, state: State, after: State, at: _StepText) -> None:
         """Check that the step obeys its declared effect, on which the searches rely."""
         declared = self._declared_effect(operation)
         if declared is None:
             return
         kind = attrgetter("f", "key", "argument", "result", *self.details_read)(operation)
         if declared is Effect.PURE and after != state:
-            wrong = f"PURE, which changes no state, but step made it {_repr(after)}"
-        elif declared is Effect.OVERWRITE and self._written.setdefault(kind, after) != after:
-            wrong = f"OVERWRITE, whose new state is always the same, but step made it {_repr(self._written[kind])} and "
-            wrong += _repr(after)
+            contradiction = f"PURE, which changes no state, but step made it {_repr(after)}"
+        elif declared is Effect.OVERWRITE and self._overwrite_results.setdefault(kind, after) != after:
+            contradiction = (
+                "OVERWRITE, whose new state is always the same, but step made it "
+                f"{_repr(self._overwrite_results[kind])} and {_repr(after)}"
+            )
         else:
             return
-        raise ModelError(f"effect of the model {self.name} says {wrong} {at}: return GENERAL")
+        raise ModelError(f"effect of the model {self.name} says {contradiction} {at}: return GENERAL")
 
-    def _check_state(self, state: State, at: _At | None) -> None:
+    def _check_state(self, state: State, at: _StepText | None) -> None:
         """Check that the state is hashable, and compares by value."""
         try:
             hash(state)
@@ -464,22 +484,22 @@ class UserModel:
                 f"states differ: make {kind} a frozen dataclass"
             )
 
-    def _check_result_type(self, after: State, at: _At) -> None:
+    def _check_result_type(self, after: State, at: _StepText) -> None:
         """Reject results that are probably not meant as states, such as a boolean or a pair of a flag and a state."""
         advice = "step returns the next state, or Inconsistent(reason)"
         if after is Inconsistent:
             raise ModelError(
                 f"step of the model {self.name} returned the class Inconsistent {at}: call it with a reason"
             )
-        first = self._initial_states[0] if self._initial_states else self.initial()
+        initial_state = self._initial_states[0] if self._initial_states else self.initial()
         pair = after if isinstance(after, tuple) and len(after) == 2 else ()
         if (
-            (isinstance(after, bool) and not isinstance(first, bool))
-            or (pair and isinstance(pair[0], bool) and not isinstance(first, tuple))
+            (isinstance(after, bool) and not isinstance(initial_state, bool))
+            or (pair and isinstance(pair[0], bool) and not isinstance(initial_state, tuple))
             or any(part is Inconsistent or isinstance(part, Inconsistent) for part in pair)
         ):
             raise ModelError(f"step of the model {self.name} returned {_repr(after)} {at}: {advice}")
-        if after is None and first is not None:
+        if after is None and initial_state is not None:
             self.remarks.setdefault(
                 "none",
                 f"step of the model {self.name} returned None {at}, which was taken for a state; {advice}",
@@ -491,7 +511,7 @@ class ModelTimeout(BaseException):
 
 
 @contextmanager
-def returning(model: Model, seconds: float) -> Iterator[None]:
+def interrupting_hung_calls(model: Model, seconds: float) -> Iterator[None]:
     """Within the block, interrupt a call of a user's model that keeps running after `seconds` of CPU time.
 
     Raises:
@@ -508,30 +528,30 @@ def returning(model: Model, seconds: float) -> Iterator[None]:
     codes = {UserModel.step.__code__, UserModel.initial.__code__}
     codes.update(item.__code__ for item in methods if hasattr(item, "__code__"))
 
-    def end(frame: FrameType) -> None:
+    def interrupt(frame: FrameType) -> None:
         variables = frame.f_locals
         operation = next((item for item in variables.values() if isinstance(item, Operation)), None)
-        at = "" if operation is None else f" {_At(variables.get('state'), operation)}"
+        at = "" if operation is None else f" {_StepText(variables.get('state'), operation)}"
         raise ModelTimeout(
             f"{frame.f_code.co_name} of the model {model.name} does not return{at}: it still worked {PATIENCE_S:g} s "
             f"after the budget of {seconds:g} s had run out; look for a loop in it that never ends"
         )
 
     try:
-        with watchdog(frozenset(codes), seconds, end):
+        with watchdog(frozenset(codes), seconds, interrupt):
             yield
     except ModelTimeout as endless:
         raise ModelError(str(endless)) from None
 
 
-def look_back(model: Model) -> None:
+def check_purity(model: Model) -> None:
     """Check that a user's model was pure. Call this before reporting a verdict.
 
     Raises:
         ImpureError: it was not.
     """
     if isinstance(model, UserModel):
-        model.look_back()
+        model.check_purity()
 
 
 def remarks_of(model: Model) -> tuple[str, ...]:
@@ -545,4 +565,4 @@ def _error_text(error: BaseException) -> str:
 
 def _repr(thing: Any) -> str:
     text = repr(thing)
-    return text if len(text) <= _SHOWN else text[: _SHOWN - 3] + "..."
+    return text if len(text) <= _VALUE_CHARS else text[: _VALUE_CHARS - 3] + "..."

@@ -18,7 +18,7 @@ from splitbrain.checkers.history.values import FALSE, freeze, show
 from splitbrain.checkers.models.effects import Effect, Inconsistent, State, Use
 
 PUT = "versioned-put"
-_CHARS = 40  # the most characters of a value in a message
+_VALUE_CHARS = 40  # the most characters of a value in a message
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,36 +49,37 @@ class VersionedKv:
                 f"model {self.name} does not support the operation {operation.f!r} (it supports get, "
                 f"{PUT}; {remedy})"
             )
-        pair = _pair(operation)
+        pair = _value_and_version(operation)
         if not isinstance(pair, tuple) or len(pair) != 2 or not isinstance(pair[1], int | None):
-            return f"{operation.f} needs [value, version], not {show(pair, _CHARS)}"
+            return f"{operation.f} needs [value, version], not {show(pair, _VALUE_CHARS)}"
         return None
 
     def step(self, state: tuple[Hashable, int], operation: Operation, /) -> State | Inconsistent:
         """Apply a ``get`` or a put."""
-        pair = _pair(operation)
+        pair = _value_and_version(operation)
         value, version = pair
+        current_value, current_version = state
         if operation.f == "get":
-            is_absent = state[1] == 0 and value in (None, "")
-            if (value == state[0] or is_absent) and version in (None, state[1]):
+            is_absent = current_version == 0 and value in (None, "")  # Go returns "" for an absent key
+            if (value == current_value or is_absent) and version in (None, current_version):
                 return state
             return Inconsistent(
-                f"returned {show(pair, _CHARS)} while the value and version were {show(state, _CHARS)}"
+                f"returned {show(pair, _VALUE_CHARS)} while the value and version were {show(state, _VALUE_CHARS)}"
             )
-        if operation.result is FALSE:
+        if operation.result is FALSE:  # the put was rejected, so its version must have been wrong
             return (
                 Inconsistent(f"failed its comparison although the version was the expected {version}")
-                if version == state[1]
+                if version == current_version
                 else state
             )
-        if version == state[1]:
+        if version == current_version:
             return (value, version + 1)
-        if operation.status == "info" or operation.result == "maybe":
+        if operation.status == "info" or operation.result == "maybe":  # the put may have been rejected
             return state
-        return Inconsistent(f"expected version {version} while the version was {state[1]}")
+        return Inconsistent(f"expected version {version} while the version was {current_version}")
 
 
-def _pair(operation: Operation) -> Any:
+def _value_and_version(operation: Operation) -> Any:
     """Return the value and version that a put names or a get returned."""
     pair = operation.argument if operation.f == PUT else operation.result
     return (None, 0) if pair is None and operation.f != PUT else pair
@@ -93,6 +94,6 @@ def versioned_kv(initial: Any) -> VersionedKv:
     if initial is not None:
         raise ValueError(
             "model versioned-kv takes no initial value, because keys start absent; remove "
-            f"{show(freeze(initial), _CHARS)}"
+            f"{show(freeze(initial), _VALUE_CHARS)}"
         )
     return VersionedKv()

@@ -21,30 +21,33 @@ PATIENCE_S = 1.0
 
 
 @contextmanager
-def watchdog(codes: frozenset[CodeType], seconds: float, end: Callable[[FrameType], None]) -> Iterator[None]:
+def watchdog(
+    codes: frozenset[CodeType], seconds: float, interrupt: Callable[[FrameType], None]
+) -> Iterator[None]:
     """Within the block, interrupt a call that keeps running after the budget is spent.
 
     Args:
         codes: the code objects of the functions to watch.
         seconds: the budget, in CPU time.
-        end: a function that gets the frame of the hanging call, and raises an exception.
+        interrupt: a function that gets the frame of the hanging call, and raises an exception.
     """
-    last: FrameType | None = None
+    running_call: FrameType | None = None  # the watched call that was running at the latest sample
 
     def poll(frame: FrameType | None) -> None:
-        nonlocal last
-        before, last = last, _outermost(frame, codes)
-        if last is not None and last is before:
-            end(last)
+        nonlocal running_call
+        previous_call, running_call = running_call, _outermost(frame, codes)
+        if running_call is not None and running_call is previous_call:
+            interrupt(running_call)
 
     try:
         with cpu_timer(poll, seconds, PATIENCE_S):
             yield
     finally:
-        last = None
+        running_call = None
 
 
 def _outermost(frame: FrameType | None, codes: frozenset[CodeType]) -> FrameType | None:
+    """Return the outermost frame on the stack that runs one of these code objects, or None."""
     outermost = None
     while frame is not None:
         if frame.f_code in codes:

@@ -1,10 +1,13 @@
-"""The gate that all loading of user code passes: data never chooses code to run.
+"""Decides whether user code may be loaded, so that opening a data file can never run arbitrary code.
 
-Code that the user names is always loaded. When names of code come from a file instead, its reader declares that with
-`named_by`. `checkers.plugins.own_code` then loads only what `admit` accepts: the code of the user's own runs. A *store*
-is a directory of runs, and a run is the user's own if
+Code is named by an *import spec*, such as ``my_model.py:MyModel``. Code that the user names directly is always loaded.
+But a file, such as a history that someone else sent, can name code too. The code that reads such a file declares this
+with `named_by`. Within that block, `checkers.plugins.own_code` loads only what `admit` accepts.
 
-- it is in a store of the project (the current directory), and the code is a source file of that project; or
+A *run* is the directory of results of one test, and a *store* is a directory of runs. Code that a run names is accepted
+only if the run is the user's own, which means that
+
+- the run is in a store of the project (the current directory), and the code is a source file of that project; or
 - this user has already run that code with that store on this machine (`remember`).
 
 Neither rule trusts the contents of the run, because the sender of a run can write anything into it.
@@ -24,9 +27,12 @@ from splitbrain.checkers.formats.unpack import read_document
 from splitbrain.checkers.history import HistoryError
 from splitbrain.checkers.plugins import user_state
 
-_RECORDS = "stores"  # the kind of record in `user_state`
+_RECORD_KIND = "stores"  # the kind of record in `user_state` under which `remember` writes
+#: The limits on how many of the project's TOML files are searched for stores, and on the size of each.
 _CONFIG_FILES_MAX, _CONFIG_BYTES_MAX = 100, 1 << 20
-_INSTALLED = frozenset({"site-packages", "dist-packages"})
+_PACKAGE_DIRECTORIES = frozenset(
+    {"site-packages", "dist-packages"}
+)  # the directories that hold installed packages
 
 
 class CodeNotAllowedError(HistoryError):
@@ -34,10 +40,13 @@ class CodeNotAllowedError(HistoryError):
 
 
 class _Source(NamedTuple):
+    """A data file that names code; see `named_by`."""
+
     name: str
     trusts_own_runs: bool
 
 
+#: The file from which names of code currently come; None if they come from the user, or the user has allowed them.
 _source: ContextVar[_Source | None] = ContextVar("source of the names of code", default=None)
 
 
@@ -70,8 +79,8 @@ def admit(spec: str, files: Iterable[Path]) -> Path | None:
         return next(iter(files), None)
     with contextlib.suppress(OSError, ValueError):  # a name that no file can have
         run = Path(source.name).resolve().parent
-        is_run = source.trusts_own_runs and Path(source.name).is_file() and is_stored_run(run)
-        for file in files if is_run else ():
+        may_be_own_run = source.trusts_own_runs and Path(source.name).is_file() and is_stored_run(run)
+        for file in files if may_be_own_run else ():
             if _is_remembered(run, file) or _is_of_project(run, file.resolve()):
                 return file
     raise CodeNotAllowedError(
@@ -82,14 +91,15 @@ def admit(spec: str, files: Iterable[Path]) -> Path | None:
 
 def remember(run: Path, file: Path) -> None:
     """Record that the user ran the code in this file for a run, so that the runs of its store may name it."""
-    user_state.write(_RECORDS, _record_name(run, file), b"")
+    user_state.write(_RECORD_KIND, _record_name(run, file), b"")
 
 
 def _is_remembered(run: Path, file: Path) -> bool:
-    return user_state.read(_RECORDS, _record_name(run, file)) is not None
+    return user_state.read(_RECORD_KIND, _record_name(run, file)) is not None
 
 
 def _record_name(run: Path, file: Path) -> str:
+    """Return the name of the record for this run's store and this code file. The record itself is empty."""
     import hashlib  # noqa: PLC0415 - few histories name code
 
     return hashlib.sha256(os.fsencode(f"{run.resolve().parent}\0{file.resolve()}")).hexdigest()
@@ -107,7 +117,7 @@ def _is_of_project(run: Path, file: Path) -> bool:
     return (
         any(map(run.is_relative_to, stores))
         and not any(map(file.is_relative_to, stores))
-        and _INSTALLED.isdisjoint(file.relative_to(project).parts)
+        and _PACKAGE_DIRECTORIES.isdisjoint(file.relative_to(project).parts)
     )
 
 

@@ -1,15 +1,17 @@
 """Loads user-defined models, systems, workloads, checkers and scenarios.
 
-The code is named by an import spec, called a *place* here: ``FILE.py:NAME`` or ``MODULE:NAME``.
+*Own code* is code that the user wrote. It is named by an import spec, ``FILE.py:NAME`` or ``MODULE:NAME``; in names and
+parameters, a *place* is such a spec.
 
 Rules
     1. Every failure to load, including any exception during the import, becomes an `OwnCodeError`. Its message names
        the option, the import spec, the problem and the remedy.
-    2. A file can import the modules beside it, as a script can. It never shadows a library of its own name: `redis.py`
-       may import the library redis.
+    2. A file can import the modules beside it, as a script can. But it never shadows a library of its own name: in a
+       user's `redis.py`, ``import redis`` finds the library.
     3. A stored import spec has an absolute path, so that a stored run can be rechecked from any directory. On another
        machine, ever shorter suffixes of that path are tried below the current directory.
     4. Nothing is imported, and `sys.path` does not change, before `checkers.plugins.code_gate` has admitted the file.
+       That gate rejects code that was named by an untrusted data file rather than by the user.
 """
 
 from __future__ import annotations
@@ -59,7 +61,9 @@ def file_beside(name: str, beside: Path | None = None) -> str:
 
 
 def short(name: str) -> str:
-    """Return the short name of an import spec for headlines and file names. A built-in variant keeps its module.
+    """Return a short name of an import spec, for headlines and file names.
+
+    That is the class name for a file, and the module and class names for a module. Any other name is unchanged.
 
     >>> short("/home/me/my_db.py:MyDb"), short("raft"), short("postgresql:ReadCommitted")
     ('MyDb', 'raft', 'postgresql-ReadCommitted')
@@ -88,7 +92,7 @@ def load(option: str, place: str, what: str = "CLASS") -> Any:
         raise OwnCodeError(
             f"{option} {place}: the name of the {what.lower()} is missing after the file; {usage}"
         )
-    module = _module(option, place, module_or_file, usage)
+    module = _import_module(option, place, module_or_file, usage)
     loaded = getattr(module, name, None)
     if loaded is None:
         raise OwnCodeError(f"{option} {place}: {module_or_file} has no {name}; {usage}")
@@ -118,37 +122,44 @@ def made(option: str, place: str, see: str) -> Any:
 
 def remember(place: str, run: Path) -> None:
     """Record that the user ran this code for a run, so that checking the run may load it again."""
-    if (file := next(_files_of(place.rpartition(":")[0]), None)) is not None:
+    if (file := next(_candidate_files(place.rpartition(":")[0]), None)) is not None:
         code_gate.remember(run, file)
 
 
-def _files_of(module_or_file: str) -> Iterator[Path]:
+def _candidate_files(module_or_file: str) -> Iterator[Path]:
     """Yield the candidate files for a path or module name, best first, without importing anything."""
     if not module_or_file.endswith(".py"):
         spec = _spec_of(module_or_file)
         yield from [Path(spec.origin)] if spec and spec.origin and spec.has_location else []
         return
     path = Path(os.path.expanduser(module_or_file))  # noqa: PTH111 - an unknown user must not raise
-    starts = range(len(path.parts) if path.is_absolute() else 1)  # rule 3
+    # Rule 3: for an absolute path, try the path itself and then ever shorter suffixes of it.
+    starts = range(len(path.parts) if path.is_absolute() else 1)
     yield from filter(Path.is_file, (Path(*path.parts[start:]) for start in starts))
 
 
 def _spec_of(module: str) -> ModuleSpec | None:
     """Find a module as an import would. `importlib.util.find_spec` alone would run its parent packages."""
-    top, *parts = module.split(".")
-    here = str(Path.cwd())
-    spec = None if top in sys.modules or here in sys.path else PathFinder.find_spec(top, [here, *sys.path])
+    top_package, *submodules = module.split(".")
+    current_directory = str(Path.cwd())
+    # Loading will put the current directory first on `sys.path`, so search as if it were there already.
+    spec = (
+        None
+        if top_package in sys.modules or current_directory in sys.path
+        else PathFinder.find_spec(top_package, [current_directory, *sys.path])
+    )
     with contextlib.suppress(ValueError):  # an empty name, or a module without a spec
-        spec = spec or importlib.util.find_spec(top)
-    for part in parts:
+        spec = spec or importlib.util.find_spec(top_package)
+    for part in submodules:
         spec = spec and PathFinder.find_spec(part, list(spec.submodule_search_locations or ()))
     return spec
 
 
-def _module(option: str, place: str, module_or_file: str, usage: str) -> ModuleType:
-    path = code_gate.admit(place, _files_of(module_or_file))
+def _import_module(option: str, place: str, module_or_file: str, usage: str) -> ModuleType:
+    """Import the module or file of an import spec, once the gate has admitted it."""
+    path = code_gate.admit(place, _candidate_files(module_or_file))
     if not module_or_file.endswith(".py"):
-        path = None
+        path = None  # the gate has admitted the module's file, but a module is imported by its name
     elif path is None:
         raise OwnCodeError(f"{option} {place}: there is no file {module_or_file}; {usage}")
     _add_to_sys_path(str(path.absolute().parent if path else Path.cwd()))
@@ -186,8 +197,8 @@ def _add_to_sys_path(directory: str) -> None:
 @cache
 def _from_file(path: Path) -> ModuleType:
     """Execute a file once. If a library has the file's name, imports of that name find the library (rule 2)."""
-    others = [entry for entry in sys.path if Path(entry or ".").resolve() != path.parent]
-    library = PathFinder.find_spec(path.stem, others)
+    other_directories = [entry for entry in sys.path if Path(entry or ".").resolve() != path.parent]
+    library = PathFinder.find_spec(path.stem, other_directories)
     if library is None or path.stem in sys.modules:
         return module_from_file(path, path.stem if library is None else f"own_{path.stem}")
     finder = _LibraryFinder(library)

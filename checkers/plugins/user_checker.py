@@ -7,7 +7,11 @@ The result is ``unknown``, never a pass, if
     1. the checker returns anything else (the message says what to return);
     2. it returns no messages, but the history has no operations;
     3. it raises an exception (the message names the line); or
-    4. the run did not make its final reads, unless the checker sets `needs_final_reads = False`.
+    4. the test run did not make its *final reads* (the reads at its end, after the system had time to recover), unless
+       the checker sets `needs_final_reads = False`.
+
+In names, an *own* checker is a user-defined one, and a *place* is an import spec. A `CheckerCall` is the name of a
+checker together with its options.
 """
 
 from __future__ import annotations
@@ -52,11 +56,11 @@ def is_own(text: str) -> bool:
     >>> is_own("mine.py:Check"), is_own("package.mine:Check"), is_own("list-append:model=serializable"), is_own("set")
     (True, True, False, False)
     """
-    where, colon, name = text.rpartition(":")
+    module_or_file, colon, name = text.rpartition(":")
     return (
         bool(colon)
         and name.isidentifier()
-        and (where.endswith(".py") or where.replace(".", "").isidentifier())
+        and (module_or_file.endswith(".py") or module_or_file.replace(".", "").isidentifier())
     )
 
 
@@ -74,6 +78,7 @@ def check_at(place: str) -> Callable[..., Any]:
 
 
 def _check_of(checker: Any, subject: str) -> Callable[..., Any]:
+    """Return the checker's check function, after validating it. `subject` names the checker in error messages."""
     check: Any = getattr(checker, "check", checker)
     if not callable(check):
         raise CheckerCallError(f"{subject}: it has no method check; see {MANUAL}")
@@ -97,8 +102,11 @@ def run_own(call: CheckerCall, history: History) -> Verdict:
     """
     name = short(call.name)
     check = call.check if isinstance(call, CheckerObject) and call.check else check_at(call.name)
-    lacks_reads = any(op.f == NO_FINAL_READS and not isinstance(op.process, int) for op in history.lines[-1:])
-    if lacks_reads and getattr(getattr(check, "__self__", check), "needs_final_reads", True):
+    lacks_final_reads = any(
+        op.f == NO_FINAL_READS and not isinstance(op.process, int) for op in history.lines[-1:]
+    )
+    checker = getattr(check, "__self__", check)  # the object of a bound method, or else the function itself
+    if lacks_final_reads and getattr(checker, "needs_final_reads", True):
         cause = (
             f"the run did not complete its final reads; if {name} can decide without them, set its "
             "needs_final_reads = False"
@@ -109,7 +117,8 @@ def run_own(call: CheckerCall, history: History) -> Verdict:
     except HistoryError:
         raise
     except Exception as error:  # noqa: BLE001 - a checker that crashes is never a pass
-        location = line_of(error, {getattr(getattr(check, "__code__", None), "co_filename", "")})
+        checker_file = getattr(getattr(check, "__code__", None), "co_filename", "")
+        location = line_of(error, {checker_file})
         cause = f"the checker {name} raised {type(error).__name__}: {error}{location and f' ({location})'}; fix it"
         return Verdict(valid="unknown", checker=name, cause=cause)
     return _verdict(result, name, len(history.operations))
@@ -122,16 +131,17 @@ def is_malfunction(verdict: Verdict) -> bool:
 
 def line_of(error: BaseException, files: Container[str]) -> str:
     """Return the innermost traceback line in one of these files, as ``line 3 of mine.py``; "" if there is none."""
-    lines = [frame for frame in extract_tb(error.__traceback__) if frame.filename in files]
-    return f"line {lines[-1].lineno} of {Path(lines[-1].filename).name}" if lines else ""
+    frames = [frame for frame in extract_tb(error.__traceback__) if frame.filename in files]
+    return f"line {frames[-1].lineno} of {Path(frames[-1].filename).name}" if frames else ""
 
 
 def _is_violation(entry: Any) -> bool:
+    """Whether an entry of a checker's result is a message, or a pair of a message and a list of operations."""
     match entry:
         case str():
             return True
         case [str(), [*operations]]:
-            return all(isinstance(one, Operation | Op) for one in operations)
+            return all(isinstance(operation, Operation | Op) for operation in operations)
     return False
 
 
@@ -139,19 +149,22 @@ def _index_of(operation: Operation | Op) -> int:
     return operation.index if isinstance(operation, Op) else operation.invoke_index
 
 
-def _verdict(answer: Any, name: str, operations: int) -> Verdict:
-    if isinstance(answer, Verdict):
-        return answer
-    if not isinstance(answer, list | tuple) or not all(map(_is_violation, answer)):
+def _verdict(result: Any, name: str, operations: int) -> Verdict:
+    """Convert what a checker returned into a verdict."""
+    if isinstance(result, Verdict):
+        return result
+    if not isinstance(result, list | tuple) or not all(map(_is_violation, result)):
         cause = (
-            f"the checker {name} returned {type(answer).__name__}; return a splitbrain.Verdict, or a list of "
+            f"the checker {name} returned {type(result).__name__}; return a splitbrain.Verdict, or a list of "
             "messages, one for each violation"
         )
         return Verdict(valid="unknown", checker=name, cause=cause)
-    if answer:
-        messages = [entry if isinstance(entry, str) else entry[0] for entry in answer[:EVIDENCE_LINES]]
-        proof = () if isinstance(answer[0], str) else tuple(map(_index_of, answer[0][1]))
-        more = [f"and {len(answer) - EVIDENCE_LINES} more"] * (len(answer) > EVIDENCE_LINES)
+    if result:
+        messages = [entry if isinstance(entry, str) else entry[0] for entry in result[:EVIDENCE_LINES]]
+        # The verdict's proof is the operations of the first violation, if the checker gave any.
+        proof = () if isinstance(result[0], str) else tuple(map(_index_of, result[0][1]))
+        hidden_count = len(result) - EVIDENCE_LINES
+        more = [f"and {hidden_count} more"] if hidden_count > 0 else []
         return Verdict(
             valid="invalid",
             checker=name,

@@ -1,4 +1,8 @@
-"""Small records that splitbrain keeps for the current user, outside every project and unreadable for other users."""
+"""Small records that splitbrain keeps for the current user, outside every project and unreadable for other users.
+
+A record is one file, ``~/.local/state/splitbrain/KIND/NAME``. Its *kind* is the folder, which each caller chooses for
+its own records. Names that start with a dot are temporary files of writes in progress.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +54,7 @@ def write(kind: str, name: str, content: bytes) -> bool:
         Path(file.name).replace(directory / name)
     except OSError:
         return False
-    with contextlib.suppress(OSError):  # another process is removing them
+    with contextlib.suppress(OSError):  # another process may be removing the same old records
         for old in sorted(directory.iterdir(), key=lambda record: record.stat().st_mtime)[:-RECORDS_MAX]:
             old.unlink()
     return True

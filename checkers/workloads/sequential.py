@@ -16,7 +16,7 @@ from splitbrain.checkers.linear import check_linearizable
 from splitbrain.checkers.linear.order_verdict import OrderCheck
 from splitbrain.checkers.linear.problem import groups_of
 from splitbrain.checkers.models import Model, MultiRegister, Register, model_by_name, uses_of
-from splitbrain.checkers.models.validation import ModelError, retrying, returning
+from splitbrain.checkers.models.validation import ModelError, interrupting_hung_calls, retrying
 from splitbrain.checkers.verdict import Verdict
 
 NAME = "sequential"
@@ -42,7 +42,7 @@ def check_sequential(
     verdict = check_linearizable(history, model, budget=replace(budget, configurations=steps), explain=False)
     if verdict.valid != "valid" and history.client_fs():
         try:
-            with collector_paused(), returning(model, budget.seconds):
+            with collector_paused(), interrupting_hung_calls(model, budget.seconds):
                 verdict = retrying(lambda: _search(history, model, budget, explain=explain))
         except ModelError as error:
             verdict = Verdict(valid="unknown", model=model.name, cause=error.args[0])

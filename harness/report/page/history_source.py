@@ -24,7 +24,7 @@ from splitbrain.checkers.linear.explain import call_text
 from splitbrain.checkers.linear.linearization import linearizations
 from splitbrain.checkers.models import Model
 from splitbrain.checkers.models.descriptions import described, describes_states, states_after
-from splitbrain.checkers.models.validation import ModelError, returning
+from splitbrain.checkers.models.validation import ModelError, interrupting_hung_calls
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.text import printable
 from splitbrain.harness.report.page import operations
@@ -132,13 +132,13 @@ def _descriptions(history: History, model: Model) -> dict[int, str]:
     """Return the model's text for each operation by its index, with the next state in a linearization."""
     texts: dict[int, str] = {}
     with suppress(ModelError):  # the verdict reports it
-        with returning(model, _DESCRIPTION_BUDGET.seconds):
+        with interrupting_hung_calls(model, _DESCRIPTION_BUDGET.seconds):
             texts = {
                 operation.invoke_index: call_text(described(operation, model))
                 for operation in history.operations
             }
         orders = linearizations(history, model, budget=_DESCRIPTION_BUDGET) if describes_states(model) else {}
-        with returning(model, _DESCRIPTION_BUDGET.seconds):
+        with interrupting_hung_calls(model, _DESCRIPTION_BUDGET.seconds):
             for order in orders.values():
                 for operation, state in zip(order, states_after(order, model), strict=True):
                     texts[operation.invoke_index] += state

@@ -93,8 +93,11 @@ MUTANTS = {
     "components are one": ("if value.gap[0] >= end:", "if not components:"),
     "taken before it was put in": ("value not in puts or _ret(take) < puts[value].call", "value not in puts"),
     "taken twice": ("if twice:", "if False:"),
-    "lost takes are no excuse": ("if wrong and read.open_takes:", "if False:"),
-    "reads in any order": ("if not there > before or not new <= adds.keys():", "if not new <= adds.keys():"),
+    "lost takes are no excuse": ("if culprits and container.open_takes:", "if False:"),
+    "reads in any order": (
+        "if not elements > previous or not added <= adds.keys():",
+        "if not added <= adds.keys():",
+    ),
     "reads at any time": ("if any(_ret(operation) < latest for operation in group):", "if False:"),
 }  # fmt: skip
 

@@ -108,7 +108,7 @@ def test_the_comparison_with_brute_force_catches_a_broken_reduction(fuzz, text, 
         for _, history, model in chain(
             [directed], random_histories(fuzz, 5_000, ["etcd-register", "counter"])
         )
-        for operations in confirmation.operations_by_object(history, model).values()
+        for operations in confirmation.operations_by_key(history, model).values()
     )
 
 
@@ -117,7 +117,7 @@ def test_no_window_refutes_a_linearizable_history(fuzz, count):
     """Whichever operation a wrong counterexample points to."""
     windows = 0
     for seed, history, model in random_histories(fuzz, count, ["etcd-register", "kv", "string-kv"]):
-        for operations in confirmation.operations_by_object(history, model).values():
+        for operations in confirmation.operations_by_key(history, model).values():
             for shown in operations if oracle.is_linearizable(operations, model) else ():
                 for window in confirmation._windows(operations, model, {shown.invoke_index}):
                     windows += 1

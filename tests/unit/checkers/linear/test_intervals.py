@@ -99,7 +99,7 @@ def test_the_words(random_lines, monkeypatch):
     """Of a history too long to search the three operations are told."""
     from splitbrain.checkers.linear import check  # noqa: PLC0415
 
-    monkeypatch.setattr(check, "SHORT", 0)
+    monkeypatch.setattr(check, "SHORT_HISTORY_MAX", 0)
     sentences = set()
     for seed in range(300):
         rng = random.Random(f"intervals {seed}")

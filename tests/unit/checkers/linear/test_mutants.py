@@ -67,7 +67,7 @@ PROBLEM = {
         'if codes[index][0] != "write" and',
         'if codes[index][0] == "read" and',
     ),
-    "every info operation dropped": ("not info or code[-1] in observed", "not info"),
+    "every info operation dropped": ("not is_info or code[-1] in observed", "not is_info"),
 }
 
 ZONES = {

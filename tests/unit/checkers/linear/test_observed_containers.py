@@ -44,7 +44,7 @@ def test_many_concurrent_operations_need_few_steps(model, seed):
 
 @pytest.mark.parametrize("model", NEXT)
 def test_short_histories_agree_with_the_oracle(model, monkeypatch):
-    monkeypatch.setattr("splitbrain.checkers.linear.check.SHORT", 0)
+    monkeypatch.setattr("splitbrain.checkers.linear.check.SHORT_HISTORY_MAX", 0)
     verdicts = Counter()
     for seed in range(150):
         rng = random.Random(seed)

@@ -81,8 +81,13 @@ def test_it_agrees_with_brute_force():
     ("rule", "broken"),
     [
         ("_reachable_by_overwrite", lambda *_: False),
-        ("seen", lambda *_: False),
-        ("hopeless", lambda self, state, used, level: any(not self._reached(state, p) for p in self.pure)),
+        ("is_observable", lambda *_: False),
+        (
+            "is_hopeless",
+            lambda self, state, used, level: any(
+                not self._reachable_by_appends(state, p) for p in self.reads_by_return
+            ),
+        ),
         ("_pending_reads", lambda *_: iter(())),
     ],
 )
