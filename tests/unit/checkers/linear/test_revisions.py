@@ -142,7 +142,7 @@ MUTANTS = {
     "loose reads ignore each other": ("floor = max(floor, heappop(returning)[2])", "heappop(returning)"),
     "loose reads may be late": (" or latest_calls[at] > _ret(operation)", ""),
     "loose reads may be early": ("start = max(floor, bisect_left(returns, operation.call))", "start = floor"),
-    "a guess is a proof": ("return clash.found if check.sure else None", "return clash.found"),
+    "a guess is a proof": ("return clash.found if check.is_exact else None", "return clash.found"),
 }
 
 
