@@ -31,11 +31,12 @@ NEVER_WRITTEN = "value never written"
 FAILED_WRITE = "read of a failed write"
 LOST_WRITE = "lost write"
 STALE_READ = "stale read"
-#: A history with several anomalies is named after the first of these.
+#: The most severe first. A history with several anomalies is named after its most severe one.
 _BY_SEVERITY = (NEVER_WRITTEN, FAILED_WRITE, LOST_WRITE, STALE_READ)
-#: The bound of the search that classifies the violation of one key.
+#: The limit on the nodes (configurations) of the linearizability search that locates the first violation of one key.
 CONFIGURATIONS_MAX = 50_000
-#: A longer key that was decided without a search is not searched just for a name.
+#: The "zones" algorithm decides registers without a search. If the keys that it found invalid have more events than
+#: this on average, a search is too slow just to name the anomaly, and the verdict's counterexample is classified.
 _SEARCHED_EVENTS = 500
 
 
@@ -47,7 +48,8 @@ class Anomaly:
         name: the kind of anomaly.
         key: None if the model has a single object.
         index: `Op.index` of the completion that made the key's history impossible.
-        label: the phrase for the headline, where it differs from `name`, which is stored and is part of signatures.
+        label: a more precise phrase for the headline, or "". `name` cannot be refined instead, because it is stored
+            with results and is used to recognize the same failure again.
     """
 
     name: str
@@ -70,56 +72,66 @@ def find_anomalies(
         ops: the history.
         model: the model that it must fit.
         configurations: the bound of the search for each key; a key that needs more is left out.
-        load_end_ns: reads invoked after this time are final reads. If None, a key's last operation is a final read
-            when it finds the initial value.
+        load_end_ns: when the workload ended and the faults were healed; reads invoked later are final reads. If None,
+            a read counts as final if it is the last operation on its key and returns the initial value.
         keys: search only these keys, written as in `Verdict.failing_keys`.
     """
     history = ops if isinstance(ops, History) else History.of(ops)
-    first = first_violations(history, model, configurations=configurations, keys=keys)
-    return _classify(first, history, model, load_end_ns)
+    failing_completions = first_violations(history, model, configurations=configurations, keys=keys)
+    return _classify(failing_completions, history, model, load_end_ns)
 
 
 def anomalies_of(
     verdict: Verdict, history: History, model: Model, keys: Collection[str] | None
 ) -> list[Anomaly]:
-    """Classify the violations of these keys; if they are long, only the one that the verdict's counterexample shows."""
+    """Classify the violations of these keys of an invalid history.
+
+    If the keys have too many events to search, classify only the violation in the verdict's counterexample.
+    """
     excerpt = excerpt_of(history, keys or (), verdict)
     if excerpt is None:
         return []
     is_long = verdict.algorithm == "zones" and len(excerpt.history) > _SEARCHED_EVENTS * len(keys or [None])
-    if excerpt.readers is None and (not is_long or verdict.failing_index is None):
+    has_whole_keys = excerpt.readers is None
+    if has_whole_keys and (not is_long or verdict.failing_index is None):
         return find_anomalies(excerpt.history, model, configurations=CONFIGURATIONS_MAX, keys=keys)
-    first = {
+    failing_completions = {
         operation.key: operation.complete_index
         for operation in excerpt.history.operations
         if operation.invoke_index == verdict.failing_index and operation.complete_index is not None
     }
-    return _classify(first, excerpt.history, model, None)
+    return _classify(failing_completions, excerpt.history, model, None)
 
 
 def classify_counterexample(
     verdict: Verdict, history: History, model: Model, load_end_ns: int | None
 ) -> list[Anomaly]:
     """Classify the violation that the verdict's figure shows, by the operation in it that completed last."""
-    shown = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
+    invoke_indexes = {box.index for box in verdict.figure.boxes} if verdict.figure else set()
     if verdict.failing_index is not None:
-        shown = {verdict.failing_index}
-    completed = [one for one in history.operations if one.invoke_index in shown and one.ret is not None]
-    last = max(completed, key=lambda one: one.complete_index or 0, default=None)
+        invoke_indexes = {verdict.failing_index}
+    completed = [
+        operation
+        for operation in history.operations
+        if operation.invoke_index in invoke_indexes and operation.ret is not None
+    ]
+    last = max(completed, key=lambda operation: operation.complete_index or 0, default=None)
     if last is None or last.complete_index is None:
         return []
     return _classify({last.key: last.complete_index}, history, model, load_end_ns)
 
 
 def _classify(
-    first: Mapping[Any, int], history: History, model: Model, load_end_ns: int | None
+    failing_completions: Mapping[Any, int], history: History, model: Model, load_end_ns: int | None
 ) -> list[Anomaly]:
-    """Classify the operations that complete at these indexes, given by key."""
+    """Classify one violation for each key, given the index of the completion that made the key's history impossible."""
     by_completion = (
-        {one.complete_index: one for one in history.operations if one.ret is not None} if first else {}
+        {operation.complete_index: operation for operation in history.operations if operation.ret is not None}
+        if failing_completions
+        else {}
     )
     anomalies = []
-    for key, index in first.items():
+    for key, index in failing_completions.items():
         failing = by_completion[index]
         label = ""
         if isinstance(model, Register):
@@ -141,9 +153,11 @@ def with_names(verdict: Verdict, anomalies: Sequence[Anomaly]) -> Verdict:
 
 
 def _doomed_read(failing: Operation, history: History, model: Model) -> Operation | None:
-    """Return the next read of the key if the search stopped at a write, which the model never rejects.
+    """If the search blamed a write, return the next read of that key, which is the operation that is really impossible.
 
-    The search looks ahead (R7 of `linear.search`), so it can stop at a write after which a later read is impossible.
+    A model never rejects an unconditional write (`Effect.BLIND`, `Effect.OVERWRITE`). But for append-only models, those
+    with `reaches_of`, the search looks ahead (reduction R7 in `checkers.linear.search`), and stops at a write as soon
+    as a later read can no longer be satisfied.
     """
     if reaches_of(model) is None or effect_of(model, failing) not in (Effect.BLIND, Effect.OVERWRITE):
         return None
@@ -160,6 +174,7 @@ def _severity(name: str) -> int:
 
 
 def _register_anomaly(failing: Operation, history: History, model: Register, load_end_ns: int | None) -> str:
+    """Return the name of the anomaly for a register's impossible read or cas, by the table in the module docstring."""
     if failing.f == "cas":
         return LOST_WRITE if failing.status == "ok" else STALE_READ
     if failing.result not in _written_before(failing, history, model):
@@ -178,7 +193,7 @@ def _written_before(failing: Operation, history: History, model: Register) -> se
     written = {model.start}
     for operation in history.operations:
         if operation.key == failing.key and operation is not failing and operation.call < failing.ret:
-            code = model.register_code(operation)
+            code = model.register_code(operation)  # such as ("write", value) or ("cas", expected, value)
             if code is not None and code[0] in ("write", "cas"):
                 written.add(code[-1])
     return written

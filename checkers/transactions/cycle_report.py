@@ -168,7 +168,7 @@ def _figure(
             transactions[edge.second].call.invoke.index,
             _ARROWS[edge.kind],
             _explain_edge(edge, names, transactions, reason),
-            in_circle=True,
+            in_cycle=True,
         )
         for edge in cycle
     ]

@@ -1,9 +1,12 @@
-"""Verdicts: what a checker concluded, from what, and what it could not conclude.
+"""`Verdict`, the result of a checker: its conclusion, its evidence, and its rendering as text and as JSON.
 
-Rules of this module
-    1. A verdict is ``valid``, ``invalid`` or ``unknown``; several merge to the worst, where ``invalid`` is
-       worse than ``unknown`` and ``unknown`` worse than ``valid``. Unknown is never a pass.
-    2. The same history gives the same text. Nothing here depends on time, on hash seeds or on paths.
+A verdict is ``valid``, ``invalid`` or ``unknown``. Several verdicts merge to the worst: ``invalid`` is worse than
+``unknown``, which is worse than ``valid``. An unknown verdict never counts as a pass.
+
+The *graph checker* is a second linearizability checker that shares no algorithm with the fast ones. It rechecks their
+verdicts, and a `Confirmation` records the result.
+
+The same history always gives the same text: nothing here depends on the time, on hash seeds or on file paths.
 """
 
 from __future__ import annotations
@@ -25,9 +28,9 @@ ConfirmationScope = Literal["none", "counterexample", "all"]
 
 #: From best to worst.
 VALIDITIES: tuple[Validity, ...] = ("valid", "unknown", "invalid")
-_JSON: dict[Validity, bool | str] = {"valid": True, "unknown": "unknown", "invalid": False}
-_KEYS_SHOWN = 8
-_ANOMALIES_SHOWN = 3
+_VALIDITY_IN_JSON: dict[Validity, bool | str] = {"valid": True, "unknown": "unknown", "invalid": False}
+_KEYS_SHOWN = 8  # in the list of failing or undecided keys
+_ANOMALIES_SHOWN = 3  # in the headline
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,12 +38,12 @@ class Confirmation:
     """How much of a linearizability verdict the graph checker confirmed (`checkers.linear.confirmation`).
 
     Attributes:
-        keys: how many keys it was given.
-        confirmed_keys: on how many of them it reached the same verdict.
-        scope: which keys it was given.
-        counterexample: whether it confirmed the counterexample; None if the verdict has none.
+        keys: the number of keys that the graph checker rechecked.
+        confirmed_keys: the number of those keys on which it reached the same verdict.
+        scope: how the keys to recheck were selected.
+        counterexample: whether it confirmed the counterexample; None if the verdict has no counterexample.
         reason: why the other keys are not confirmed, as a clause.
-        is_disagreement: it reached the opposite verdict on some key, which is a bug of splitbrain.
+        is_disagreement: whether it reached the opposite verdict on some key, which is a bug in splitbrain.
     """
 
     keys: int
@@ -51,26 +54,29 @@ class Confirmation:
     is_disagreement: bool = False
 
     def line(self) -> str:
-        """The confirmation as a line of a report.
+        """Format the confirmation as one line of a report.
 
         >>> Confirmation(53, 53).line()
         'a second, independent checker reached the same verdict on 53 of 53 keys'
         >>> Confirmation(3, 2, "counterexample", counterexample=True, reason="its search reached its limit").line()
         'a second, independent checker reached the same verdict on 2 of 3 failing keys, and confirmed the counterexample; on the other keys its search reached its limit'
         """  # noqa: E501 - one line of output
-        total = counted(self.keys, "key" if self.scope == "all" else "failing key")
+        keys_text = counted(self.keys, "key" if self.scope == "all" else "failing key")
         if self.counterexample and not self.confirmed_keys:
             return "a second, independent checker confirmed the counterexample, but not the state from which it starts"
         if self.keys and not self.confirmed_keys:
-            return f"a second, independent checker could not confirm the verdict: on {total} {self.reason}"
-        example = {
+            return (
+                f"a second, independent checker could not confirm the verdict: on {keys_text} {self.reason}"
+            )
+        counterexample_clause = {
             None: "",
             True: ", and confirmed the counterexample",
             False: ", but could not confirm the counterexample",
         }[self.counterexample]
-        rest = f"; on the other keys {self.reason}" if self.reason else ""
-        scope = "" if self.keys == 1 else f" on {self.confirmed_keys} of {total}"
-        return f"a second, independent checker reached the same verdict{scope}{example}{rest}"
+        unconfirmed_clause = f"; on the other keys {self.reason}" if self.reason else ""
+        keys_clause = "" if self.keys == 1 else f" on {self.confirmed_keys} of {keys_text}"
+        clauses = keys_clause + counterexample_clause + unconfirmed_clause
+        return f"a second, independent checker reached the same verdict{clauses}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -83,8 +89,8 @@ class Verdict:
         model: the name of the model; ``""`` if there is none.
         algorithm: the algorithm that reached the verdict, such as ``wgl-dfs``; several are joined by ``+``.
         operations: the number of operations checked.
-        keys: the number of objects that they operate on.
-        configurations: the number of configurations that the search explored; 0 if there was no search.
+        keys: the number of independent objects (registers, lists and so on) that the operations act on.
+        configurations: the number of nodes that the linearizability search explored; 0 if there was no search.
         cause: for ``unknown``, a message that gives the reason, the progress made, and the setting to change.
         failing_keys: the invalid keys, as JSON text, in the order of their first operation.
         unknown_keys: the keys for which the check was inconclusive.
@@ -99,10 +105,11 @@ class Verdict:
         figure: for ``invalid``, a diagram of the counterexample, if there is one.
         failing_index: the `Op.index` of the invocation whose result makes the `figure` impossible, if one is known.
         confirmation: the result of an independent recheck by the graph checker; None if it did not run.
-        core: for that recheck, and None after it: the counterexample's possible first states, and its operations.
-        proof: for ``invalid``, an `Op.index` (of either event) of each operation that proves the first anomaly in the
-            evidence. By default these are the operations of the `figure`.
-        reason: what is wrong with those operations, in one line. By default it is the summary of the `figure`.
+        core: the minimized counterexample, as input for that recheck: the states that the object may start in, and
+            the operations that are impossible from each of those states. It is cleared after the recheck.
+        proof: for ``invalid``, the operations that prove the first anomaly in the evidence, each as the `Op.index` of
+            its invocation or completion. If it is empty, the operations of the `figure` are the proof.
+        reason: what is wrong with the operations of the proof, in one line. If it is empty, `Figure.summary` applies.
     """
 
     valid: Validity
@@ -133,8 +140,8 @@ class Verdict:
     @property
     def has_disagreement(self) -> bool:
         """Whether the graph checker contradicted a fast checker, in this verdict or in one of its parts."""
-        is_own = self.confirmation is not None and self.confirmation.is_disagreement
-        return is_own or any(part.has_disagreement for part in self.parts)
+        disagrees_here = self.confirmation is not None and self.confirmation.is_disagreement
+        return disagrees_here or any(part.has_disagreement for part in self.parts)
 
     def digraph(self) -> nx.DiGraph | None:
         """Return the counterexample as a `networkx.DiGraph`, or None if there is no `figure`.
@@ -154,25 +161,25 @@ class Verdict:
         >>> Verdict(valid="unknown", cause="ran out of seconds").to_json()
         {'valid': 'unknown', 'checker': 'linearizable', 'operations': 0, 'cause': 'ran out of seconds'}
         """
-        out: dict[str, Any] = {"valid": _JSON[self.valid], "checker": self.checker}
+        fields: dict[str, Any] = {"valid": _VALIDITY_IN_JSON[self.valid], "checker": self.checker}
         if self.model:
-            out |= {"model": self.model, "algorithm": self.algorithm}
-        out["operations"] = self.operations
+            fields |= {"model": self.model, "algorithm": self.algorithm}
+        fields["operations"] = self.operations
         for name in ("keys", "configurations"):
             if getattr(self, name):
-                out[name] = getattr(self, name)
+                fields[name] = getattr(self, name)
         if self.cause:
-            out["cause"] = self.cause
+            fields["cause"] = self.cause
         if self.anomalies:
-            out["anomalies"] = dict(self.anomalies)
+            fields["anomalies"] = dict(self.anomalies)
         for name in ("failing_keys", "unknown_keys", "violated", "also_violated", "evidence", "at", "notes"):
             if getattr(self, name):
-                out[name] = list(getattr(self, name))
+                fields[name] = list(getattr(self, name))
         if self.confirmation:
-            out["confirmation"] = asdict(self.confirmation)
+            fields["confirmation"] = asdict(self.confirmation)
         if self.parts:
-            out["parts"] = [part.to_json() for part in self.parts]
-        return out
+            fields["parts"] = [part.to_json() for part in self.parts]
+        return fields
 
     def lines(self) -> list[str]:
         """Return the verdict as human-readable lines: a headline, the reasons, the counterexample and the notes.
@@ -188,87 +195,99 @@ class Verdict:
         if self.parts:
             return next((part.summary() for part in self.parts if part.valid == "invalid"), self.checker)
         names = self.named_anomalies
-        more = ", ..." if len(names) > _ANOMALIES_SHOWN else ""
-        found = f" ({', '.join(names[:_ANOMALIES_SHOWN])}{more})" if names else ""
+        ellipsis = ", ..." if len(names) > _ANOMALIES_SHOWN else ""
+        anomaly_list = f" ({', '.join(names[:_ANOMALIES_SHOWN])}{ellipsis})" if names else ""
         if self._is_isolation_violation:
-            return f"violates {self.model}{found}"
+            return f"violates {self.model}{anomaly_list}"
         if self.model and self.checker.startswith(("linearizable", "sequential")):
-            return f"not {self.checker.replace('sequential', 'sequentially consistent')}{found}"
+            return f"not {self.checker.replace('sequential', 'sequentially consistent')}{anomaly_list}"
         if self.checker == "multi-register" and self.model and self._has_reason:
-            return f"not linearizable{found}"
-        return f"{self.checker} check failed{found}" if self._has_reason else self.checker
+            return f"not linearizable{anomaly_list}"
+        return f"{self.checker} check failed{anomaly_list}" if self._has_reason else self.checker
 
     @property
     def named_anomalies(self) -> tuple[str, ...]:
         """The anomalies that the headline names."""
-        shown = (
+        in_evidence = (
             name
             for line in self.evidence
             for name in self.anomalies
             if line.startswith((f"{name}: ", f"{name} ("))
         )
-        return self.anomaly_names or tuple(dict.fromkeys(shown))
+        return self.anomaly_names or tuple(dict.fromkeys(in_evidence))
 
     @property
     def _has_reason(self) -> bool:
-        """Without a reason, a failure's signature is made from the headline, so its text must not change."""
+        """Whether the verdict has evidence or a cause.
+
+        If it has neither, the headline serves as the failure's signature, the text by which equal failures are grouped
+        and stored. The wording of such a headline must therefore stay the same between releases.
+        """
         return bool(self.evidence or self.cause)
 
     @property
     def _is_isolation_violation(self) -> bool:
+        """Whether this is a transaction checker's verdict that the history violates a consistency model."""
         return bool(
             self.valid == "invalid" and self.model and self.violated and self.checker != "linearizable"
         )
 
     def _headline(self) -> str:
+        """Return the first line without its validity: what was checked, by which model or checker, and how much."""
         subject = self.summary()
         if self.parts:
             return subject
         operations = counted(self.operations, "operation")
-        checked = " checked" * (self.valid == "invalid")  # a bare count reads as the number of violations
+        checked_suffix = " checked" * (
+            self.valid == "invalid"
+        )  # a bare count reads as the number of violations
         if not self.model:
             if self.valid == "valid":
                 subject += " check passed"
-            elif self.valid == "unknown" and self._has_reason and " " not in subject:  # a name, not a phrase
+            # A checker name with a space is already a phrase, and "check" cannot be appended to it.
+            elif self.valid == "unknown" and self._has_reason and " " not in subject:
                 subject += " check was inconclusive"
-            # A verdict that the run reported, or of a history that could not be read, counts none.
-            return f"{subject}, {operations}{checked}" if self.operations or not self.cause else subject
-        means = f"checker {self.checker}" if self._is_isolation_violation else f"model {self.model}"
+            # Omit "0 operations" if no check took place: the run itself failed, or the history was unreadable.
+            return (
+                f"{subject}, {operations}{checked_suffix}" if self.operations or not self.cause else subject
+            )
+        checked_with = f"checker {self.checker}" if self._is_isolation_violation else f"model {self.model}"
         if self.valid == "valid" and self.checker == "sequential":
             subject = "sequentially consistent"
+        # The transaction checkers, whose algorithm is "dependency graph", name the consistency model as the subject.
         if self.valid != "invalid" and (
             self.algorithm == "dependency graph" or (self.valid, self.checker) == ("valid", "rw-register")
         ):
-            subject, means = f"satisfies {self.model}", f"checker {self.checker}"
+            subject, checked_with = f"satisfies {self.model}", f"checker {self.checker}"
         if self.valid == "unknown":
             name = self.model if self.algorithm == "dependency graph" else self.checker
             subject = f"{'linearizability' if name == 'linearizable' else name} check was inconclusive"
         keys = f" on {self.keys} keys" if self.keys > 1 else ""
-        return f"{subject} with {means}: {operations}{keys}{checked}"
+        return f"{subject} with {checked_with}: {operations}{keys}{checked_suffix}"
 
     def _lines(self) -> list[str]:
         names = self.named_anomalies[:_ANOMALIES_SHOWN]
-        out = [f"{self.valid}: {self._headline()}"]
-        out += [f"  definition of {entry}" for entry in definitions(self.checker, names)]
+        lines = [f"{self.valid}: {self._headline()}"]
+        lines += [f"  definition of {entry}" for entry in definitions(self.checker, names)]
         if self.parts:
-            return [*out, *(f"  {line}" for part in self.parts for line in part.lines())]
+            return [*lines, *(f"  {line}" for part in self.parts for line in part.lines())]
         if self.cause:
-            out.append(f"  {self.cause}")
-        out += [
-            f"  {what} keys ({len(keys)}): "
+            lines.append(f"  {self.cause}")
+        lines += [
+            f"  {adjective} keys ({len(keys)}): "
             f"{', '.join(keys[:_KEYS_SHOWN])}{', ...' if len(keys) > _KEYS_SHOWN else ''}"
-            for what, keys in (("failing", self.failing_keys), ("undecided", self.unknown_keys))
+            for adjective, keys in (("failing", self.failing_keys), ("undecided", self.unknown_keys))
             if len(keys) > 1
         ]
-        out += [f"  {line}" for line in (*self.evidence, *notation(self.evidence))]
+        lines += [f"  {line}" for line in (*self.evidence, *notation(self.evidence))]
         if self.confirmation and not self.confirmation.is_disagreement:
-            out.append(f"  {self.confirmation.line()}")
-        out += [f"  note: {note}" for note in self.notes]
-        return out
+            lines.append(f"  {self.confirmation.line()}")
+        lines += [f"  note: {note}" for note in self.notes]
+        return lines
 
 
 def worst(validities: Iterable[Validity]) -> Validity:
-    """The worst of them by rule 1; ``valid`` of none.
+    """Return the worst of the validities, or ``valid`` if there are none.
 
     >>> worst(["valid", "unknown", "invalid", "valid"])
     'invalid'
@@ -277,10 +296,10 @@ def worst(validities: Iterable[Validity]) -> Validity:
 
 
 def merge(verdicts: Iterable[Verdict]) -> Verdict:
-    """One verdict for several checks of one history; the parts are kept.
+    """Combine the verdicts of several checks of one history into one, which keeps them as its `Verdict.parts`.
 
     Raises:
-        ValueError: for no verdicts at all, since a check that did not happen is no pass.
+        ValueError: there are no verdicts. A history that was not checked must not count as valid.
     """
     parts = tuple(verdicts)
     if not parts:

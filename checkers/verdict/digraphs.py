@@ -20,7 +20,7 @@ Node = TypeVar("Node", bound=Hashable)
 
 
 def from_successors(successors: Mapping[Node, Iterable[Node]]) -> nx.DiGraph:
-    """The graph on the keys of the mapping; edges to other nodes are left out."""
+    """Build a graph whose nodes are the keys of the mapping. Edges to any other node are left out."""
     graph = nx.DiGraph()
     graph.add_nodes_from(successors)
     graph.add_edges_from(
@@ -30,7 +30,7 @@ def from_successors(successors: Mapping[Node, Iterable[Node]]) -> nx.DiGraph:
 
 
 def shortest_path(graph: nx.DiGraph, source: Node, target: Node) -> list[Node]:
-    """The nodes of a shortest path, with both ends; empty if there is none."""
+    """Return the nodes of a shortest path, including both ends; an empty list if there is no path."""
     try:
         return list(nx.shortest_path(graph, source, target))
     except nx.NetworkXNoPath:
@@ -38,13 +38,14 @@ def shortest_path(graph: nx.DiGraph, source: Node, target: Node) -> list[Node]:
 
 
 def shortest_cycle(graph: nx.DiGraph, starts: Iterable[Node]) -> list[Node]:
-    """The nodes of the shortest cycle through any of `starts`, beginning with that node; empty if there is none.
+    """Return the shortest cycle through any node of `starts`, beginning with that node; an empty list if there is none.
 
     >>> shortest_cycle(from_successors({1: [2], 2: [3], 3: [1, 2]}), [1, 2])
     [2, 3]
     """
     best: list[Node] = []
-    twin = object()  # has the successors of a start, so that a path from it to the start is a cycle
+    # A temporary copy of the start node, with the same successors. A path from the copy to the start node is a cycle.
+    twin = object()
     for start in starts:
         graph.add_node(twin)
         graph.add_edges_from([(twin, successor) for successor in graph.successors(start)])
@@ -56,12 +57,15 @@ def shortest_cycle(graph: nx.DiGraph, starts: Iterable[Node]) -> list[Node]:
 
 
 def cyclic_components(graph: nx.DiGraph) -> list[list[int]]:
-    """The strongly connected components of more than one node, sorted."""
+    """Return the strongly connected components that have more than one node, sorted."""
     return sorted(sorted(nodes) for nodes in nx.strongly_connected_components(graph) if len(nodes) > 1)
 
 
 def counterexample_graph(figure: Figure) -> nx.DiGraph:
-    """The operations of a counterexample, with an edge wherever one must precede another; see `Verdict.digraph`."""
+    """Build the graph of a counterexample, with an edge wherever one operation must precede another.
+
+    `Verdict.digraph` lists the attributes of its nodes and edges.
+    """
     figure = _with_real_time_order(figure)
     graph = nx.DiGraph(title=figure.title, summary=figure.summary)
     if any(START in (arrow.before, arrow.after) for arrow in figure.arrows):
@@ -69,19 +73,17 @@ def counterexample_graph(figure: Figure) -> nx.DiGraph:
     for box in figure.boxes:
         graph.add_node(box.index, label=box.text, process=box.process, status=box.status)
     for arrow in figure.arrows:
-        graph.add_edge(
-            arrow.before, arrow.after, kind=arrow.kind, reason=arrow.text, in_cycle=arrow.in_circle
-        )
+        graph.add_edge(arrow.before, arrow.after, kind=arrow.kind, reason=arrow.text, in_cycle=arrow.in_cycle)
     return graph
 
 
 def dot(figure: Figure) -> str:
-    """`counterexample_graph` in the DOT language."""
+    """Render the counterexample's graph in the DOT language."""
     return drawing.dot(_with_real_time_order(figure))
 
 
 def graphml(figure: Figure) -> str:
-    """`counterexample_graph` as a GraphML document."""
+    """Render the counterexample's graph as a GraphML document."""
     graph = counterexample_graph(figure)
     for attributes in (graph.graph, *graph.nodes.values(), *graph.edges.values()):
         attributes.update(
@@ -91,7 +93,10 @@ def graphml(figure: Figure) -> str:
 
 
 def _with_real_time_order(figure: Figure) -> Figure:
-    """A counterexample that is no cycle has no arrows; it gets those of real time that do not follow from others."""
+    """Add the arrows of real-time order to a figure that has no arrows, because its counterexample is not a cycle.
+
+    An arrow from A to C is omitted if it follows from arrows from A to B and from B to C.
+    """
     if figure.arrows:
         return figure
     successors: dict[int, list[int]] = {}
@@ -102,7 +107,7 @@ def _with_real_time_order(figure: Figure) -> Figure:
             other.index for other in later if first_return is None or other.call < first_return
         ]
     arrows = tuple(
-        Arrow(before, after, "real time", f"[{before}] returned before [{after}] was called", in_circle=False)
+        Arrow(before, after, "real time", f"[{before}] returned before [{after}] was called", in_cycle=False)
         for before, targets in successors.items()
         for after in targets
     )

@@ -1,11 +1,13 @@
-"""A counterexample as a picture: operations over time, and who must come before whom.
+"""Draws a counterexample: its operations as boxes on a timeline, with an arrow wherever one must precede another.
 
-Rules of this module
-    1. What comes out is text, the same for the same figure: an SVG element that stands alone or inside a page (no
-       script, no style sheet, no identifiers), or a graph in the DOT language.
-    2. It draws what `checkers.linear.explain` found and decides nothing.
-    3. A box is at least as wide as its text, and all of its text is inside it.
-    4. No arrow crosses a box or a label: arrows run in channels between rows, and pass a row where it is empty.
+A checker describes the counterexample as a `Figure`. `svg` renders it as a self-contained SVG element (no script,
+style sheet or ids, so that it can also be embedded in a page), and `dot` as a Graphviz graph. Both are deterministic.
+
+The SVG layout
+    Time runs from left to right, and each process has a *row* of boxes. A box is at least as wide as its text.
+    The horizontal gaps between rows are *channels*; channel n is above row n. No arrow crosses a box or a label. It
+    leaves its box vertically at a *port*, and runs horizontally on a *track* of its own within a channel. To reach
+    another channel it takes a vertical *passage* through an empty stretch of the rows in between.
 """
 
 from __future__ import annotations
@@ -15,16 +17,18 @@ from dataclasses import dataclass, replace
 
 from splitbrain.checkers.verdict.text import one_line, xml_text
 
-#: The node of the value that was there before.
+#: Stands in for a `Box.index` at the end of an arrow: the state of the object before all operations shown.
 START = -1
 
-_LINE, _STEP, _CHAR, _MARGIN = 15, 28, 7.3, 12
-#: The distance between parallel arrows, and between an arrow and a box.
-_TRACK, _CLEARANCE = 8, 13
-#: A text is broken into lines of so many characters, and so many lines; the rest is in its title.
+#: In pixels: the height of a line of text, the least distance between two events, a character's width, the margin.
+_LINE_HEIGHT, _EVENT_GAP, _CHAR_WIDTH, _MARGIN = 15, 28, 7.3, 12
+#: In pixels: the distance between parallel arrows, and between an arrow and a box.
+_TRACK_GAP, _CLEARANCE = 8, 13
+#: The text of a box is wrapped at this many characters and cut after this many lines. Its tooltip has the full text.
 _LINE_CHARS, _LINES_MAX = 34, 6
-#: A picture shows at most so many operations.
+#: The largest number of operations in an SVG picture.
 BOXES_MAX = 16
+#: The colour of each kind of arrow. `_CAPTIONS` explains the kinds; "start" leads from `START` to a write.
 _COLOURS = {
     "real time": "#777777",
     "saw": "#1f6fb4",
@@ -36,6 +40,7 @@ _COLOURS = {
     "start": "#777777",
 }
 _BOX_COLOURS = {"ok": "#e3eef8", "info": "#f6e7c8", "mismatch": "#eee3f3"}
+#: The legend: what the operation at an arrow's tail did, relative to the operation at its head.
 _CAPTIONS = {
     "real time": "returned before the other was called",
     "saw": "wrote what the other read",
@@ -50,7 +55,16 @@ _DASHED = frozenset({"real time", "start"})
 
 @dataclass(frozen=True, slots=True)
 class Box:
-    """An operation: its `Operation.invoke_index`, what is shown of it, and its name in the text, if it has one."""
+    """An operation in a figure.
+
+    Attributes:
+        index: the history index of its invocation, by which arrows refer to it.
+        process: the process that invoked it.
+        text: its description, such as ``write 3``.
+        status: its outcome, such as ``ok`` or ``info``.
+        call, ret: the positions of its invocation and completion in real-time order; `ret` is None if it has no end.
+        name: its name in the text of the counterexample, such as ``T1``, if it has one.
+    """
 
     index: int
     process: str
@@ -63,26 +77,33 @@ class Box:
 
 @dataclass(frozen=True, slots=True)
 class Arrow:
-    """``before`` must come before ``after``; ``kind`` is one of `_COLOURS`."""
+    """The constraint that one operation must precede another.
+
+    Attributes:
+        before, after: the `Box.index` of each operation, or `START`.
+        kind: a key of `_COLOURS`.
+        text: the reason for the constraint, as a sentence.
+        in_cycle: whether it is part of the contradictory cycle; other arrows only justify those of the cycle.
+    """
 
     before: int
     after: int
     kind: str
     text: str
-    in_circle: bool
+    in_cycle: bool
 
 
 @dataclass(frozen=True, slots=True)
 class Figure:
-    """A counterexample.
+    """A counterexample, in a form that can be drawn.
 
     Attributes:
-        title: what it is of.
-        start: what the object held before these operations.
-        boxes: the operations, by their calls.
-        arrows: who must come before whom; a circle of them, and what it rests on. None where the search tells why.
-        endings: where every order that is left gets stuck, a sentence each.
-        summary: why it is impossible, in a sentence; "" where nobody says it so.
+        title: the headline.
+        start: the state of the object before these operations, as a phrase such as ``held 3``; may be empty.
+        boxes: the operations, in the order of their invocations.
+        arrows: a cycle of ordering constraints, and the constraints that it follows from. Empty if there is no cycle.
+        endings: lines of explanation to print below the picture, such as why each possible order fails.
+        summary: why the operations are impossible, in one sentence; "" if the checker gives none.
     """
 
     title: str
@@ -94,10 +115,10 @@ class Figure:
 
 
 def abridged(figure: Figure) -> Figure:
-    """The figure with at most `BOXES_MAX` operations; those at the beginning of its cycle are preferred."""
+    """Return the figure with at most `BOXES_MAX` operations, preferring those at the beginning of its cycle."""
     if len(figure.boxes) <= BOXES_MAX:
         return figure
-    in_cycle = (index for arrow in figure.arrows if arrow.in_circle for index in (arrow.before, arrow.after))
+    in_cycle = (index for arrow in figure.arrows if arrow.in_cycle for index in (arrow.before, arrow.after))
     preferred = dict.fromkeys((START, *in_cycle, *(box.index for box in figure.boxes)))
     kept = set(list(preferred)[: 1 + BOXES_MAX])
     return replace(
@@ -108,7 +129,7 @@ def abridged(figure: Figure) -> Figure:
 
 
 def dot(figure: Figure) -> str:
-    """The figure in the DOT language, for Graphviz."""
+    """Render the figure in the DOT language, for Graphviz."""
     lines = ["digraph counterexample {", "  rankdir=LR; node [shape=box, fontname=monospace];"]
     lines.append(f"  label={_quoted(figure.title)};")
     if any(START in {arrow.before, arrow.after} for arrow in figure.arrows):
@@ -118,10 +139,11 @@ def dot(figure: Figure) -> str:
         for box in figure.boxes
     ]
     for arrow in figure.arrows:
-        width = 2 if arrow.in_circle else 1
+        width = 2 if arrow.in_cycle else 1
         style = "dashed" if arrow.kind == "real time" else "solid"
-        look = f"color={_quoted(_COLOURS[arrow.kind])}, penwidth={width}, style={style}, tooltip={_quoted(arrow.text)}"
-        lines.append(f"  {_node(arrow.before)} -> {_node(arrow.after)} [{look}];")
+        colour, tooltip = _quoted(_COLOURS[arrow.kind]), _quoted(arrow.text)
+        attributes = f"color={colour}, penwidth={width}, style={style}, tooltip={tooltip}"
+        lines.append(f"  {_node(arrow.before)} -> {_node(arrow.after)} [{attributes}];")
     return "\n".join([*lines, "}", ""])
 
 
@@ -134,13 +156,13 @@ def _quoted(text: str) -> str:
 
 
 def svg(figure: Figure) -> str:
-    """The figure as one SVG element."""
+    """Render the figure as one SVG element."""
     return "".join(_Picture(abridged(figure)).parts())
 
 
 @dataclass(slots=True)
 class _Shape:
-    """A box with its lines of text, its row and its sides."""
+    """A box in the layout: its wrapped text, its row, and the x coordinates of its sides."""
 
     box: Box
     lines: list[str]
@@ -150,7 +172,7 @@ class _Shape:
 
     @property
     def least_width(self) -> float:
-        return 12 + _CHAR * max(map(len, self.lines))
+        return 12 + _CHAR_WIDTH * max(map(len, self.lines))
 
     @property
     def centre(self) -> float:
@@ -159,7 +181,7 @@ class _Shape:
 
 @dataclass(slots=True)
 class _End:
-    """Where an arrow meets a box. Channel n is above row n; `track` is the arrow's own line in that channel."""
+    """One end of an arrow: its box, the adjacent channel that it uses, the `x` of its port, and its track's number."""
 
     shape: _Shape
     channel: int
@@ -169,7 +191,7 @@ class _End:
 
 @dataclass(slots=True)
 class _Route:
-    """An arrow's ends, and where it passes the rows between them if they are in different channels."""
+    """The path of an arrow. `passage_x` is the position of its vertical passage, if its ends use different channels."""
 
     arrow: Arrow
     tail: _End
@@ -178,30 +200,35 @@ class _Route:
 
 
 class _Picture:
+    """The SVG layout of a figure. The constructor computes all positions, and `parts` emits the elements."""
+
     def __init__(self, figure: Figure) -> None:
         self.figure = figure
-        self.labels: list[str] = []
-        self.shapes: dict[int, _Shape] = {}
+        self.labels: list[str] = []  # one for each row
+        self.shapes: dict[int, _Shape] = {}  # by `Box.index`
         self._assign_rows()
-        self.left = 2 * _MARGIN + _CHAR * max(map(len, self.labels), default=0)
+        self.left = 2 * _MARGIN + _CHAR_WIDTH * max(
+            map(len, self.labels), default=0
+        )  # where the timeline begins
         self._assign_columns()
         self.routes = [self._route(arrow) for arrow in figure.arrows]
         self._assign_ports()
-        self.tracks = [0] * (len(self.labels) + 1)
+        self.tracks = [0] * (len(self.labels) + 1)  # for each channel
         for route in self.routes:
             self._assign_tracks(route)
         self.heights = [
-            _LINE * max(len(shape.lines) for shape in self.shapes.values() if shape.row == row) + 7
+            _LINE_HEIGHT * max(len(shape.lines) for shape in self.shapes.values() if shape.row == row) + 7
             for row in range(len(self.labels))
         ]
         self.channel_tops: list[float] = []
         self.row_tops: list[float] = []
-        self.floor: float = 30 if figure.title else 0
+        # Stack channels and rows from the top, below the title. This ends as the y coordinate of the timeline's bottom.
+        self.bottom: float = 30 if figure.title else 0
         for tracks, height in zip(self.tracks, [*self.heights, 0], strict=True):
-            self.channel_tops.append(self.floor)
-            self.floor += 2 * _CLEARANCE + _TRACK * (tracks - 1) if tracks else _MARGIN
-            self.row_tops.append(self.floor)
-            self.floor += height
+            self.channel_tops.append(self.bottom)
+            self.bottom += 2 * _CLEARANCE + _TRACK_GAP * (tracks - 1) if tracks else _MARGIN
+            self.row_tops.append(self.bottom)
+            self.bottom += height
 
     def _assign_rows(self) -> None:
         """Give each process a row, and a further one where its operations overlap."""
@@ -209,39 +236,55 @@ class _Picture:
         has_start_arrow = any(START in {arrow.before, arrow.after} for arrow in figure.arrows)
         if has_start_arrow or (figure.start and not figure.arrows):
             text = f"the object {figure.start}" if figure.start else "initial state"
-            self.shapes[START] = _Shape(Box(START, "", text, "start", 0, 0), _broken(text), 0)
+            self.shapes[START] = _Shape(Box(START, "", text, "start", 0, 0), _wrap(text), 0)
             self.labels.append("before")
-        last: dict[int, Box] = {}
+        last_box_in_row: dict[int, Box] = {}
         for box in sorted(figure.boxes, key=lambda box: box.call):
-            free = (
+            free_rows = (
                 row
-                for row, other in last.items()
+                for row, other in last_box_in_row.items()
                 if other.process == box.process and other.ret is not None and other.ret < box.call
             )
-            row = next(free, len(self.labels))
+            row = next(free_rows, len(self.labels))
             if row == len(self.labels):
                 self.labels.append(f"process {box.process}")
-            last[row] = box
+            last_box_in_row[row] = box
             self.shapes[box.index] = _Shape(
-                box, [f"{box.name} [{box.index}]".lstrip(), *_broken(box.text)], row
+                box, [f"{box.name} [{box.index}]".lstrip(), *_wrap(box.text)], row
             )
 
     def _assign_columns(self) -> None:
         """Place calls and returns from left to right in their order, with room for the text of each box."""
         timed = [shape for index, shape in self.shapes.items() if index != START]
-        moments = sorted({n for one in timed for n in (one.box.call, one.box.ret) if n is not None})
-        x: dict[int | None, float] = {}
-        at = self.left - _STEP
+        moments = sorted(
+            {
+                position
+                for candidate in timed
+                for position in (candidate.box.call, candidate.box.ret)
+                if position is not None
+            }
+        )
+        x_of_moment: dict[int | None, float] = {}
+        cursor_x = self.left - _EVENT_GAP
         for moment in (*moments, None):  # None is the end of an operation that never returned
-            ending = [one for one in timed if one.box.ret == moment]
-            at = x[moment] = max([at + _STEP, *(x.get(one.box.call, at) + one.least_width for one in ending)])
+            ending = [candidate for candidate in timed if candidate.box.ret == moment]
+            cursor_x = x_of_moment[moment] = max(
+                [
+                    cursor_x + _EVENT_GAP,
+                    *(
+                        x_of_moment.get(candidate.box.call, cursor_x) + candidate.least_width
+                        for candidate in ending
+                    ),
+                ]
+            )
         for shape in timed:
-            shape.left = x[shape.box.call]
-            shape.right = max(x[shape.box.ret], shape.left + shape.least_width)
+            shape.left = x_of_moment[shape.box.call]
+            shape.right = max(x_of_moment[shape.box.ret], shape.left + shape.least_width)
         if start := self.shapes.get(START):
             start.left, start.right = self.left, self.left + start.least_width
 
     def _route(self, arrow: Arrow) -> _Route:
+        """Choose the channel in which each end of an arrow meets its box: the one that faces the other box."""
         tail, head = self.shapes[arrow.before], self.shapes[arrow.after]
         if tail.row == head.row:  # forwards above the row, backwards below it
             channel = tail.row + (head.left < tail.left)
@@ -250,21 +293,25 @@ class _Picture:
         return _Route(arrow, _End(tail, tail.row + is_down), _End(head, head.row + (not is_down)))
 
     def _assign_ports(self) -> None:
-        """Spread the ends of arrows over each edge of a box, in the order of where they lead."""
-        edges: dict[tuple[int, int], list[tuple[float, _End]]] = {}
+        """Spread the ports evenly along the top and bottom of each box, sorted by where their arrows lead."""
+        # By box and channel: the arrow ends on that side of the box, each with the centre of the box at its other end.
+        ends_by_side: dict[tuple[int, int], list[tuple[float, _End]]] = {}
         for route in self.routes:
             for end, other in ((route.tail, route.head), (route.head, route.tail)):
-                edges.setdefault((end.shape.box.index, end.channel), []).append((other.shape.centre, end))
-        taken: dict[int, list[float]] = {}
-        for ends in edges.values():
-            for number, (_, end) in enumerate(sorted(ends, key=lambda one: one[0]), 1):
-                shape, others = end.shape, taken.setdefault(end.channel, [])
+                ends_by_side.setdefault((end.shape.box.index, end.channel), []).append(
+                    (other.shape.centre, end)
+                )
+        ports_by_channel: dict[int, list[float]] = {}
+        for ends in ends_by_side.values():
+            for number, (_, end) in enumerate(sorted(ends, key=lambda pair: pair[0]), 1):
+                shape, used_ports = end.shape, ports_by_channel.setdefault(end.channel, [])
                 end.x = shape.left + (shape.right - shape.left) * number / (len(ends) + 1)
-                if any(abs(end.x - other) < _TRACK for other in others):
-                    end.x = min(end.x + _TRACK, shape.right - 2)
-                others.append(end.x)
+                if any(abs(end.x - other) < _TRACK_GAP for other in used_ports):
+                    end.x = min(end.x + _TRACK_GAP, shape.right - 2)
+                used_ports.append(end.x)
 
     def _assign_tracks(self, route: _Route) -> None:
+        """Give an arrow a track in each channel that it uses, and the nearest unobstructed passage between the two."""
         tail, head = route.tail, route.head
         tail.track = head.track = self.tracks[tail.channel]
         self.tracks[tail.channel] += 1
@@ -278,9 +325,13 @@ class _Picture:
             for shape in self.shapes.values()
             if shape.row in rows
         ]
-        blocked += [(one.passage_x - _TRACK, one.passage_x + _TRACK) for one in self.routes if one.passage_x]
-        ports = (end.x for one in self.routes if one is not route for end in (one.tail, one.head))
-        blocked += [(x - _TRACK, x + _TRACK) for x in ports]
+        blocked += [
+            (other.passage_x - _TRACK_GAP, other.passage_x + _TRACK_GAP)
+            for other in self.routes
+            if other.passage_x
+        ]
+        ports = (end.x for other in self.routes if other is not route for end in (other.tail, other.head))
+        blocked += [(x - _TRACK_GAP, x + _TRACK_GAP) for x in ports]
         candidates = (tail.x, head.x, *(side for span in blocked for side in span))
         route.passage_x = min(
             (x for x in candidates if x >= self.left - _CLEARANCE and not any(a < x < b for a, b in blocked)),
@@ -288,12 +339,14 @@ class _Picture:
         )
 
     def _points(self, route: _Route) -> list[tuple[float, float]]:
+        """Return the corners of an arrow, from its tail to its head."""
+
         def edge_y(end: _End) -> float:
             row = end.shape.row
             return self.row_tops[row] + self.heights[row] * (end.channel > row)
 
         def track_y(end: _End) -> float:
-            return self.channel_tops[end.channel] + _CLEARANCE + _TRACK * end.track
+            return self.channel_tops[end.channel] + _CLEARANCE + _TRACK_GAP * end.track
 
         tail, head = route.tail, route.head
         passage = [] if route.passage_x is None else [(route.passage_x, track_y(end)) for end in (tail, head)]
@@ -306,16 +359,16 @@ class _Picture:
         ]
 
     def parts(self) -> Iterator[str]:
-        """The elements, from back to front."""
+        """Yield the SVG elements from back to front: background, rows, boxes, arrows, legend and explanation."""
         figure = self.figure
         kinds = [kind for kind in _CAPTIONS if any(arrow.kind == kind for arrow in figure.arrows)]
-        said = [*figure.endings, figure.title, *(f"{'':6}{_CAPTIONS[kind]}" for kind in kinds)]
+        text_lines = [*figure.endings, figure.title, *(f"{'':6}{_CAPTIONS[kind]}" for kind in kinds)]
         rights = [
             *(shape.right for shape in self.shapes.values()),
-            *(one.passage_x or 0 for one in self.routes),
+            *(routed.passage_x or 0 for routed in self.routes),
         ]
-        width = 2 * _MARGIN + max([*rights, _CHAR * max(map(len, said))])
-        height = self.floor + _MARGIN + 18 * (len(figure.endings) + len(kinds))
+        width = 2 * _MARGIN + max([*rights, _CHAR_WIDTH * max(map(len, text_lines))])
+        height = self.bottom + _MARGIN + 18 * (len(figure.endings) + len(kinds))
         yield (
             f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width:.0f} {height:.0f}" width="{width:.0f}" '
             f'height="{height:.0f}" font-family="monospace" font-size="12" role="img">'
@@ -323,17 +376,17 @@ class _Picture:
         yield f'<rect width="{width:.0f}" height="{height:.0f}" fill="#ffffff"/>'
         if figure.title:
             yield _text(_MARGIN, 22, figure.title, weight="bold")
-        for label, top, tall in zip(self.labels, self.row_tops, self.heights, strict=False):
-            y = top + tall / 2
+        for label, top, row_height in zip(self.labels, self.row_tops, self.heights, strict=False):
+            y = top + row_height / 2
             yield _text(_MARGIN, y + 4, label)
             yield f'<path d="M{self.left - 8:.0f},{y:.0f}H{width - _MARGIN:.0f}" stroke="#e6e6e6"/>'
         for shape in self.shapes.values():
             yield from self._box(shape)
         for route in self.routes:
             yield from _arrow(
-                self._points(route), route.arrow.kind, route.arrow.text, is_bold=route.arrow.in_circle
+                self._points(route), route.arrow.kind, route.arrow.text, is_bold=route.arrow.in_cycle
             )
-        y = self.floor + 14
+        y = self.bottom + 14
         for kind in kinds:
             yield from _arrow([(14, y - 4), (46, y - 4)], kind, kind, is_bold=True)
             yield _text(54, y, _CAPTIONS[kind])
@@ -355,7 +408,10 @@ class _Picture:
         for number, line in enumerate(shape.lines):
             is_name = number == 0 and box.index != START
             yield _text(
-                shape.left + 6, top + _LINE * (number + 1), line, colour="#59636e" if is_name else "#222222"
+                shape.left + 6,
+                top + _LINE_HEIGHT * (number + 1),
+                line,
+                colour="#59636e" if is_name else "#222222",
             )
 
 
@@ -368,15 +424,15 @@ def _arrow(points: Sequence[tuple[float, float]], kind: str, title: str, *, is_b
         f'stroke-linejoin="round"{dashed}><title>{xml_text(title)}</title></polyline>'
     )
     (from_x, from_y), (x, y) = points[-2:]
-    yield _head(round(x), round(y), x - from_x, y - from_y, colour)
+    yield _arrowhead(round(x), round(y), x - from_x, y - from_y, colour)
 
 
-def _broken(text: str) -> list[str]:
-    """The text in lines, broken where a value or a word ends if that is near.
+def _wrap(text: str) -> list[str]:
+    """Wrap text into lines, preferably after a comma or a space. Text beyond `_LINES_MAX` lines is cut off.
 
-    >>> _broken("read -> 2")
+    >>> _wrap("read -> 2")
     ['read -> 2']
-    >>> _broken("append k1 16, r k4 [1,2,3], r k1 [10,11,14,15]")
+    >>> _wrap("append k1 16, r k4 [1,2,3], r k1 [10,11,14,15]")
     ['append k1 16, r k4 [1,2,3], ', 'r k1 [10,11,14,15]']
     """
     lines: list[str] = []
@@ -392,8 +448,8 @@ def _text(x: float, y: float, text: str, *, weight: str = "normal", colour: str 
     return f'<text x="{x:.0f}" y="{y:.0f}" font-weight="{weight}" fill="{colour}">{xml_text(text)}</text>'
 
 
-def _head(x: float, y: float, dx: float, dy: float, colour: str) -> str:
-    """The head of an arrow that comes from that direction."""
+def _arrowhead(x: float, y: float, dx: float, dy: float, colour: str) -> str:
+    """Return an arrowhead with its tip at (x, y), pointing in the direction (dx, dy)."""
     size = max(1e-6, (dx * dx + dy * dy) ** 0.5)
     ux, uy = dx / size, dy / size
     back_x, back_y = x - 9 * ux, y - 9 * uy

@@ -1,7 +1,12 @@
-"""The part of an invalid history that is examined for the name of its anomaly and for hints.
+"""Cuts an invalid history down to the part that is needed to name its anomaly and to give hints about the cause.
 
-Both need an object for each operation, which would take longer than the check of a long history. So they get the
-invalid keys, and where those are long too, only the counterexample with the first writers of the values that it saw.
+Naming and hints need a Python object for each operation. For a long history, creating those objects would take longer
+than the check itself. So they work on an *excerpt*: the operations on the invalid keys or, if even those are many, just
+the operations of the counterexample and the first writers of the values that the counterexample observed.
+
+The excerpt is selected on the history's integer columns (`checkers.compiled`). There a *place* is an event's position
+in the history, `Pairs` matches invocations with completions and numbers the resulting operations, and a *code* is the
+integer that encodes a key or a value.
 """
 
 from __future__ import annotations
@@ -19,19 +24,20 @@ from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.history.events import pairs_of, part_of, places_with_keys
 from splitbrain.checkers.verdict import Verdict
 
-#: Invalid keys with up to so many events are examined whole.
+#: If the invalid keys have at most this many events, the excerpt contains all of those events.
 WHOLE_EVENTS = 50_000
-#: So are those with up to so many, if their counterexample cannot be cut out.
+#: The same limit for the case that the counterexample cannot be cut out. Above it, there is no excerpt.
 EVENTS_MAX = 200_000
-_FINDINGS_MAX = 20
+_FINDINGS_MAX = 20  # how many entries of `Verdict.at` go into the excerpt
 
 
 class Excerpt(NamedTuple):
-    """Operations of a history.
+    """A part of a history.
 
     Attributes:
-        history: those operations.
-        readers: `Op.index` of the invocations whose values have their first writers there; None if all have.
+        history: the selected operations.
+        readers: the `Op.index` of the invocation of each operation for which the excerpt includes the first writers of
+            all values that it observed. None if that holds for every operation, because whole keys were selected.
     """
 
     history: History
@@ -39,9 +45,9 @@ class Excerpt(NamedTuple):
 
 
 def excerpt_of(history: History, keys: Collection[str], verdict: Verdict | None) -> Excerpt | None:
-    """Return the operations on these keys (all, if none is named), or those around the verdict's counterexample.
+    """Return the operations on these keys (on all keys, if `keys` is empty), or those around the counterexample.
 
-    None if the former are too many, and the latter cannot be cut out.
+    Return None if the keys have too many events and the verdict's counterexample cannot be cut out either.
     """
     places = places_with_keys(history, keys)
     count = len(history if places is None else places)
@@ -52,6 +58,7 @@ def excerpt_of(history: History, keys: Collection[str], verdict: Verdict | None)
 
 
 def _around_counterexample(history: History, verdict: Verdict) -> Excerpt | None:
+    """Return the counterexample and the first writers of what it observed; None if the columns cannot provide them."""
     pairs = pairs_of(history)
     operations = array("q") if pairs is None else _counterexample(pairs, verdict)
     if pairs is None or not operations:
@@ -59,10 +66,11 @@ def _around_counterexample(history: History, verdict: Verdict) -> Excerpt | None
     calls = calls_of(part_of(history, pairs.places(operations)))
     search = WriterSearch(pairs)
     for call in calls:
-        is_of_steps = call.key is None and is_transaction(call.result)
+        # For a transaction, `values_seen` yields keys of the form (operation's key, micro-operation's key).
+        has_micro_operations = call.key is None and is_transaction(call.result)
         for key, value in values_seen(call):
-            name = key[1] if is_of_steps and isinstance(key, tuple) else key
-            codes = pairs.table.code(name, 0), pairs.table.code(value, 0)
+            written_key = key[1] if has_micro_operations and isinstance(key, tuple) else key
+            codes = pairs.table.code(written_key, 0), pairs.table.code(value, 0)
             if not all(map(is_scalar, codes)):
                 return None
             search.want(*codes)
@@ -73,25 +81,30 @@ def _around_counterexample(history: History, verdict: Verdict) -> Excerpt | None
 
 
 def _counterexample(pairs: Pairs, verdict: Verdict) -> array[int]:
-    """Return the operations that the verdict points at, and the last one of their key, which may be a final read."""
+    """Return the numbers of the operations that the verdict refers to; an empty array if one cannot be found.
+
+    The last operation on their key that did not fail is added, because it may be a final read that proves a lost write.
+    """
     invocations, completions = pairs.invocation.column(), pairs.completion.column()
     indexes = pairs.table.index.column()
     boxes = verdict.figure.boxes if verdict.figure else ()
     operations = set()
     for index in (*verdict.at[:_FINDINGS_MAX], *(box.index for box in boxes)):
         place = bisect_left(indexes, index)
-        # A completion belongs to one of the latest invocations before it.
+        # Search backwards from the event, since a completion belongs to one of the latest invocations before it.
         earlier = range(min(bisect_left(invocations, place), len(invocations) - 1), -1, -1)
         operations.add(next((n for n in earlier if place in {invocations[n], completions[n]}), -1))
     if not operations or -1 in operations:
         return array("q")
-    of_key = pairs.with_keys(array("q", [pairs.table.key.column()[invocations[min(operations)]]]))
-    operations.add(next((n for n in reversed(of_key) if pairs.outcome(n) != FAIL), of_key[-1]))
+    operations_on_key = pairs.with_keys(array("q", [pairs.table.key.column()[invocations[min(operations)]]]))
+    operations.add(
+        next((n for n in reversed(operations_on_key) if pairs.outcome(n) != FAIL), operations_on_key[-1])
+    )
     return array("q", operations)
 
 
 def values_written(call: Call) -> Iterator[tuple[Hashable, Hashable]]:
-    """Yield the keys and values that the operation would have written."""
+    """Yield (key, value) for each write that the operation attempted, whether or not it succeeded."""
     key = hashable(call.key)
     if isinstance(call.argument, list | tuple) and call.f not in {"write", "put", "cas", "add", "enqueue"}:
         for step in call.argument:
@@ -104,7 +117,7 @@ def values_written(call: Call) -> Iterator[tuple[Hashable, Hashable]]:
 
 
 def values_seen(call: Call) -> Iterator[tuple[Hashable, Hashable]]:
-    """Yield the keys and values that the operation saw; of a list, each element too."""
+    """Yield (key, value) for each value that a successful operation observed, including each element of a list."""
     key = hashable(call.key)
     if call.status != "ok":
         return
@@ -122,4 +135,5 @@ def values_seen(call: Call) -> Iterator[tuple[Hashable, Hashable]]:
 
 
 def _is_step(step: object, names: Collection[str]) -> bool:
+    """Whether this is a transaction's micro-operation ``[f, key, value]`` whose ``f`` is one of `names`."""
     return isinstance(step, list | tuple) and len(step) == 3 and str(step[0]).removeprefix(":") in names

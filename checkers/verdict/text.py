@@ -1,4 +1,4 @@
-"""Escaping of users' text, so that no terminal, shell or document takes it for instructions."""
+"""Escapes untrusted text, such as values from a history, so that no terminal, shell or document interprets it."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import re
 
 # C0 and C1 controls, line separators, bidirectional overrides, and the code points that XML forbids.
 _CONTROLS = "\x00-\x08\x0b-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff"
-_IN_LINE = re.compile(f"[\t\n{_CONTROLS}]")
-_IN_LINES = re.compile(f"[{_CONTROLS}]")
-_MARKUP = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "'": "&#x27;"})
+_ANY_CONTROL = re.compile(f"[\t\n{_CONTROLS}]")
+_CONTROL_EXCEPT_TAB_AND_NEWLINE = re.compile(f"[{_CONTROLS}]")
+_XML_ENTITIES = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;", '"': "&quot;", "'": "&#x27;"})
 
 
 def _escaped(match: re.Match[str]) -> str:
-    """The notation of JSON, so that escaping JSON text does not change its value."""
+    """Escape a character in JSON's notation, so that text which is itself JSON keeps its value."""
     return f"\\u{ord(match[0]):04x}"
 
 
@@ -22,7 +22,7 @@ def printable(text: str) -> str:
     >>> print(printable("a\x1b[2J"))
     a\u001b[2J
     """
-    return _IN_LINES.sub(_escaped, text)
+    return _CONTROL_EXCEPT_TAB_AND_NEWLINE.sub(_escaped, text)
 
 
 def one_line(text: str) -> str:
@@ -31,7 +31,7 @@ def one_line(text: str) -> str:
     >>> print(one_line("a\nb"))
     a\u000ab
     """
-    return _IN_LINE.sub(_escaped, text)
+    return _ANY_CONTROL.sub(_escaped, text)
 
 
 def one_message(text: str) -> str:
@@ -46,7 +46,7 @@ def one_message(text: str) -> str:
 
 def xml_text(text: str) -> str:
     """Escape text for an element or an attribute of SVG or HTML."""
-    return printable(text).translate(_MARKUP)
+    return printable(text).translate(_XML_ENTITIES)
 
 
 def shell_command(*words: str) -> str:
@@ -59,14 +59,19 @@ def shell_command(*words: str) -> str:
 
 
 def _shell_word(word: str) -> str:
+    """Quote one argument for a POSIX shell."""
     import shlex  # noqa: PLC0415 - checking a history does not need it
 
-    if not _IN_LINE.search(word):
+    if not _ANY_CONTROL.search(word):
         return shlex.quote(word)
-    return "$'" + _IN_LINE.sub(_octal, word.replace("\\", "\\\\").replace("'", "\\'")) + "'"
+    return "$'" + _ANY_CONTROL.sub(_octal, word.replace("\\", "\\\\").replace("'", "\\'")) + "'"
 
 
 def _octal(match: re.Match[str]) -> str:
-    """Python reads a byte of a file name that is not UTF-8 as a surrogate from U+DC80 to U+DCFF."""
+    """Write a character as the octal escapes of its UTF-8 bytes.
+
+    Python decodes each invalid byte of a file name to a surrogate from U+DC80 to U+DCFF. Such a surrogate is turned
+    back into the original byte.
+    """
     errors = "surrogateescape" if "\udc80" <= match[0] <= "\udcff" else "surrogatepass"
     return "".join(f"\\{byte:03o}" for byte in match[0].encode(errors=errors))

@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-#: In results of version 0.3.0 and older: between a violated invariant and the events that preceded it.
+#: In results stored by version 0.3.0 and older, this separates a violated invariant from the events that preceded it.
 BEFORE = "; before it: "
-#: What the name of an anomaly means. ``CHECKER NAME`` is for a name that has another meaning in that checker.
+#: The definition of each anomaly, by name. A key such as "queue order" is a checker's name followed by an anomaly's
+#: name; it is used where the anomaly's name means different things in different checkers.
 _MEANINGS = {
     "G0": "a cycle of writes that overwrite each other",
     "G1a": "a read of an aborted write",
@@ -70,13 +71,16 @@ _MEANINGS = {
     "nonmonotonic-send": "the offsets of a producer's messages did not increase",
     "int-nonmonotonic-send": "the offsets of one transaction's messages did not increase",
 }
-_ORDERS = {
+#: The sentence to append to a definition if the anomaly's name has one of these suffixes.
+_SUFFIX_NOTES = {
     "-process": ". The suffix -process means that the anomaly relies on the order of one client's transactions",
     "-realtime": ". The suffix -realtime means that the anomaly relies on real-time order",
 }
+#: How counterexamples name an operation: [invocation index..completion index], or [index..] if it never completed.
 _SPAN = re.compile(r"\[(\d+)\.\.(\d+)\]")
 _OPEN_SPAN = re.compile(r"\[(\d+)\.\.\]")
-_EDGES = {
+#: The meaning of ``A arrow B`` for each arrow of a dependency cycle.
+_EDGE_MEANINGS = {
     "-[ww]->": "B overwrote a write of A",
     "-[wr]->": "B read a write of A",
     "-[rw]->": "A did not see a write of B",
@@ -86,7 +90,7 @@ _EDGES = {
 
 
 def counted(count: int, noun: str, plural: str | None = None) -> str:
-    """So many of something.
+    """Format a count with its noun, in the singular or the plural.
 
     >>> counted(1, "operation"), counted(0, "operation"), counted(2, "history", "histories")
     ('1 operation', '0 operations', '2 histories')
@@ -95,18 +99,18 @@ def counted(count: int, noun: str, plural: str | None = None) -> str:
 
 
 def meaning(checker: str, anomaly: str, *, with_suffix: bool = True) -> str:
-    """Return what the name of a checker's anomaly means, or "" if the name says it.
+    """Return the definition of a checker's anomaly, or "" if its name is self-explanatory.
 
     >>> meaning("list-append", "G1a"), meaning("linearizable", "stale read")
     ('a read of an aborted write', '')
     >>> meaning("list-append", "G0-realtime")
     'a cycle of writes that overwrite each other. The suffix -realtime means that the anomaly relies on real-time order'
     """
-    order = next((suffix for suffix in _ORDERS if anomaly.endswith(suffix)), "")
-    text = _MEANINGS.get(f"{checker} {anomaly}") or _MEANINGS.get(anomaly.removesuffix(order))
+    order_suffix = next((suffix for suffix in _SUFFIX_NOTES if anomaly.endswith(suffix)), "")
+    text = _MEANINGS.get(f"{checker} {anomaly}") or _MEANINGS.get(anomaly.removesuffix(order_suffix))
     if not text:
         return ""
-    return text + _ORDERS.get(order, "") if with_suffix else text
+    return text + _SUFFIX_NOTES.get(order_suffix, "") if with_suffix else text
 
 
 def definitions(checker: str, anomalies: Iterable[str], quote: str = "") -> list[str]:
@@ -119,7 +123,7 @@ def definitions(checker: str, anomalies: Iterable[str], quote: str = "") -> list
 
 
 def is_table_row(line: str, index: int, process: str) -> bool:
-    """Return whether a line is the row of this operation in the text table of a counterexample.
+    """Whether a line of a counterexample is the table row of the operation that `process` invoked at `index`.
 
     >>> is_table_row("  [3..7]  process 1  read -> 2  ok", 3, "1"), is_table_row("[3..7] saw process 1", 3, "1")
     (True, False)
@@ -147,6 +151,6 @@ def notation(evidence: Iterable[str]) -> list[str]:
         )
     if span := _OPEN_SPAN.search(text):
         lines.append(f"{span[0]} is an operation invoked at history index {span[1]} whose outcome is unknown")
-    if edges := [f"A {arrow} B means that {fact}" for arrow, fact in _EDGES.items() if arrow in text]:
+    if edges := [f"A {arrow} B means that {fact}" for arrow, fact in _EDGE_MEANINGS.items() if arrow in text]:
         lines.append("; ".join(edges))
     return [f"notation: {line}" for line in lines]

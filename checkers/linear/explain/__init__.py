@@ -1,29 +1,26 @@
-"""Counterexamples: why a history is not linearizable, in at most 20 lines.
+"""Builds counterexamples: explanations, in at most 20 lines, of why the history of one object is not linearizable.
 
-Rules of this module
-    1. What is shown is a proof: the operations shown are enough to make the history impossible, whatever
-       all others did. Weakening an operation can only make more orders possible, so an operation is given
-       up when the rest stays impossible with it weakened: a read is removed, anything else becomes
-       optional (it may have happened at any later time, with the answer that it got, or never).
-    2. The text is the same for the same history: no clock, no set order in it. The work is bounded by
-       numbers of checks and configurations, not by seconds.
+A counterexample is a proof: the operations shown make the history impossible, whatever all other operations did. It is
+found by *weakening* operations (`checkers.linear.explain.weakening`): a read is removed, and any other operation is
+made optional. That only permits more orders, so what is impossible after weakening was impossible before.
 
-Theory of operation
-    The search fails at an exact completion: everything before it is linearizable, with it nothing is. So
-    only operations called before it matter, and what completed later is optional.
+The linearizability search (`checkers.linear.search`) processes completions in order, and calls the j-th one *level* j.
+It fails at an exact level: the history is linearizable before that completion, and not with it. The operation that
+completes there is the *failing* operation. `explain` then takes three steps:
 
-    *The window.* At an earlier completion the search knows every state that any order could have left. From
-    there on only what was called later is firm; what was open there, and what never returned, may or may
-    not still happen. The latest completion from whose states the failing one cannot be reached starts the
-    window: the shortest stretch of the history that cannot be linearized.
+1. Find the *window*, a short stretch of the history that ends with the failing operation. For each recent level, the
+   search recorded every state that the object can be in. The window starts at a recent level such that the operations
+   after it are impossible from each of those states. Operations that only overlap the window are weakened.
+2. Reduce the window to its *core*: weaken as many operations as possible while the rest stays impossible, in chunks
+   first and then one by one (ddmin; Zeller and Hildebrandt, 2002).
+3. Give the reason. For a register, that is the shortest cycle of ordering constraints in the core
+   (`checkers.linear.explain.order_graph`). If there is none, because a value has several writers or the model is not a
+   register, list the *dead ends*: each reachable state, and why the failing operation is illegal in it.
 
-    *The core.* Of the window's operations a minimal set is kept by giving up chunks, then single ones
-    (ddmin, Zeller and Hildebrandt 2002).
+The other ``explain_...`` and ``stale_...`` functions serve the checkers that find a violation without a search.
 
-    *The reason.* For registers the core is put into a graph (`checkers.linear.explain.order_graph`) and the shortest
-    contradiction in it is told. Where there is none (several writes of one value, or another model) the
-    dead ends are told: what the failing operation would have found in every state that can be reached, and by
-    which operations.
+The same history always gives the same text. Work is therefore limited by counting searches and their nodes
+(*configurations*); the deadline that each `Meter` requires is set an hour away.
 """
 
 from __future__ import annotations
@@ -55,25 +52,31 @@ from splitbrain.checkers.verdict.drawing import START, Arrow, Box, Figure
 from splitbrain.checkers.verdict.words import counted
 
 LINES_MAX = 20
+#: The budget for finding the window and the core. A *check* is one search of a candidate, from one start state.
 _CHECKS_MAX = 1_500
 _CONFIGURATIONS_PER_CHECK = 3_000
 _CONFIGURATIONS_TOTAL = 60_000
 _BYTES_MAX = 1 << 28
-#: The search for dead ends stops as soon as more configurations wait than it may expand.
+#: This memory limit stops the search for dead ends as soon as it has queued more configurations than it may expand.
 _DEAD_END_BYTES_MAX = _CONFIGURATIONS_PER_CHECK * CONFIG_BYTES
-_SEARCHED_MAX = 4_000
-_STATES_MAX = 6
-#: A history of fewer completions is told from its start.
+_SEARCHED_MAX = 4_000  # `explain_clash` cuts a history of more operations down before it searches
+_STATES_MAX = 6  # a window may have at most this many start states
+#: If the search fails before this level, the window is the whole history up to the failure.
 _SHORT_LEVELS = 12
-_LOCKS = frozenset({"acquire", "release", "lock", "unlock"})  # for these, null is no result
-_WINDOWS = (1, 2, 3, 4, 6, 8, 12, 16, 24, 32, 48, 64, 96, 128, 192, 255)
+_LOCKS = frozenset(
+    {"acquire", "release", "lock", "unlock"}
+)  # these have no result, so "-> null" is not printed
+#: The window sizes to try, in completions.
+_WINDOW_SIZES = (1, 2, 3, 4, 6, 8, 12, 16, 24, 32, 48, 64, 96, 128, 192, 255)
+#: The table of operations is cut to the first number of rows, or down to the second if the reasons need the room.
 _OPERATIONS_SHOWN, _OPERATIONS_MIN = 9, 5
-_EARLIER_SHOWN = 2
-_VALUES_SHOWN = 4
+_EARLIER_SHOWN = 2  # writers from before the window that are listed for context
+_VALUES_SHOWN = 4  # in the note that reads were reduced to certain values
+#: The limits for dead ends: how many are listed, how many operations lead to each, and the length of each line.
 _REASONS_SHOWN, _STEPS_SHOWN, _LINE_CHARS = 6, 5, 180
 #: The line above a table of several operations, and above a table of one.
 TABLE_HEADINGS = ("these operations have no valid order:", "the model does not allow this operation:")
-_VALUE_CHARS = 48
+_VALUE_CHARS = 48  # longer values are abbreviated
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,9 +84,9 @@ class _Window:
     """A stretch of the history that cannot be linearized from any of the states at its start.
 
     Attributes:
-        after: the completion at whose moment it starts, None for the start of the history.
-        starts: every state that any order could have left there.
-        operations: what may happen from then on, in the order of calls.
+        after: the operation at whose completion the window starts; None if it starts with the history.
+        starts: every state that the object can be in at that point.
+        operations: the operations that may take effect in the window, in the order of their calls.
     """
 
     after: Operation | None
@@ -97,9 +100,9 @@ class _Reasons:
 
     Attributes:
         lines: the explanation as text.
-        arrows: the same as arrows between operations, if it is a cycle.
-        endings: the lines that stand below a figure.
-        mismatches: each different way in which the failing operation contradicts the model, if it is no cycle.
+        arrows: the explanation as arrows between operations, if it is a cycle.
+        endings: the lines to print below the figure.
+        mismatches: each distinct way in which the failing operation contradicts the model, if there is no cycle.
     """
 
     lines: Sequence[str] = ()
@@ -108,8 +111,8 @@ class _Reasons:
     mismatches: Sequence[str] = ()
 
 
-class _From:
-    """A model that starts in another state."""
+class _ModelStartingAt:
+    """A wrapper of a model that replaces its initial state."""
 
     def __init__(self, model: Model, start: State) -> None:
         self._model = model
@@ -126,30 +129,40 @@ class _From:
         return getattr(self._model, name)
 
 
-class _Impossible:
-    """Whether operations are impossible from every start, within a bounded total of work."""
+class _ImpossibilityCheck:
+    """A predicate: whether operations are proved not linearizable from each of several start states.
+
+    All calls share one budget. Once it is spent, the answer is always False, so the counterexample stops shrinking.
+    """
 
     def __init__(self, model: Model) -> None:
         self.model = model
-        self.checks = _CHECKS_MAX
-        self.configurations = _CONFIGURATIONS_TOTAL
+        self.checks_left = _CHECKS_MAX
+        self.configurations_left = _CONFIGURATIONS_TOTAL
 
     def __call__(self, operations: Sequence[Operation], starts: Sequence[State]) -> bool:
-        return all(self._one(operations, start) for start in starts)
+        return all(self._is_impossible_from(operations, start) for start in starts)
 
-    def _one(self, operations: Sequence[Operation], start: State) -> bool:
-        if self.checks <= 0 or self.configurations <= 0:
+    def _is_impossible_from(self, operations: Sequence[Operation], start: State) -> bool:
+        if self.checks_left <= 0 or self.configurations_left <= 0:
             return False
-        meter = Meter(min(_CONFIGURATIONS_PER_CHECK, self.configurations), _BYTES_MAX, now_s() + 3600)
-        outcome = search(compile_problem(operations, _From(self.model, start)), meter)
-        self.checks -= 1
-        self.configurations -= meter.used
+        meter = Meter(min(_CONFIGURATIONS_PER_CHECK, self.configurations_left), _BYTES_MAX, now_s() + 3600)
+        outcome = search(compile_problem(operations, _ModelStartingAt(self.model, start)), meter)
+        self.checks_left -= 1
+        self.configurations_left -= meter.used
         return outcome.valid is False
 
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """A counterexample, as at most `LINES_MAX` lines and as a figure (`checkers.verdict.drawing`); see `Verdict`."""
+    """A counterexample.
+
+    Attributes:
+        lines: its text, at most `LINES_MAX` lines.
+        figure: its diagram.
+        failing_index: the invocation index of the failing operation.
+        core: the start states and operations of the core, so that an independent checker can confirm it.
+    """
 
     lines: tuple[str, ...]
     figure: Figure | None = None
@@ -166,33 +179,37 @@ def explain(
     recorded: Sequence[Operation] = (),
     scope: str = "",
 ) -> Explanation:
-    """The counterexample for one object that is not linearizable.
+    """Build the counterexample for one object whose history is not linearizable.
 
     Args:
-        operations: those of the object that count for the model, in the order of calls.
+        operations: the object's operations that matter to the model, in the order of their calls.
         model: the model that they contradict.
-        key: the object, None where there is only one.
-        outcome: of the search of `checkers.linear.problem.compile_problem` that said no.
-        recorded: the operations as the history has them, if values were removed from the reads in `operations`.
-        scope: says which values the reasons ignore; empty if they ignore none.
+        key: the object's key; None if the history has only one object.
+        outcome: the result of the failed search of these operations.
+        recorded: the original operations, if the caller removed values from the reads in `operations`.
+        scope: in that case, a note that says which values were kept; otherwise "".
     """
     problem = compile_problem(operations, model)
     levels = Levels(problem)
-    if problem.grows is not None:
+    if (
+        problem.grows is not None
+    ):  # an append-only object, whose search looks ahead and may have failed too early
         outcome = first_impossible(problem, levels, outcome, model)
     failing = problem.operations[levels.rets[outcome.level]]
-    impossible = _Impossible(model)
-    window = _window(problem, levels, outcome, model, impossible)
-    core = _minimal(window, model, impossible)
+    is_impossible = _ImpossibilityCheck(model)
+    window = _find_window(problem, levels, outcome, model, is_impossible)
+    core = _minimal(window, model, is_impossible)
     originals = {operation.invoke_index: operation for operation in operations}
-    firm = [originals[o.invoke_index] for o in core if o.ret is not None]
-    others = _that_write_what_they_saw(firm, core, operations, failing, model)
-    others += [write for write in _last_write(window, operations, model) if write not in (*firm, *others)]
-    shown = sorted([*firm, *others], key=lambda operation: operation.call)
-    headline = [_headline(len(operations), failing, model, key), *_start(window, shown, model)]
-    why = _reasons(window, core, shown, model)
-    reasons, endings = why.lines, why.endings
-    summary = _summary(why, originals, originals[failing.invoke_index])
+    completed = [originals[o.invoke_index] for o in core if o.ret is not None]
+    writers = _writers_of_observed_values(completed, core, operations, failing, model)
+    writers += [
+        write for write in _last_write(window, operations, model) if write not in (*completed, *writers)
+    ]
+    shown = sorted([*completed, *writers], key=lambda operation: operation.call)
+    headline = [_headline(len(operations), failing, model, key), *_table_introduction(window, shown, model)]
+    diagnosis = _reasons(window, core, shown, model)
+    reasons, endings = diagnosis.lines, diagnosis.endings
+    summary = _summary(diagnosis, originals, originals[failing.invoke_index])
     if scope:  # the table has the results as recorded, and only the reasons have the reduced ones
         unreduced = {operation.invoke_index: operation for operation in recorded}
         shown = [unreduced.get(operation.invoke_index, operation) for operation in shown]
@@ -202,7 +219,7 @@ def explain(
         headline[0],
         f"held {' or '.join(state_text(start, model, _VALUE_CHARS) for start in window.starts)}",
         tuple(_box(operation) for operation in shown),
-        why.arrows,
+        diagnosis.arrows,
         tuple(endings),
         summary,
     )
@@ -211,48 +228,53 @@ def explain(
     return Explanation(tuple(lines[:LINES_MAX]), figure, failing.invoke_index, (window.starts, core))
 
 
-def _summary(why: _Reasons, operations: Mapping[int, Operation], failing: Operation) -> str:
+def _summary(diagnosis: _Reasons, operations: Mapping[int, Operation], failing: Operation) -> str:
     """Summarize the reasons in one sentence."""
-    circle = [arrow for arrow in why.arrows if arrow.in_circle]
-    if not circle:
-        if len(why.mismatches) != 1:
+    cycle = [arrow for arrow in diagnosis.arrows if arrow.in_cycle]
+    if not cycle:
+        if len(diagnosis.mismatches) != 1:
             return "no order of these operations explains the results"
-        return f"process {failing.process} {why.mismatches[0]}, whatever the order of these operations"
-    forced = [arrow for arrow in circle if arrow.kind == "forced"]
+        return f"process {failing.process} {diagnosis.mismatches[0]}, whatever the order of these operations"
+    # A stale read is a cycle of two arrows: real time puts a newer operation before the read, and the old value that
+    # the read returned forces the read before that operation.
+    forced = [arrow for arrow in cycle if arrow.kind == "forced"]
     if (
-        len(circle) == 2
+        len(cycle) == 2
         and len(forced) == 1
         and forced[0].before in operations
         and forced[0].after in operations
     ):
-        late, new = operations[forced[0].before], operations[forced[0].after]
-        if late.f in READS and new.ret is not None and new.ret < late.call:
-            return stale_summary(late, new)
+        reader, newer = operations[forced[0].before], operations[forced[0].after]
+        if reader.f in READS and newer.ret is not None and newer.ret < reader.call:
+            return stale_summary(reader, newer)
     return "each of these operations must come before the next one, in a cycle: no order satisfies them all"
 
 
 def seen_value(operation: Operation) -> Hashable:
-    """What a read answered, or a compare-and-set expected."""
+    """Return the value that a read returned, or that a compare-and-set expected."""
     if _is_cas(operation):
         return cast("tuple[Hashable, Hashable]", operation.argument)[0]
     return operation.result
 
 
-def stale_summary(seen: Operation, shown: Operation | None) -> str:
-    """In a sentence that an operation saw an old value, or one that nobody wrote."""
-    value = show(seen_value(seen), _VALUE_CHARS)
-    who = f"process {seen.process} saw {value}"
-    if shown is None:
-        return f"{who}, which no client had written"
-    did = "seen" if shown.f in READS else "written"
+def stale_summary(reader: Operation, intervening: Operation | None) -> str:
+    """Say in one sentence that `reader` observed a stale value.
+
+    `intervening` wrote or read a newer value before `reader` began. If it is None, the value was never written at all.
+    """
+    value = show(seen_value(reader), _VALUE_CHARS)
+    observation = f"process {reader.process} saw {value}"
+    if intervening is None:
+        return f"{observation}, which no client had written"
+    verb = "seen" if intervening.f in READS else "written"
     return (
-        f"{who}, although process {shown.process} had already {did} {_value_after(shown)} and no client wrote "
-        f"{value} again"
+        f"{observation}, although process {intervening.process} had already {verb} {_value_after(intervening)} "
+        f"and no client wrote {value} again"
     )
 
 
 def _value_after(operation: Operation) -> str:
-    """What a register holds when the operation has taken effect, as text."""
+    """Format the value that a register holds right after the operation."""
     if operation.f in READS:
         return show(operation.result, _VALUE_CHARS)
     argument = operation.argument
@@ -261,20 +283,24 @@ def _value_after(operation: Operation) -> str:
     )
 
 
-def stale_arrows(seen: Operation, writer: Operation | None, shown: Operation | None) -> tuple[Arrow, ...]:
-    """Who wrote what was seen, and that another value was there between."""
+def stale_arrows(
+    reader: Operation, writer: Operation | None, intervening: Operation | None
+) -> tuple[Arrow, ...]:
+    """Return the arrows for the figure of a stale read; `stale_words` describes the three operations."""
     arrows = []
     if writer is not None:
-        text = f"[{seen.invoke_index}] saw what [{writer.invoke_index}] wrote"
-        arrows.append(Arrow(writer.invoke_index, seen.invoke_index, "saw", text, in_circle=False))
-    for first, second in ((writer, shown), (shown, seen)):
+        text = f"[{reader.invoke_index}] saw what [{writer.invoke_index}] wrote"
+        arrows.append(Arrow(writer.invoke_index, reader.invoke_index, "saw", text, in_cycle=False))
+    for first, second in ((writer, intervening), (intervening, reader)):
         if first is not None and second is not None:
             text = f"[{first.invoke_index}] returned before [{second.invoke_index}] was called"
-            closes = second is seen
-            arrows.append(Arrow(first.invoke_index, second.invoke_index, "real time", text, in_circle=closes))
-    if shown is not None:
-        text = f"[{seen.invoke_index}] saw a value that was gone once [{shown.invoke_index}] had taken effect"
-        arrows.append(Arrow(seen.invoke_index, shown.invoke_index, "forced", text, in_circle=True))
+            in_cycle = second is reader
+            arrows.append(
+                Arrow(first.invoke_index, second.invoke_index, "real time", text, in_cycle=in_cycle)
+            )
+    if intervening is not None:
+        text = f"[{reader.invoke_index}] saw a value that was gone once [{intervening.invoke_index}] had taken effect"
+        arrows.append(Arrow(reader.invoke_index, intervening.invoke_index, "forced", text, in_cycle=True))
     return tuple(arrows)
 
 
@@ -290,10 +316,10 @@ def _box(operation: Operation) -> Box:
 
 
 def explain_clash(operations: Sequence[Operation], model: Model, key: Hashable) -> Explanation:
-    """The counterexample for a register that `checkers.compiled.zones` found impossible.
+    """Build the counterexample for a register that `checkers.compiled.zones` found not linearizable without a search.
 
-    The search finds where a short history fails. A long one is cut down first: whoever sees the same value
-    is kept together, since any part with the writers of all that it sees must be linearizable too.
+    A short history is searched whole. A long one is first cut down to the operations on the conflicting values; see
+    `checkers.linear.explain.clashing_writes`.
     """
     if len(operations) <= _SEARCHED_MAX:
         outcome = failed_search(operations, model)
@@ -311,15 +337,15 @@ def explain_part(
     values: Sequence[Hashable] = (),
     recorded: Sequence[Operation] = (),
 ) -> Explanation:
-    """The counterexample in a part of an object's ``count`` operations that is impossible by itself.
+    """Build the counterexample from a subset of an object's operations that is not linearizable by itself.
 
     Args:
-        part: those operations.
-        model: which they contradict.
-        key: the object, None where there is only one.
-        count: how many operations it has.
-        values: the only ones that are left in what was read, where others were taken out.
-        recorded: the operations as the history has them, with all values.
+        part: that subset.
+        model: the model that it contradicts.
+        key: the object's key; None if the history has only one object.
+        count: the total number of the object's operations, for the headline.
+        values: if the reads in `part` were reduced to certain values, those values.
+        recorded: in that case, the original operations.
     """
     outcome = failed_search(part, model) if part else None
     if outcome is None:
@@ -337,11 +363,14 @@ def explain_part(
         more = f" and {len(values) - _VALUES_SHOWN} more" if len(values) > _VALUES_SHOWN else ""
         scope = f"to keep this example short, each read is reduced to the values {named}{more}"
     explanation = explain(part, model, key, outcome, recorded=recorded, scope=scope)
-    where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
-    first = f"{where}the following operations (out of {count} checked) have no valid order under model {model.name}"
-    rest = (line for line in explanation.lines[1:] if line not in TABLE_HEADINGS)
-    figure = explanation.figure and replace(explanation.figure, title=first)
-    return Explanation((first, *rest), figure, explanation.failing_index, explanation.core)
+    key_prefix = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
+    headline = (
+        f"{key_prefix}the following operations (out of {count} checked) have no valid order "
+        f"under model {model.name}"
+    )
+    body = (line for line in explanation.lines[1:] if line not in TABLE_HEADINGS)
+    figure = explanation.figure and replace(explanation.figure, title=headline)
+    return Explanation((headline, *body), figure, explanation.failing_index, explanation.core)
 
 
 def explain_told(
@@ -354,122 +383,145 @@ def explain_told(
     summary: str = "",
     arrows: tuple[Arrow, ...] = (),
 ) -> Explanation:
-    """Operations that contradict each other, and how, in lines, which stand below the figure as well."""
-    where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
-    first = f"{where}the following operations (out of {count} checked) contradict each other under model {model.name}"
+    """Format a counterexample whose reason the caller already knows: a table of `part`, followed by the lines of `why`.
+
+    `count` is the total number of the object's operations. `summary` and `arrows` go into the figure.
+    """
+    key_prefix = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
+    headline = (
+        f"{key_prefix}the following operations (out of {count} checked) contradict each other "
+        f"under model {model.name}"
+    )
     shown = sorted(part, key=lambda operation: operation.call)
-    figure = Figure(first, "", tuple(map(_box, shown)), arrows, tuple(why), summary)
-    return Explanation((first, *_table(shown), *why), figure)
+    figure = Figure(headline, "", tuple(map(_box, shown)), arrows, tuple(why), summary)
+    return Explanation((headline, *_table(shown), *why), figure)
 
 
-def stale_words(seen: Operation, writer: Operation | None, shown: Operation | None) -> list[str]:
-    """Why a value was not there any more, or not yet, when it was seen; see `checkers.linear.intervals`."""
-    value = seen_value(seen)
-    name, what = f"[{seen.invoke_index}]", show(value, _VALUE_CHARS)
-    lines = [f"operation {name} cannot have seen {what}, because"]
-    if shown is None:
+def stale_words(reader: Operation, writer: Operation | None, intervening: Operation | None) -> list[str]:
+    """Explain why the register cannot have held the value that `reader` observed; see `checkers.linear.intervals`.
+
+    Args:
+        reader: the read or cas that observed the value.
+        writer: the most recent write of the value; None if there is none.
+        intervening: a later operation that wrote or read another value; None if the value had not been written yet.
+    """
+    reader_id, value = f"[{reader.invoke_index}]", show(seen_value(reader), _VALUE_CHARS)
+    lines = [f"operation {reader_id} cannot have seen {value}, because"]
+    if intervening is None:
         return [
             *lines,
             (
-                f"  no write of {what} had been called by the time {name} returned, and {what} is not the "
+                f"  no write of {value} had been called by the time {reader_id} returned, and {value} is not the "
                 "initial value"
             ),
         ]
-    other = f"[{shown.invoke_index}]"
+    intervening_id = f"[{intervening.invoke_index}]"
     if writer is None:
         lines.append(
-            f"  {what} is the initial value, and no client had begun to write it again when {name} returned"
+            f"  {value} is the initial value, and no client had begun to write it again when {reader_id} returned"
         )
     else:
-        last = f"[{writer.invoke_index}]"
-        lines.append(f"  {last} was the most recent write of {what}, and returned before {other} was called")
-    did = "saw" if shown.f in READS else "wrote"
-    return [*lines, f"  {other} {did} {_value_after(shown)}, and returned before {name} was called"]
+        writer_id = f"[{writer.invoke_index}]"
+        lines.append(
+            f"  {writer_id} was the most recent write of {value}, and returned before {intervening_id} was called"
+        )
+    verb = "saw" if intervening.f in READS else "wrote"
+    return [
+        *lines,
+        f"  {intervening_id} {verb} {_value_after(intervening)}, and returned before {reader_id} was called",
+    ]
 
 
 def failed_search(operations: Sequence[Operation], model: Model) -> Outcome | None:
-    """The no of a search within what an explanation may spend; None where it says anything else."""
+    """Search within an explanation's budget. Return the outcome if it is "not linearizable", and otherwise None."""
     meter = Meter(_CONFIGURATIONS_TOTAL, _BYTES_MAX, now_s() + 3600)
     outcome = search(compile_problem(operations, model), meter)
     return outcome if outcome.valid is False else None
 
 
-def _window(
-    problem: Problem, levels: Levels, outcome: Outcome, model: Model, impossible: _Impossible
+def _find_window(
+    problem: Problem, levels: Levels, outcome: Outcome, model: Model, is_impossible: _ImpossibilityCheck
 ) -> _Window:
     """Return the shortest window, or else the whole history up to the failing completion.
 
-    The search merges the values that no operation read into one state, which tells a reader nothing. A window that
-    starts from it is the last resort.
+    The search merges all values that no operation read into one placeholder state, of type `Words`. That state would
+    mean nothing to the user, so a window that starts from it is used only if there is no other.
     """
     last_resort = None
-    last = problem.ret[levels.rets[outcome.level]]
-    for size in _WINDOWS if outcome.level >= _SHORT_LEVELS else ():
+    failing_ret = problem.ret[levels.rets[outcome.level]]
+    for size in _WINDOW_SIZES if outcome.level >= _SHORT_LEVELS else ():
         level = outcome.level - size
         states = outcome.recent.get(level, ())
         if level <= 0 or not 0 < len(states) <= _STATES_MAX:
             continue
         start = levels.rets[level - 1]
-        operations = between(problem.operations, problem.ret[start], last, model)
-        if impossible(operations, states):
+        operations = between(problem.operations, problem.ret[start], failing_ret, model)
+        if is_impossible(operations, states):
             window = _Window(problem.operations[start], states, operations)
             if not any(isinstance(state, Words) for state in states):
                 return window
             last_resort = last_resort or window
-    return last_resort or _Window(None, (model.initial(),), between(problem.operations, -1, last, model))
+    return last_resort or _Window(
+        None, (model.initial(),), between(problem.operations, -1, failing_ret, model)
+    )
 
 
-def _minimal(window: _Window, model: Model, impossible: _Impossible) -> list[Operation]:
-    """The window's operations with as much as possible given up; see rule 1 and the core."""
+def _minimal(window: _Window, model: Model, is_impossible: _ImpossibilityCheck) -> list[Operation]:
+    """Return the core: the window's operations, with as many as possible weakened while they stay impossible."""
     current = window.operations
-    firm = [o.invoke_index for o in current if o.ret is not None]
-    size = max(1, len(firm) // 2)
+    completed = [o.invoke_index for o in current if o.ret is not None]
+    chunk_size = max(1, len(completed) // 2)
     while True:
-        at = 0
-        while at < len(firm):
-            chunk = set(firm[at : at + size])
+        offset = 0
+        while offset < len(completed):
+            chunk = set(completed[offset : offset + chunk_size])
             candidate = give_up(current, chunk, model)
-            if impossible(candidate, window.starts):
+            if is_impossible(candidate, window.starts):
                 current = candidate
-                del firm[at : at + size]
+                del completed[offset : offset + chunk_size]
             else:
-                at += size
-        if size == 1:
+                offset += chunk_size
+        if chunk_size == 1:
             return current
-        size = max(1, size // 2)
+        chunk_size = max(1, chunk_size // 2)
 
 
-def _that_write_what_they_saw(
-    firm: Sequence[Operation],
+def _writers_of_observed_values(
+    completed: Sequence[Operation],
     core: Sequence[Operation],
     operations: Sequence[Operation],
     failing: Operation,
     model: Model,
 ) -> list[Operation]:
-    """Other operations that write a value which the firm ones saw: all in the core, few from before it."""
+    """Return the other operations that wrote a value which one of `completed` observed.
+
+    These are all such writers in the core, and the last few of those that are outside it.
+    """
     assert failing.ret is not None, "a search fails at a completion"
-    saw = {o.result for o in firm if o.f in READS or effect_of(model, o) is Effect.PURE}
-    saw |= {
-        cast("tuple[Hashable, Hashable]", operation.argument)[0] for operation in firm if _is_cas(operation)
+    observed_values = {o.result for o in completed if o.f in READS or effect_of(model, o) is Effect.PURE}
+    observed_values |= {
+        cast("tuple[Hashable, Hashable]", operation.argument)[0]
+        for operation in completed
+        if _is_cas(operation)
     }
-    taken = {operation.invoke_index for operation in firm}
-    inside = {operation.invoke_index for operation in core}
-    within: list[Operation] = []
-    earlier: list[Operation] = []
+    completed_indexes = {operation.invoke_index for operation in completed}
+    core_indexes = {operation.invoke_index for operation in core}
+    in_core: list[Operation] = []
+    outside_core: list[Operation] = []
     for operation in operations:
-        writes = operation.argument
+        written_value = operation.argument
         if _is_cas(operation):
-            writes = cast("tuple[Hashable, Hashable]", writes)[1]
+            written_value = cast("tuple[Hashable, Hashable]", written_value)[1]
         if (
-            writes is None
-            or writes not in saw
-            or operation.invoke_index in taken
+            written_value is None
+            or written_value not in observed_values
+            or operation.invoke_index in completed_indexes
             or operation.call > failing.ret
         ):
             continue
         if effect_of(model, operation) is not Effect.PURE:
-            (within if operation.invoke_index in inside else earlier).append(operation)
-    return within + earlier[-_EARLIER_SHOWN:]
+            (in_core if operation.invoke_index in core_indexes else outside_core).append(operation)
+    return in_core + outside_core[-_EARLIER_SHOWN:]
 
 
 def _last_write(window: _Window, operations: Sequence[Operation], model: Model) -> list[Operation]:
@@ -488,12 +540,12 @@ def _last_write(window: _Window, operations: Sequence[Operation], model: Model) 
 
 
 def _headline(count: int, failing: Operation, model: Model, key: Hashable) -> str:
-    where = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
-    first = f"{where}the history stops being linearizable at index {failing.complete_index}"
-    return f"{first} (model {model.name}, {counted(count, 'operation')})"
+    key_prefix = "" if key is None else f"key {show(key, _VALUE_CHARS)}: "
+    statement = f"{key_prefix}the history stops being linearizable at index {failing.complete_index}"
+    return f"{statement} (model {model.name}, {counted(count, 'operation')})"
 
 
-def _start(window: _Window, shown: Sequence[Operation], model: Model) -> list[str]:
+def _table_introduction(window: _Window, shown: Sequence[Operation], model: Model) -> list[str]:
     """Introduce the table of operations, with the state that the window starts from."""
     if window.after is None:
         return [TABLE_HEADINGS[len(shown) == 1]]
@@ -512,8 +564,9 @@ def _start(window: _Window, shown: Sequence[Operation], model: Model) -> list[st
 
 
 def _table(shown: Sequence[Operation], rows_max: int = _OPERATIONS_SHOWN) -> list[str]:
+    """Format operations as aligned rows. If there are more than `rows_max`, those in the middle are elided."""
     has_times = any(operation.call_ns or operation.ret_ns for operation in shown)
-    cells = [(*_describe(operation), _times(operation) if has_times else "") for operation in shown]
+    cells = [(*_table_cells(operation), _times(operation) if has_times else "") for operation in shown]
     widths = [max(len(row[column]) for row in cells) for column in range(len(cells[0]))] if cells else []
     rows = [
         "  " + "  ".join(cell.ljust(width) for cell, width in zip(row, widths, strict=True)) for row in cells
@@ -533,16 +586,16 @@ def _reasons(
     if len(window.starts) == 1:
         from splitbrain.checkers.linear.explain.order_graph import contradiction  # noqa: PLC0415 - imports networkx
 
-        value = (
+        initial_name = (
             "the initial value"
             if window.after is None
             else f"the value at index {window.after.complete_index}"
         )
-        told = contradiction(core, shown, _From(model, window.starts[0]), value)
-        if told.lines:
-            known = {START, *(operation.invoke_index for operation in shown)}
-            arrows = tuple(arrow for arrow in told.arrows if {arrow.before, arrow.after} <= known)
-            return _Reasons(told.lines, arrows, told.lines[-1:])
+        cycle = contradiction(core, shown, _ModelStartingAt(model, window.starts[0]), initial_name)
+        if cycle.lines:
+            shown_nodes = {START, *(operation.invoke_index for operation in shown)}
+            arrows = tuple(arrow for arrow in cycle.arrows if {arrow.before, arrow.after} <= shown_nodes)
+            return _Reasons(cycle.lines, arrows, cycle.lines[-1:])
     return _dead_ends(core, window.starts, model, {operation.invoke_index for operation in shown})
 
 
@@ -550,22 +603,23 @@ def _is_cas(operation: Operation) -> bool:
     return operation.f == "cas" and isinstance(operation.argument, tuple) and len(operation.argument) == 2
 
 
-def _describe(operation: Operation) -> tuple[str, ...]:
+def _table_cells(operation: Operation) -> tuple[str, ...]:
+    """Return the cells of an operation's table row: its indexes, process, description and status."""
     indices = f"[{operation.invoke_index}"
     indices += "]" if operation.complete_index is None else f"..{operation.complete_index}]"
     return indices, f"process {operation.process}", call_text(operation), operation.status
 
 
 def call_text(operation: Operation) -> str:
-    """The operation as one would write it: ``write 3``, ``read -> 3``, ``cas 1 -> 2``."""
+    """Describe an operation briefly, as in ``write 3``, ``read -> 3`` or ``cas 1 to 2``."""
     if operation.description is not None:
         return operation.description
     if _is_cas(operation):
         old, new = cast("tuple[Hashable, Hashable]", operation.argument)
-        refused = " (comparison failed)" if operation.status == "mismatch" else ""
+        outcome_text = " (comparison failed)" if operation.status == "mismatch" else ""
         if operation.result not in (None, operation.argument, TRUE):
-            refused = f" -> {show(operation.result, _VALUE_CHARS)}"
-        return f"cas {show(old, _VALUE_CHARS)} to {show(new, _VALUE_CHARS)}{refused}"
+            outcome_text = f" -> {show(operation.result, _VALUE_CHARS)}"
+        return f"cas {show(old, _VALUE_CHARS)} to {show(new, _VALUE_CHARS)}{outcome_text}"
     argument = "" if operation.argument is None else f" {show(operation.argument, _VALUE_CHARS)}"
     if (
         operation.f == VERSIONED_PUT
@@ -591,73 +645,95 @@ def _times(operation: Operation) -> str:
 def _dead_ends(
     core: Sequence[Operation], starts: Sequence[State], model: Model, shown: Container[int]
 ) -> _Reasons:
-    """For every state in which the last operation could be tried: what leads there, and why it does not fit.
+    """List each state in which the failing operation could be tried, how that state is reached, and why it is illegal.
 
-    Of the operations that are shown, also why none of them can help.
+    Also list the concurrent operations in `shown` (invocation indexes) that cannot help, being illegal in all those
+    states. The result is empty if the search runs out of budget.
     """
-    paths: dict[str, list[Operation]] = {}
-    misfits: list[dict[str, str]] = []
-    what = ""
+    paths: dict[
+        str, list[Operation]
+    ] = {}  # for each reason for a rejection, the operations that lead to the state
+    illegal_by_end: list[dict[str, str]] = []  # for each dead end, the result of `_illegal_pending`
+    failing_text = ""
     for start in starts:
-        problem = compile_exact(core, _From(model, start))
+        problem = compile_exact(core, _ModelStartingAt(model, start))
         searcher = Searcher(problem, Meter(_CONFIGURATIONS_PER_CHECK, _DEAD_END_BYTES_MAX, now_s() + 3600))
         outcome = searcher.bfs()
         if outcome.valid is not False:
             return _Reasons()
-        returning = searcher.levels.rets[outcome.level]
-        failing = problem.operations[returning]
-        what = what or f"[{failing.invoke_index}] ({call_text(failing)})"
+        failing_position = searcher.levels.rets[outcome.level]
+        failing = problem.operations[failing_position]
+        failing_text = failing_text or f"[{failing.invoke_index}] ({call_text(failing)})"
         try:
             ends = searcher.reachable(outcome.frontier, outcome.level)
         except Exhausted:
             return _Reasons()
         for end in ends:
-            after = model.step(problem.states[end.state], failing)
-            if isinstance(after, Inconsistent):
+            next_state = model.step(problem.states[end.state], failing)
+            if isinstance(next_state, Inconsistent):
                 state = (
                     f" (state: {state_text(problem.states[end.state], model)})"
                     if describes_states(model)
                     else ""
                 )
-                paths.setdefault(after.reason + state, _path(problem, end.trail))
-                misfits.append(_misfits(searcher, end, returning, model, shown))
-    lines = [f"operation {what} is impossible in every order of the operations:"]
-    lines += [_dead_end(reason, path) for reason, path in list(paths.items())[:_REASONS_SHOWN]]
+                paths.setdefault(next_state.reason + state, _path(problem, end.trail))
+                illegal_by_end.append(_illegal_pending(searcher, end, failing_position, model, shown))
+    lines = [f"operation {failing_text} is impossible in every order of the operations:"]
+    lines += [_dead_end_line(reason, path) for reason, path in list(paths.items())[:_REASONS_SHOWN]]
     if len(paths) > _REASONS_SHOWN:
         lines.append(
             f"  it also contradicts the model in {counted(len(paths) - _REASONS_SHOWN, 'other state')}"
         )
-    always = [
-        item for one in misfits[:1] for item in one.items() if all(item in other.items() for other in misfits)
+    always_illegal = [
+        item
+        for first_end in illegal_by_end[:1]
+        for item in first_end.items()
+        if all(item in other.items() for other in illegal_by_end)
     ]
     lines += [
         f"  placing {other} before [{failing.invoke_index}] is impossible too: {reason}"
-        for other, reason in always[:_REASONS_SHOWN]
+        for other, reason in always_illegal[:_REASONS_SHOWN]
     ]
     return _Reasons(lines, (), lines, list(paths))
 
 
-def _misfits(
-    searcher: Searcher, end: Config, returning: int, model: Model, shown: Container[int]
+def _illegal_pending(
+    searcher: Searcher, end: Config, failing_position: int, model: Model, shown: Container[int]
 ) -> dict[str, str]:
-    """Of the others that had been called and not returned: who cannot go in first, and why."""
+    """Find the pending operations that are illegal in a dead end's state, and so cannot go before the failing one.
+
+    Return the model's reason for each, by the operation's description. `failing_position` is an index into the
+    problem's operations.
+    """
     problem = searcher.problem
-    until = problem.operations[returning].ret
-    assert until is not None, "it returns"
-    found = {}
+    failing_ret = problem.operations[failing_position].ret
+    assert failing_ret is not None, "it returns"
+    reasons = {}
     for place, operation in enumerate(problem.operations):
-        is_over = operation.ret is not None and operation.ret <= until
-        is_in = any(end.infos) if operation.ret is None else (end.used | end.opt) & searcher.levels.bit[place]
-        if operation.call > until or is_over or is_in or operation.invoke_index not in shown:
+        has_returned = operation.ret is not None and operation.ret <= failing_ret
+        # A configuration only counts its linearized info operations, so any of them may be this one. For the other
+        # operations it has bit masks: `used` for the linearized ones, and `opt` for those that may count as linearized.
+        may_be_linearized = (
+            any(end.infos) if operation.ret is None else (end.used | end.opt) & searcher.levels.bit[place]
+        )
+        if (
+            operation.call > failing_ret
+            or has_returned
+            or may_be_linearized
+            or operation.invoke_index not in shown
+        ):
             continue
-        after = model.step(problem.states[end.state], operation)
-        if isinstance(after, Inconsistent):
-            found[f"[{operation.invoke_index}] ({call_text(operation)})"] = after.reason
-    return found
+        next_state = model.step(problem.states[end.state], operation)
+        if isinstance(next_state, Inconsistent):
+            reasons[f"[{operation.invoke_index}] ({call_text(operation)})"] = next_state.reason
+    return reasons
 
 
 def _path(problem: Problem, trail: Trail | None) -> list[Operation]:
-    """The operations by which a search got to a state, the last one first; what made no difference is not in it."""
+    """Return the last few operations that the search chose on its way to a state, the latest first.
+
+    Operations that did not change the state are not among its choices.
+    """
     steps: list[Operation] = []
     while trail is not None and len(steps) <= _STEPS_SHOWN:
         steps.append(problem.operations[trail.operation])
@@ -665,7 +741,7 @@ def _path(problem: Problem, trail: Trail | None) -> list[Operation]:
     return steps
 
 
-def _dead_end(reason: str, path: Sequence[Operation]) -> str:
+def _dead_end_line(reason: str, path: Sequence[Operation]) -> str:
     """Describe one failed placement, with as many of the operations before it as fit in a line."""
     if not path:
         return f"  if placed before any change of state: {reason}"
@@ -673,9 +749,9 @@ def _dead_end(reason: str, path: Sequence[Operation]) -> str:
     index_only = [f"[{path[0].invoke_index}]"]
     prefixes = [steps[: last + 1] for last in range(len(steps))]
     line = f"  {reason}"
-    for shown in (index_only, *prefixes):
-        earlier = "a sequence that ends with " if len(shown) < len(path) else ""
-        longer = f"  if placed after {earlier}{' and '.join(reversed(shown))}: {reason}"
+    for listed in (index_only, *prefixes):
+        earlier = "a sequence that ends with " if len(listed) < len(path) else ""
+        longer = f"  if placed after {earlier}{' and '.join(reversed(listed))}: {reason}"
         if len(longer) > _LINE_CHARS:
             break
         line = longer

@@ -1,10 +1,12 @@
-"""The few operations of a register with values written once in which `checkers.compiled.zones` found a clash.
+"""Extracts a small non-linearizable part from the long history of a register in which each value is written once.
 
-Rules of this module
-    1. A part of a history in which every value that somebody saw has its writer is linearizable if the
-       whole is: take a linearization of the whole and leave the rest out. So a part that is impossible
-       proves that the whole is.
-    2. Where a chain of cas is longer than `CHAIN_MAX` there is no such part here.
+`checkers.compiled.zones` decides such a history without a search. It groups the operations into *blocks*: a value's
+write, the reads of that value, and any chain of cas operations that continues from it. A violation is a *clash*: one
+block that is impossible in itself, or two blocks that can be placed in neither order.
+
+The operations of the clashing blocks are a valid counterexample. They include the writer of every value that they
+observed, so any linearization of the whole history would remain one after deleting all other operations. If they have
+no linearization, the whole history therefore has none.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from splitbrain.checkers.models import Model
 
 
 def clashing(operations: Sequence[Operation], model: Model) -> list[Operation]:
-    """The operations on the values of the blocks that clash; none where no small part is impossible.
+    """Return the operations of the clashing blocks; an empty list if there is no clash, or no small set that shows it.
 
     Args:
         operations: those of one key, in the order of calls.
@@ -29,6 +31,7 @@ def clashing(operations: Sequence[Operation], model: Model) -> list[Operation]:
     if columns is None:
         return []
     solution = solve(columns)
-    if solution.status[0] != VIOLATION:
+    if solution.status[0] != VIOLATION:  # the columns hold only one key
         return []
-    return [operations[columns.origin[place]] for place in columns.operations_on(solution.clash[1:3])]
+    clashing_values = solution.clash[1:3]  # entry 0 is the kind of clash
+    return [operations[columns.origin[place]] for place in columns.operations_on(clashing_values)]
