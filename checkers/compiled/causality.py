@@ -32,8 +32,8 @@ class CausalCheck:
     """
 
     sessions: int
-    _of: Ints  # the key of each version
-    _by: Ints  # the writer of each version, or -1
+    _key_of: Ints  # the key of each version
+    _writer_of: Ints  # the writer of each version, or -1
     _read_start: Ints  # where each transaction's reads start in `_reads`
     _reads: Ints
     _session: Ints  # the session of each transaction
@@ -45,40 +45,42 @@ class CausalCheck:
 
     def __init__(self, versions: Any) -> None:
         """Take a `checkers.transactions.versions.Versions`."""
-        self._of, self._by, self._read_start, self._reads = (
-            versions.of,
-            versions.by,
+        self._key_of, self._writer_of, self._read_start, self._reads = (
+            versions.key_of,
+            versions.writer_of,
             versions.read_start,
             versions.reads,
         )
         self._graph = Digraph()
-        self._link(versions.there, versions.columns.status, versions.columns.process)
+        self._link(versions.took_effect, versions.columns.status, versions.columns.process)
         self._index_writers(versions.writes, len(versions.columns.keys))
 
-    def _link(self, there: Ints, status: Ints, process: Ints) -> None:
-        """Assign sessions to the transactions marked in `there`, and add the edges of session order and reads."""
-        names: Numbering = Numbering()
-        last: Ints = full(len(there), -1)
-        self._session = full(len(there), -1)
-        for t in range(len(there)):
-            if not there[t]:
+    def _link(self, took_effect: Ints, status: Ints, process: Ints) -> None:
+        """Assign sessions to the transactions marked in `took_effect`, and add the edges of session order and reads."""
+        session_numbers: Numbering = Numbering()
+        last_in_process: Ints = full(len(took_effect), -1)
+        self._session = full(len(took_effect), -1)
+        for t in range(len(took_effect)):
+            if not took_effect[t]:
                 continue
-            self._session[t] = names.number(-1 if status[t] == OK else t, 4 * process[t])
-            if last[process[t]] >= 0:
-                self._graph.add_edge(last[process[t]], t)
+            # A session is numbered by (-1, process), or (t, process) if it is an indeterminate transaction's own.
+            self._session[t] = session_numbers.number(-1 if status[t] == OK else t, 4 * process[t])
+            if last_in_process[process[t]] >= 0:
+                self._graph.add_edge(last_in_process[process[t]], t)
             if status[t] == OK:
-                last[process[t]] = t
+                last_in_process[process[t]] = t
             for n in range(self._read_start[t], self._read_start[t + 1]):
-                if self._by[self._reads[n]] >= 0:
-                    self._graph.add_edge(self._by[self._reads[n]], t)
-        self.sessions = names.first.size
+                if self._writer_of[self._reads[n]] >= 0:
+                    self._graph.add_edge(self._writer_of[self._reads[n]], t)
+        self.sessions = session_numbers.first.size
 
     def _index_writers(self, writes: Ints, keys: int) -> None:
-        sessions: Ints = take(self._session, take(self._by, writes))
+        """Sort the writers by key and session, so that `_constrain` can search each run by bisection."""
+        sessions: Ints = take(self._session, take(self._writer_of, writes))
         by_session: Ints = take(writes, group_order(sessions, group_starts(sessions, self.sessions)))
-        key_of: Ints = take(self._of, by_session)
-        starts: Any = group_starts(key_of, keys)
-        self._writers = take(self._by, take(by_session, group_order(key_of, starts)))
+        written_keys: Ints = take(self._key_of, by_session)
+        starts: Any = group_starts(written_keys, keys)
+        self._writers = take(self._writer_of, take(by_session, group_order(written_keys, starts)))
         self._run_start, self._key_runs = Vector(), full(keys + 1, 0)
         for key in range(keys):
             first = starts[key]
@@ -105,6 +107,7 @@ class CausalCheck:
         return len(self._graph.topological_order(rank)) == count
 
     def _find_clocks(self, order: Ints, start: Ints, out: Ints) -> None:
+        """Propagate vector clocks along the edges (`start`, `out`) in a topological `order`."""
         width = self.sessions
         self._clocks = full(len(order) * width, -1)
         for n in range(len(order)):
@@ -117,7 +120,7 @@ class CausalCheck:
 
     def _constrain(self, t: int, version: int) -> bool:
         """Order the causes of `t` that wrote the key before the version's writer; False if the version is initial."""
-        key, writer, width = self._of[version], self._by[version], self.sessions
+        key, writer, width = self._key_of[version], self._writer_of[version], self.sessions
         # In each session, find the last writer of the key that is a cause of `t`.
         for run in range(self._key_runs[key], self._key_runs[key + 1]):
             first = low = self._run_start.items[run]

@@ -1,7 +1,10 @@
 """Converts paired events into transaction columns: the fast counterpart of `checkers.transactions.columns.columns_of`.
 
 It supports keys and values that are integers or strings, with each value written once. For anything else it returns
-False, and the checker falls back on objects, where the case is handled or reported. A *step* is a micro-operation.
+False, and the checker falls back on objects, where the case is handled or reported.
+
+A *step* is a micro-operation, and a *version* is the result of one write to a key. The `EventTable` holds each key and
+value as an integer *code*, whose low two bits (``code & 3``) give its type, such as `INTEGER` or `TEXT`.
 """
 
 from __future__ import annotations
@@ -32,8 +35,8 @@ class TransactionColumns:
     op_at: Vector
     op_size: Vector
     elements: Vector
-    by: Vector
-    last: Vector
+    writer_of: Vector
+    is_last_write: Vector
     keys: Numbering
     versions: Numbering  # pairs of a key's number and a value's code
     _table: EventTable
@@ -45,7 +48,12 @@ class TransactionColumns:
         """`write` is `STEP_WRITE` or `STEP_APPEND`, and `initial` the code of a register's initial value."""
         self.status, self.call, self.ret, self.process = Vector(), Vector(), Vector(), Vector()
         self.op_start, self.op_kind, self.op_key, self.op_at = Vector(), Vector(), Vector(), Vector()
-        self.op_size, self.elements, self.by, self.last = Vector(), Vector(), Vector(), Vector()
+        self.op_size, self.elements, self.writer_of, self.is_last_write = (
+            Vector(),
+            Vector(),
+            Vector(),
+            Vector(),
+        )
         self.keys, self.versions, self._latest = Numbering(), Numbering(), Vector()
         self._table, self._write, self._initial = table, write, initial
 
@@ -56,20 +64,24 @@ class TransactionColumns:
         self._allocate(pairs)
         self.op_start.append(0)
         for t in range(pairs.invocation.size):
-            first, last, outcome = pairs.invocation.items[t], pairs.completion.items[t], pairs.outcome(t)
-            steps = table.value.items[last if outcome == OK_EVENT else first]
-            if table.key.items[first] != NIL or table.length(steps) < 0:
+            invocation, completion, outcome = (
+                pairs.invocation.items[t],
+                pairs.completion.items[t],
+                pairs.outcome(t),
+            )
+            steps = table.value.items[completion if outcome == OK_EVENT else invocation]
+            if table.key.items[invocation] != NIL or table.length(steps) < 0:
                 return False
-            if not self._repeats_steps(table.value.items[first], steps):
+            if not self._repeats_steps(table.value.items[invocation], steps):
                 return False
-            first_version = self.by.size
+            first_version = self.writer_of.size
             for n in range(table.length(steps)):
                 if not self._add_step(t, table.element(steps, n), outcome == OK_EVENT, first_version):
                     return False
             self.status.append(OK if outcome == OK_EVENT else INFO if outcome == INFO_EVENT else FAIL)
-            self.call.append(pairs.rank(first))
-            self.ret.append(NEVER if outcome == INFO_EVENT else pairs.rank(last))
-            self.process.append(processes.number(0, table.process.items[first]))
+            self.call.append(pairs.rank(invocation))
+            self.ret.append(NEVER if outcome == INFO_EVENT else pairs.rank(completion))
+            self.process.append(processes.number(0, table.process.items[invocation]))
             self.op_start.append(self.op_kind.size)
         for op in range(self.op_kind.size):
             if self.op_kind.items[op] == READ and not self._resolve_read(op):
@@ -109,27 +121,29 @@ class TransactionColumns:
         table: EventTable = self._table
         if table.length(step) != 3:
             return False
-        kind, name, value = (
+        kind, key_code, value = (
             table.step_kind(table.element(step, 0)),
             table.element(step, 1),
             table.element(step, 2),
         )
-        if name & 3 not in (INTEGER, TEXT) or kind not in (STEP_READ, self._write):
+        if key_code & 3 not in (INTEGER, TEXT) or kind not in (STEP_READ, self._write):
             return False
         if kind == STEP_READ and not is_committed:
             return True
-        key = self.keys.number(0, name)
+        key = self.keys.number(0, key_code)
         if kind != STEP_READ:
             if value & 3 not in (INTEGER, TEXT) or (kind != STEP_APPEND and value == self._initial):
                 return False
             value = self.versions.number(key, value)
-            if value < self.by.size:
+            if (
+                value < self.writer_of.size
+            ):  # `value` is now a version number; an old one means a repeated value
                 return False
-            self.by.append(t)
-            self.last.append(1)
+            self.writer_of.append(t)
+            self.is_last_write.append(1)
             self._latest.reserve(key + 1)
             if self._latest.items[key] > first_version:
-                self.last.items[self._latest.items[key] - 1] = 0
+                self.is_last_write.items[self._latest.items[key] - 1] = 0
             self._latest.items[key] = value + 1
         self.op_kind.append(READ if kind == STEP_READ else WRITE)
         self.op_key.append(key)

@@ -1,15 +1,19 @@
 """The transactions of a history, their micro-operations, and the anomalies found among them.
 
+This package checks transactions in the manner of Elle; `checkers.transactions.check` is its entry point. A `Call` is an
+invocation together with its completion, and a *step* is a micro-operation.
+
 Input rules
-    1. A transaction is a call whose value is a list of micro-operations ``[f, key, value]``, with ``f`` one of ``r``,
-       ``append`` and ``w`` (Jepsen's ``:r`` and so on too). Any ``f`` of the operation is taken (``txn`` in ours).
+    1. A transaction is a call whose value is a list of steps ``[f, key, value]``, with ``f`` one of ``r``, ``append``
+       and ``w`` (or Jepsen's ``:r`` and so on). The name of the call itself, usually ``txn``, is ignored.
     2. A single ``append``, ``read`` (or ``r``) or ``write`` (or ``w``) counts as a transaction of one step. The
        dependency graph of such a history checks linearizability in linear time. The written value is the argument,
        which the response need not repeat.
     3. The reads of an indeterminate transaction are unknown; its writes are taken from its invocation.
     4. Keys are compared like values (`checkers.history.values`): ``1`` and ``1.0`` are one key, while ``true`` and
-       ``"1"`` are others. If the operation itself has a key, that qualifies the keys of its steps.
+       ``"1"`` are different keys. If the call itself has a key, each step's key becomes ``[call key, step key]``.
     5. Each value is written to a key only once, so that it identifies the write that a read observed. A client may
+       write it again after a definite failure (`without_retried`).
        write it again after a definite failure (`without_retried`).
 """
 
@@ -26,14 +30,15 @@ from splitbrain.checkers.history.calls import Call, calls_of, completed_steps, h
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.verdict.drawing import Figure
 
-Micro = tuple[str, Any, Any]  # f, key, value
+MicroOperation = tuple[str, Any, Any]  # f, key, value
 
 #: The canonical name of each micro-operation, which may also occur as an operation of its own.
 SINGLE = {"r": "r", "read": "r", "w": "w", "write": "w", "append": "append"}
-EVIDENCE_LINES = 20
-#: Ends the `cause` of a verdict on a history that breaks rule 5; `checkers.workloads.repeated_values` handles those.
+EVIDENCE_LINES = 20  # the longest counterexample in a verdict
+#: The last words of `Verdict.cause` if a history breaks rule 5. Callers recognize them, and pass such a history on to
+#: `checkers.workloads.repeated_values`.
 NOT_UNIQUE = "must be unique"
-_EXAMPLES_MAX = 3
+_EXAMPLES_MAX = 3  # of each kind of anomaly
 _STRING_CHARS_MAX = 40
 
 
@@ -50,7 +55,7 @@ class Transaction(msgspec.Struct, frozen=True, gc=False):
     """A call and its steps: those of the completion if it is ``ok``, else those of the invocation."""
 
     call: Call
-    ops: tuple[Micro, ...]
+    ops: tuple[MicroOperation, ...]
 
     @property
     def committed(self) -> bool:
@@ -92,7 +97,7 @@ class Anomalies:
 
     def add_among(self, name: str, at: int, message: str, *transactions: Transaction) -> None:
         """Record an anomaly that these transactions prove."""
-        proof = tuple(one.call.invoke.index for one in transactions)
+        proof = tuple(transaction.call.invoke.index for transaction in transactions)
         self.note(Anomaly(name, at, (message, *map(shown, transactions)), proof=proof))
 
     def note(self, anomaly: Anomaly) -> None:
@@ -112,7 +117,7 @@ def transactions_of(history: History) -> list[Transaction]:
     return [Transaction(call, ops_of(call, history)) for call in calls_of(history)]
 
 
-def ops_of(call: Call, history: History) -> tuple[Micro, ...]:
+def ops_of(call: Call, history: History) -> tuple[MicroOperation, ...]:
     """Return the micro-operations of a call; for an ``ok`` call, with the values that it read.
 
     Raises:
@@ -181,7 +186,7 @@ def shown(transaction: Transaction) -> str:
     return f"{transaction.call.span} process {transaction.call.process}{node}{state}: {ops}"
 
 
-def _shown_op(op: Micro, *, known: bool) -> str:
+def _shown_op(op: MicroOperation, *, known: bool) -> str:
     f, key, value = op
     if f == "r":
         return f"read key {key}" + (f" -> {show_value(value)}" if known else "")

@@ -2,9 +2,12 @@
 
 The *causes* of a transaction are the previous transaction of its process, the transactions that it read from, and
 their causes in turn. If T reads a key from W, every other cause of T that wrote the key must commit before W. The
-history is causally consistent if these constraints and the causal order together have no cycle. A vector clock holds
-the causes of a transaction, and in each process only the last of them that wrote the key needs a constraint. A list
-shows all its writers, so there the rule is direct: a read must contain every append to its key among its causes.
+history is causally consistent if these constraints and the causal order together have no cycle.
+
+A vector clock holds the causes of a transaction: for each process, the last cause in that process. Among the causes in
+one process that wrote the key, only the last needs a constraint, because process order covers the earlier ones. A read
+of a list shows all its writers, so for lists the rule is direct: the read must contain every append to its key that
+one of its causes made.
 
 Assumptions
     1. Individual reads have already been checked, so values are unique and every read has one writer. Lists have also
@@ -30,7 +33,7 @@ from splitbrain.checkers.transactions import (
     transactions_of,
     without_retried,
 )
-from splitbrain.checkers.transactions.graph import find_cycle, sorted_by
+from splitbrain.checkers.transactions.graph import find_cycle, topological_sort
 from splitbrain.checkers.transactions.versions import Versions
 from splitbrain.checkers.verdict import Verdict
 
@@ -44,11 +47,14 @@ _ANOMALY = "causality-violation"
 
 
 def is_consistent(versions: Versions) -> bool:
-    """Whether the fast check on columns proves causal consistency. If not, `with_causality` decides and explains."""
+    """Whether the compiled check proves causal consistency. It handles only registers without anomalous reads.
+
+    False does not mean a violation: the caller must then use `with_causality`, which decides and explains.
+    """
     if versions.lists or 1 in versions.anomalous:
         return False
     check = CausalCheck(versions)
-    return len(versions.there) * check.sessions <= CLOCK_ENTRIES_MAX and check.is_consistent()
+    return len(versions.took_effect) * check.sessions <= CLOCK_ENTRIES_MAX and check.is_consistent()
 
 
 def with_causality(verdict: Verdict, history: History) -> Verdict:
@@ -85,11 +91,13 @@ def with_causality(verdict: Verdict, history: History) -> Verdict:
 class _CausalOrder:
     """The causal order as a graph, whose nodes are indexes into `transactions`.
 
-    `effects` holds each node's direct successors. A session is a process; each indeterminate transaction gets its own.
+    A *session* is one entry of a vector clock. Each process is a session. An indeterminate transaction is a session of
+    its own, because it is not a cause of its process's later transactions.
     """
 
     def __init__(self, transactions: Sequence[Transaction]) -> None:
         self.transactions = transactions
+        #: The writer of each (key, value).
         self.writers: dict[tuple[Any, Hashable], int] = {
             (key, hashable(value)): node
             for node, transaction in enumerate(transactions)
@@ -97,68 +105,72 @@ class _CausalOrder:
             for f, key, value in transaction.ops
             if f != "r"
         }
-        self.is_of_lists = any(f == "append" for transaction in transactions for f, _, _ in transaction.ops)
+        self.has_lists = any(f == "append" for transaction in transactions for f, _, _ in transaction.ops)
         committed = [node for node, transaction in enumerate(transactions) if transaction.committed]
         read_from = [
             (writer, node) for node in committed for _, _, writers in self._reads(node) for writer in writers
         ]
         self.nodes = sorted({*committed, *(writer for writer, _ in read_from)})
-        self.effects: dict[int, list[int]] = {node: [] for node in self.nodes}
+        self.successors: dict[int, list[int]] = {node: [] for node in self.nodes}
         for writer, reader in dict.fromkeys(read_from):
-            self.effects[writer].append(reader)
-        self.sessions: dict[Hashable, int] = {}
+            self.successors[writer].append(reader)
+        self.sessions: dict[Hashable, int] = {}  # session numbers, by process or by (process, node)
         self.session_of: dict[int, int] = {}
         #: For each key and session, the transactions that wrote the key, in order.
         self.writes: dict[Any, dict[int, list[int]]] = {}
         self._link_sessions()
 
     def _link_sessions(self) -> None:
-        last: dict[int, int] = {}
+        """Assign each node to its session, add the edges of process order, and fill `writes`."""
+        last_in_process: dict[int, int] = {}
         for node in self.nodes:
             transaction = self.transactions[node]
             process = transaction.call.process
-            name = process if transaction.committed else (process, node)
-            session = self.session_of[node] = self.sessions.setdefault(name, len(self.sessions))
-            if process in last:
-                self.effects[last[process]].append(node)
+            session_id = process if transaction.committed else (process, node)
+            session = self.session_of[node] = self.sessions.setdefault(session_id, len(self.sessions))
+            if process in last_in_process:
+                self.successors[last_in_process[process]].append(node)
             if transaction.committed:
-                last[process] = node
+                last_in_process[process] = node
             for key in dict.fromkeys(key for f, key, _ in transaction.ops if f != "r"):
                 self.writes.setdefault(key, {}).setdefault(session, []).append(node)
 
     def _reads(self, node: int) -> Iterator[tuple[Any, Any, list[int]]]:
-        """Yield (key, value, writers) for each read, except those after the transaction's own register write."""
+        """Yield (key, value, its other writers) for each read, except reads of a register that the node has written."""
         written = set()
         for f, key, value in self.transactions[node].ops:
             if f == "w":
                 written.add(key)
             elif f == "r" and key not in written:
-                values = (value or ()) if self.is_of_lists else (value,)
+                values = (value or ()) if self.has_lists else (value,)
                 writers = (self.writers.get((key, hashable(element)), node) for element in values)
                 yield key, value, [writer for writer in writers if writer != node]
 
     def violation(self) -> tuple[list[int], list[str]] | None:
         """Return the transactions of a violation and the reasons, or None."""
-        order = sorted_by(self.effects)
+        order = topological_sort(self.successors)
         if len(order) < len(self.nodes):
-            return find_cycle(self.effects), [
+            return find_cycle(self.successors), [
                 "each of these transactions causally precedes the next, in a cycle"
             ]
+        # For each (cause, writer) where the cause must commit first: the reader and the key that require it.
         constraints: dict[tuple[int, int], tuple[int, Any]] = {}
         for node, clock in self._clocks(order):
             for key, value, writers in self._reads(node) if self.transactions[node].committed else ():
                 for cause in self._last_writers(key, clock):
                     if cause in writers:
                         continue
-                    if not writers or self.is_of_lists:
+                    if (
+                        not writers or self.has_lists
+                    ):  # it read the initial value, or a list without that append
                         return [cause, node], [self._reason(node, key, value, cause)]
                     constraints.setdefault((cause, writers[0]), (node, key))
         for first, second in constraints:
-            self.effects[first].append(second)
-        cycle = find_cycle(self.effects)
-        return self._explained(cycle, constraints) if cycle else None
+            self.successors[first].append(second)
+        cycle = find_cycle(self.successors)
+        return self._explain_cycle(cycle, constraints) if cycle else None
 
-    def _explained(
+    def _explain_cycle(
         self, cycle: list[int], constraints: dict[tuple[int, int], tuple[int, Any]]
     ) -> tuple[list[int], list[str]]:
         """Return the transactions involved in a cycle, and a reason for each of its edges."""
@@ -167,7 +179,9 @@ class _CausalOrder:
             if (first, second) in constraints:
                 reader, key = constraints[first, second]
                 value = next(
-                    value for read, value, writers in self._reads(reader) if read == key and second in writers
+                    value
+                    for read_key, value, writers in self._reads(reader)
+                    if read_key == key and second in writers
                 )
                 members.append(reader)
                 reasons.append(
@@ -185,8 +199,10 @@ class _CausalOrder:
             clock = clocks.pop(node, None) or [-1] * len(self.sessions)
             yield node, clock
             clock[self.session_of[node]] = node
-            for effect in self.effects[node]:
-                clocks[effect] = list(map(max, clocks[effect], clock)) if effect in clocks else list(clock)
+            for successor in self.successors[node]:
+                clocks[successor] = (
+                    list(map(max, clocks[successor], clock)) if successor in clocks else list(clock)
+                )
 
     def _last_writers(self, key: Any, clock: Sequence[int]) -> Iterator[int]:
         """Yield, for each session, the last transaction within the vector clock that wrote the key."""

@@ -1,11 +1,13 @@
 """The transaction checker's entry points, shared by lists and registers.
 
-Anomalies of individual reads are found first. Then a search decides whether any version order satisfies the requested
-models. If none does, the offending transactions are rechecked to find the weakest models that they violate. If one
-does, the strongest model is checked too, and its anomalies are reported in a note as permitted.
+Anomalies of individual reads are found first. Then a search decides whether any order of each key's writes (its
+*versions*) satisfies the requested models. If no order does, the offending transactions are rechecked to find the
+weakest models that they violate. If some order does, the history is also checked against the strongest model, and any
+anomalies of that check are reported in a note, as permitted.
 
-Each model maps to a `Level`: the kind of dependency cycle that it forbids, and whether process order (`extra` 1) or
-also real time (`extra` 2) adds edges.
+Each model maps to a `Level`, which has a `kind` (the dependency cycles that it forbids) and a `time_order` (whether
+process order, or real time too, adds edges). The ``causal`` model is checked as `causal.BASE`, a weaker model that has
+a level, followed by a separate check in `checkers.transactions.causal`.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from splitbrain.checkers.budget import OverBudget
 from splitbrain.checkers.compiled.arrays import indexes_of
-from splitbrain.checkers.compiled.passes import OK
+from splitbrain.checkers.compiled.passes import NO_TIME_ORDER, OK, PROCESS_ORDER, REAL_TIME_ORDER
 from splitbrain.checkers.history import CheckerCallError, History, collector_paused
 from splitbrain.checkers.history.calls import unknown_form
 from splitbrain.checkers.history.events import prefers_columns
@@ -44,16 +46,16 @@ from splitbrain.checkers.transactions.isolation import (
     models_in,
     violated,
 )
-from splitbrain.checkers.transactions.parts import PAIRS, Kind, Meter, Undecided
+from splitbrain.checkers.transactions.parts import TWO_CYCLE_KINDS, CycleKind, LimitReached, Meter
 from splitbrain.checkers.transactions.versions import Versions, versions_of
 from splitbrain.checkers.transactions.violations import (
     PART_MAX,
     STEPS_MAX,
     Level,
-    NotDecided,
+    UndecidedTransactions,
     Violation,
-    broken_at,
     is_weak,
+    violation_among,
     violations,
 )
 from splitbrain.checkers.verdict import Verdict
@@ -64,29 +66,29 @@ if TYPE_CHECKING:
 
 #: The kind of cycle that each model forbids.
 _KINDS = {
-    "read-uncommitted": Kind.UNCOMMITTED,
-    "read-committed": Kind.COMMITTED,
-    "monotonic-atomic-view": Kind.MONOTONIC,
-    "read-atomic": Kind.ATOMIC,
-    "cursor-stability": Kind.CURSOR,
-    "consistent-view": Kind.VIEW,
-    "parallel-snapshot-isolation": Kind.VIEW,
-    "snapshot-isolation": Kind.SNAPSHOT,
-    "repeatable-read": Kind.SERIAL,
-    "serializable": Kind.SERIAL,
+    "read-uncommitted": CycleKind.UNCOMMITTED,
+    "read-committed": CycleKind.COMMITTED,
+    "monotonic-atomic-view": CycleKind.MONOTONIC,
+    "read-atomic": CycleKind.ATOMIC,
+    "cursor-stability": CycleKind.CURSOR,
+    "consistent-view": CycleKind.VIEW,
+    "parallel-snapshot-isolation": CycleKind.VIEW,
+    "snapshot-isolation": CycleKind.SNAPSHOT,
+    "repeatable-read": CycleKind.SERIAL,
+    "serializable": CycleKind.SERIAL,
 }
 #: The name of the anomaly for each kind of cycle.
 _ANOMALY_NAMES = {
-    Kind.UNCOMMITTED: "G0",
-    Kind.COMMITTED: "G1c",
-    Kind.MONOTONIC: "OTV",
-    Kind.ATOMIC: "fractured-read",
-    Kind.CURSOR: "lost-update",
-    Kind.VIEW: "G-single",
-    Kind.SNAPSHOT: "G-nonadjacent",
-    Kind.SERIAL: "G2-item",
+    CycleKind.UNCOMMITTED: "G0",
+    CycleKind.COMMITTED: "G1c",
+    CycleKind.MONOTONIC: "OTV",
+    CycleKind.ATOMIC: "fractured-read",
+    CycleKind.CURSOR: "lost-update",
+    CycleKind.VIEW: "G-single",
+    CycleKind.SNAPSHOT: "G-nonadjacent",
+    CycleKind.SERIAL: "G2-item",
 }
-_STRONGEST = Level(Kind.SERIAL, 2)
+_STRONGEST = Level(CycleKind.SERIAL, REAL_TIME_ORDER)
 _EXPLAINED_MAX = 20  # further violations are only counted
 
 
@@ -94,25 +96,25 @@ def level_of(model: str) -> Level:
     """Return the level that describes which cycles a model forbids.
 
     >>> level_of("strong-session-snapshot-isolation")
-    Level(kind=<Kind.SNAPSHOT: 6>, extra=1)
+    Level(kind=<CycleKind.SNAPSHOT: 6>, time_order=1)
     """
     name = canonical(model)
-    for prefix, extra in (("strong-session-", 1), ("strong-", 2)):
+    for prefix, time_order in (("strong-session-", PROCESS_ORDER), ("strong-", REAL_TIME_ORDER)):
         if name.startswith(prefix):
-            return Level(_KINDS[name.removeprefix(prefix)], extra)
-    return Level(_KINDS[name], 0)
+            return Level(_KINDS[name.removeprefix(prefix)], time_order)
+    return Level(_KINDS[name], NO_TIME_ORDER)
 
 
-class Data(Protocol):
+class DataType(Protocol):
     """The part of the check that depends on the data type; see `checkers.transactions.list_append.Lists`."""
 
-    write: str
+    write: str  # the name of the micro-operation that writes: "append" or "w"
 
     def __init__(
         self, transactions: Sequence[Transaction], versions: Versions, findings: Anomalies
     ) -> None: ...
 
-    def check_reads(self, place: int) -> None:
+    def check_reads(self, txn_number: int) -> None:
         """Record the anomalies in the reads of the transaction with this number."""
 
     def check_keys(self) -> None:
@@ -123,7 +125,12 @@ class Data(Protocol):
 
 
 def check_transactions(
-    history: History, model: str, checker: str, data: type[Data], allow: str = "", seconds: float = math.inf
+    history: History,
+    model: str,
+    checker: str,
+    data: type[DataType],
+    allow: str = "",
+    seconds: float = math.inf,
 ) -> Verdict:
     """Check a history of transactions against one or more consistency models.
 
@@ -139,39 +146,42 @@ def check_transactions(
         HistoryError: an operation is not a transaction of that type.
         ValueError: there is no such model.
     """
-    names = models_in(model)
-    bases = [causal.BASE if name == causal.MODEL else name for name in names]
+    model_names = models_in(model)
+    searched_models = [causal.BASE if name == causal.MODEL else name for name in model_names]
     allowed = anomalies_named(filter(None, allow.split("+")))
-    if allowed and causal.MODEL in names:
+    if allowed and causal.MODEL in model_names:
         raise CheckerCallError(
             "the option allow cannot be combined with the model causal: remove one of them"
         )
-    for name in bases:
-        forbids(name)
+    for name in searched_models:
+        forbids(name)  # raises for an unknown model
     has_real_time = _has_real_time(history)
-    levels = list(map(level_of, bases))
-    if not has_real_time and any(level.extra == 2 for level in levels):
-        joined = " and ".join(names)
+    levels = list(map(level_of, searched_models))
+    if not has_real_time and any(level.time_order == REAL_TIME_ORDER for level in levels):
+        joined = " and ".join(model_names)
         cause = f"{joined} needs real-time order, which Plume's format does not record: choose a strong-session model"
         return Verdict(valid="unknown", checker=checker, model=joined, cause=cause)
     with collector_paused():
         loaded = _load(history, data.write)
         if isinstance(loaded, Verdict):
             return replace(
-                loaded, checker=checker, model=" and ".join(names) if causal.MODEL in names else model
+                loaded,
+                checker=checker,
+                model=" and ".join(model_names) if causal.MODEL in model_names else model,
             )
         transactions, versions = loaded
-        # Without real time, a serial order is slow to find.
+        # Without real time, a serial order is slow to find, and the weak levels do not need one.
         if has_real_time or not all(map(is_weak, levels)):
             versions.guess_order()
-        searches = names != [causal.MODEL] or versions.lists
-        verdict = _Check(transactions, versions, bases, checker, data, {}).verdict(
+        # For registers, the causal check finds all cycles that the search under its base model would find.
+        searches = model_names != [causal.MODEL] or versions.lists
+        verdict = _Check(transactions, versions, searched_models, checker, data, {}).verdict(
             notes=has_real_time, allowed=allowed, seconds=seconds, searches=searches
         )
-        if causal.MODEL not in names:
+        if causal.MODEL not in model_names:
             return verdict
         notes = tuple(note.replace(causal.BASE, causal.MODEL) for note in verdict.notes)
-        verdict = replace(verdict, model=" and ".join(names), notes=notes)
+        verdict = replace(verdict, model=" and ".join(model_names), notes=notes)
         if verdict.valid != "valid" or causal.is_consistent(versions):
             return verdict
         return causal.with_causality(verdict, history)
@@ -181,7 +191,7 @@ def check_models(
     history: History,
     models: Sequence[str],
     checker: str,
-    data: type[Data],
+    data: type[DataType],
     *,
     notes: bool = True,
     allowed: frozenset[str] = frozenset(),
@@ -190,11 +200,12 @@ def check_models(
 ) -> list[Verdict]:
     """Return the verdict of `check_transactions` for each model, reading the history only once.
 
-    Without `notes`, permitted anomalies are not reported. Without `searches`, only single reads are checked.
+    Without `notes`, permitted anomalies are not reported. Without `searches`, cycles are not searched for, and only
+    individual reads are checked. `allowed` holds the names of anomalies to permit.
     """
     for model in models:
         for name in models_in(model):
-            forbids(name)
+            forbids(name)  # raises for an unknown model
     with collector_paused():
         loaded = _load(history, data.write)
         if isinstance(loaded, Verdict):
@@ -205,6 +216,7 @@ def check_models(
         return [
             _Check(
                 transactions,
+                # A check corrects the guessed order in place, so all but the last need a copy.
                 versions.copy() if number < len(models) else versions,
                 models_in(model),
                 checker,
@@ -216,6 +228,7 @@ def check_models(
 
 
 def _has_real_time(history: History) -> bool:
+    """Whether the history orders operations across processes. The file format of the checker Plume does not."""
     return history.format != "plume"
 
 
@@ -225,9 +238,10 @@ def _load(history: History, write: str) -> tuple[Sequence[Transaction], Versions
     loaded = from_columns or _load_from_objects(history, write)
     if isinstance(loaded, Verdict):
         return loaded
-    versions = versions_of(loaded[1], lists=write == "append")
+    transactions, columns = loaded
+    versions = versions_of(columns, lists=write == "append")
     versions.initial, versions.has_real_time = history.initial, _has_real_time(history)
-    return loaded[0], versions
+    return transactions, versions
 
 
 def _load_from_objects(history: History, write: str) -> tuple[Sequence[Transaction], Columns] | Verdict:
@@ -240,7 +254,7 @@ def _load_from_objects(history: History, write: str) -> tuple[Sequence[Transacti
             ):
                 raise unknown_form(transaction.call, "reads that return a list or null")
     columns = columns_of(transactions, write, history.initial)
-    if isinstance(columns, str):  # a retry may have repeated a value
+    if isinstance(columns, str):  # an error message; the cause may be a retry that repeated a value
         transactions = without_retried(transactions)
         columns = columns_of(transactions, write, history.initial)
     if isinstance(columns, str):
@@ -248,7 +262,7 @@ def _load_from_objects(history: History, write: str) -> tuple[Sequence[Transacti
     return transactions, columns
 
 
-#: A cache of `broken_at`, by transactions and level.
+#: A cache of `violation_among`, by transactions and level.
 _ViolationCache = dict[tuple[tuple[int, ...], Level], Violation | None]
 
 
@@ -261,7 +275,7 @@ class _Check:
         versions: Versions,
         models: Sequence[str],
         checker: str,
-        data: type[Data],
+        data: type[DataType],
         cache: _ViolationCache,
     ) -> None:
         self.cache = cache
@@ -292,9 +306,9 @@ class _Check:
         try:
             return self._verdict_by_cycles(ruled_out, allowed, notes=notes, searches=searches)
         except OverBudget as error:
-            if not (bad := self._forbidden(ruled_out)):
+            if not (forbidden := self._forbidden(ruled_out)):
                 raise
-            verdict = self._build_verdict(bad, None, ruled_out, allowed)
+            verdict = self._build_verdict(forbidden, None, ruled_out, allowed)
             note = f"the list of anomalies may be incomplete, because the check {error}"
             return replace(verdict, notes=(*verdict.notes, note))
 
@@ -305,49 +319,50 @@ class _Check:
     def _verdict_by_cycles(
         self, ruled_out: frozenset[str], allowed: frozenset[str], *, notes: bool, searches: bool
     ) -> Verdict:
+        """Search for the cycles that each model forbids, and build the verdict."""
         levels = dict.fromkeys(map(level_of, self.models if searches else ()))
-        undecided: NotDecided | None = None
+        undecided: UndecidedTransactions | None = None
         if any(name.startswith(CYCLES) for name in allowed):
             return self._verdict_allowing_cycles(ruled_out, allowed)
         for level in levels:
             try:
                 self._explain(violations(self.versions, level, self.meter), ruled_out)
-            except NotDecided as bound:
-                undecided = bound
-        bad = self._forbidden(ruled_out)
-        if notes and searches and not bad and _STRONGEST not in levels:
+            except UndecidedTransactions as limit_reached:
+                undecided = limit_reached
+        forbidden = self._forbidden(ruled_out)
+        if notes and searches and not forbidden and _STRONGEST not in levels:
             self._record_permitted()
-        return self._build_verdict(bad, undecided, ruled_out, allowed)
+        return self._build_verdict(forbidden, undecided, ruled_out, allowed)
 
     def _verdict_allowing_cycles(self, ruled_out: frozenset[str], allowed: frozenset[str]) -> Verdict:
         """Check every level that is still ruled out, the weakest first.
 
-        A level includes the cycles of weaker ones. If it is broken only by cycles that are allowed, those may hide one
-        that is not, and the verdict is unknown.
+        The cycles of a level include those of weaker levels, and the search stops at the first that it finds. So if a
+        level is violated only by cycles that the user allowed, those may hide a forbidden one: the verdict is unknown.
         """
-        levels = [Level(kind, extra) for kind in Kind for extra in range(len(SUFFIXES))]
-        undecided: NotDecided | None = None
-        hidden = ""
+        levels = [Level(kind, time_order) for kind in CycleKind for time_order in range(len(SUFFIXES))]
+        undecided: UndecidedTransactions | None = None
+        maybe_hidden_anomaly = ""
         for level in levels:
-            name = _ANOMALY_NAMES[level.kind] + SUFFIXES[level.extra]
+            name = _ANOMALY_NAMES[level.kind] + SUFFIXES[level.time_order]
             if name not in ruled_out or not ruled_out.isdisjoint(self.findings.examples):
                 continue
             try:
                 found = violations(self.versions, level, self.meter)
-            except NotDecided as bound:
-                undecided = bound
+            except UndecidedTransactions as limit_reached:
+                undecided = limit_reached
                 continue
             self._explain(found, frozenset())
-            hidden = hidden or (name if found else "")
-        bad = self._forbidden(ruled_out)
-        if not bad and not hidden:
+            maybe_hidden_anomaly = maybe_hidden_anomaly or (name if found else "")
+        forbidden = self._forbidden(ruled_out)
+        if not forbidden and not maybe_hidden_anomaly:
             self._record_permitted()
-        verdict = self._build_verdict(bad, undecided, ruled_out, allowed)
-        if verdict.valid != "valid" or not hidden:
+        verdict = self._build_verdict(forbidden, undecided, ruled_out, allowed)
+        if verdict.valid != "valid" or not maybe_hidden_anomaly:
             return verdict
         cause = (
-            f"the cycles that you allowed are special cases of {hidden} and may hide other cases; allow "
-            f"{hidden} too, or choose a weaker model"
+            f"the cycles that you allowed are special cases of {maybe_hidden_anomaly} and may hide other cases; allow "
+            f"{maybe_hidden_anomaly} too, or choose a weaker model"
         )
         return replace(verdict, valid="unknown", cause=cause)
 
@@ -358,11 +373,15 @@ class _Check:
                 violations(self.versions, _STRONGEST, Meter(STEPS_MAX // 10, self.meter.deadline_s)),
                 frozenset(),
             )
-        except NotDecided:
+        except UndecidedTransactions:
             return
 
     def _explain(self, found: Sequence[Violation], ruled_out: frozenset[str]) -> None:
-        """Record the weakest levels that each violation breaks. If all of those are permitted, also record its own."""
+        """Record each violation as anomalies of the weakest levels that its transactions violate.
+
+        If none of those anomalies is in `ruled_out`, the violation is also recorded at its original level, so that the
+        verdict shows something that the requested model forbids.
+        """
         for number, violation in enumerate(found):
             if number >= _EXPLAINED_MAX:
                 name = self._name(violation)
@@ -371,99 +390,108 @@ class _Check:
             from splitbrain.checkers.transactions.cycle_report import cycle_anomaly  # noqa: PLC0415 - imports the drawing code
 
             weakest = list(self._weakest(violation))
-            if ruled_out and not any(self._name(broken) in ruled_out for broken in weakest):
+            if ruled_out and not any(self._name(weak_violation) in ruled_out for weak_violation in weakest):
                 weakest.append(violation)
             keys = self.versions.columns.keys
-            for broken in weakest:
-                name = self._name(broken)
+            for weak_violation in weakest:
+                name = self._name(weak_violation)
                 self.findings.note(
-                    cycle_anomaly(name, broken.proof, self.transactions, self.data.reason, keys)
+                    cycle_anomaly(name, weak_violation.proof, self.transactions, self.data.reason, keys)
                 )
 
     def _weakest(self, violation: Violation) -> Iterable[Violation]:
         """Recheck the transactions of a violation, and return their violations of the weakest levels."""
-        if len(violation.members) > PART_MAX // 2:
+        if len(violation.members) > PART_MAX // 2:  # too many to search again at every level
             return [replace(violation, level=_level_of_cycle(violation))]
         weakest: list[Violation] = []
-        for extra in range(violation.level.extra + 1):
-            for kind in Kind:
-                level = Level(kind, extra)
+        for time_order in range(violation.level.time_order + 1):
+            for kind in CycleKind:
+                level = Level(kind, time_order)
                 if kind > violation.level.kind or any(_implies(weaker.level, level) for weaker in weakest):
                     continue
                 cache_key = (tuple(violation.members), level)
                 if cache_key not in self.cache:
                     try:
-                        self.cache[cache_key] = broken_at(self.versions, level, violation.members, self.meter)
-                    except Undecided:
+                        self.cache[cache_key] = violation_among(
+                            self.versions, level, violation.members, self.meter
+                        )
+                    except LimitReached:
                         continue
-                broken = self.cache[cache_key]
-                if broken is not None:
-                    weakest.append(broken)
+                weak_violation = self.cache[cache_key]
+                if weak_violation is not None:
+                    weakest.append(weak_violation)
         return weakest or [violation]
 
     def _name(self, violation: Violation) -> str:
         level = violation.level
-        if level.kind == Kind.UNCOMMITTED and not self.versions.lists:
+        if level.kind == CycleKind.UNCOMMITTED and not self.versions.lists:
             return "cyclic-versions"
-        return _ANOMALY_NAMES[level.kind] + SUFFIXES[level.extra]
+        return _ANOMALY_NAMES[level.kind] + SUFFIXES[level.time_order]
 
     def _build_verdict(
         self,
-        bad: dict[str, list[Anomaly]],
-        undecided: NotDecided | None,
+        forbidden: dict[str, list[Anomaly]],
+        undecided: UndecidedTransactions | None,
         ruled_out: frozenset[str],
-        excused: frozenset[str],
+        allowed: frozenset[str],
     ) -> Verdict:
-        """Build the verdict. `bad` holds the forbidden anomalies; `excused` those that the option `allow` permits."""
-        allowed = [name for name in self.findings.examples if name not in ruled_out]
+        """Build the verdict from the findings.
+
+        Args:
+            forbidden: the examples of each anomaly that was found and is ruled out.
+            undecided: the transactions on which the search gave up, if it did.
+            ruled_out: the names of all anomalies that make the history invalid.
+            allowed: the names of the anomalies that the option ``allow`` permits.
+        """
+        permitted = [name for name in self.findings.examples if name not in ruled_out]
         names = " and ".join(self.models)
         notes = [
             note
-            for by, found in (
-                (names, [name for name in allowed if name not in excused]),
-                ("the allow option", [name for name in allowed if name in excused]),
+            for permitted_by, found in (
+                (names, [name for name in permitted if name not in allowed]),
+                ("the allow option", [name for name in permitted if name in allowed]),
             )
             if found
             for note in (
-                f"anomalies that were found, but are permitted by {by}: {_quoted(found)}",
+                f"anomalies that were found, but are permitted by {permitted_by}: {_quoted(found)}",
                 *(f"definition of {entry}" for entry in definitions(self.checker, found[:3], quote='"')),
             )
         ]
-        keys = len(self.versions.columns.keys)
-        common: dict[str, Any] = {
+        key_count = len(self.versions.columns.keys)
+        common_fields: dict[str, Any] = {
             "checker": self.checker,
             "model": names,
             "algorithm": "dependency graph",
             "operations": len(self.transactions),
-            "keys": keys,
+            "keys": key_count,
             "notes": tuple(notes),
             "anomalies": dict(sorted(self.findings.counts.items())),
         }
-        if bad:
+        if forbidden:
             weakest, others = violated(self.findings.examples)
-            at = sorted({anomaly.at for found in bad.values() for anomaly in found})
-            lines, figure = _evidence(bad, self.findings.counts, weakest)
-            first = _simplest(min(bad.values(), key=lambda found: len(found[0].lines)))
+            at = sorted({anomaly.at for found in forbidden.values() for anomaly in found})
+            lines, figure = _evidence(forbidden, self.findings.counts, weakest)
+            main_example = _simplest(min(forbidden.values(), key=lambda found: len(found[0].lines)))
             return Verdict(
                 valid="invalid",
-                proof=(*first.proof, first.at),
-                reason=first.summary or first.lines[0].rstrip(":"),
+                proof=(*main_example.proof, main_example.at),
+                reason=main_example.summary or main_example.lines[0].rstrip(":"),
                 at=tuple(at),
                 evidence=lines,
                 violated=weakest,
                 also_violated=others,
                 figure=figure,
-                **common,
+                **common_fields,
             )
         if undecided is not None:
-            return Verdict(valid="unknown", cause=self._cause(undecided), **common)
+            return Verdict(valid="unknown", cause=self._cause(undecided), **common_fields)
         committed = OK in self.versions.columns.status
-        if not committed or not keys:
+        if not committed or not key_count:
             cause = "no transaction touched a key" if committed else "no transaction was committed"
-            return Verdict(valid="unknown", cause=f"{cause}: there is nothing to check", **common)
-        return Verdict(valid="valid", **common)
+            return Verdict(valid="unknown", cause=f"{cause}: there is nothing to check", **common_fields)
+        return Verdict(valid="valid", **common_fields)
 
-    def _cause(self, undecided: NotDecided) -> str:
+    def _cause(self, undecided: UndecidedTransactions) -> str:
         """Explain why the search gave up, for an unknown verdict."""
         if time.process_time() > self.meter.deadline_s:
             return (
@@ -483,7 +511,7 @@ class _Check:
 def _level_of_cycle(violation: Violation) -> Level:
     """Return the weakest level that forbids the violation's cycle, judging by the kinds of its edges.
 
-    The result is never stronger than the violation's own level, which a proof of several cycles keeps.
+    The result is never stronger than the violation's own level. A proof of several cycles keeps that level.
     """
     if len(violation.proof) > 1:
         return violation.level
@@ -493,35 +521,41 @@ def _level_of_cycle(violation: Violation) -> Level:
 
 def _level_from_edges(violation: Violation) -> Level:
     kinds = [edge.kind for edge in violation.proof[0].cycle]
-    extra = 2 if REALTIME in kinds else int(PROCESS in kinds)
+    time_order = (
+        REAL_TIME_ORDER if REALTIME in kinds else PROCESS_ORDER if PROCESS in kinds else NO_TIME_ORDER
+    )
     rw_count = kinds.count(RW)
     if rw_count < 2:
-        return Level(Kind.VIEW if rw_count else Kind.COMMITTED, extra)
+        return Level(CycleKind.VIEW if rw_count else CycleKind.COMMITTED, time_order)
     is_nonadjacent = all(
         {kind, following} != {RW} for kind, following in zip(kinds, kinds[1:] + kinds[:1], strict=True)
     )
-    return Level(Kind.SNAPSHOT if is_nonadjacent else Kind.SERIAL, extra)
+    return Level(CycleKind.SNAPSHOT if is_nonadjacent else CycleKind.SERIAL, time_order)
 
 
 def _implies(weaker: Level, level: Level) -> bool:
     """Whether a violation of `weaker` implies one of `level`, which then need not be reported."""
-    if weaker.extra > level.extra or weaker.kind > level.kind:
+    if weaker.time_order > level.time_order or weaker.kind > level.kind:
         return False
-    if weaker.kind == Kind.MONOTONIC:
-        return level.kind <= Kind.ATOMIC
-    return weaker.kind not in PAIRS or weaker.kind == level.kind
+    # The kinds that forbid two-cycles are not a chain: each implies only itself, except that MONOTONIC implies ATOMIC.
+    if weaker.kind == CycleKind.MONOTONIC:
+        return level.kind <= CycleKind.ATOMIC
+    return weaker.kind not in TWO_CYCLE_KINDS or weaker.kind == level.kind
 
 
 def _evidence(
-    bad: dict[str, list[Anomaly]], counts: dict[str, int], weakest: Sequence[str]
+    forbidden: dict[str, list[Anomaly]], counts: dict[str, int], weakest: Sequence[str]
 ) -> tuple[tuple[str, ...], Figure | None]:
-    """Return the violated models and the simplest example of each anomaly that fits, and the first cycle's figure."""
+    """Return the evidence of an invalid verdict, and the figure of the first cycle in it.
+
+    The evidence names the weakest violated models, and shows the simplest example of as many anomalies as fit.
+    """
     figure = None
-    totals = ", ".join(f"{name} ({counts[name]})" for name in sorted(bad))
+    totals = ", ".join(f"{name} ({counts[name]})" for name in sorted(forbidden))
     models = "model" if len(weakest) == 1 else "models"
     lines = [f"anomalies found: {totals}; weakest consistency {models} violated: {', '.join(weakest)}"]
     shown_as: dict[tuple[str, ...], str] = {}
-    for name, examples in sorted(bad.items(), key=lambda item: len(item[1][0].lines)):
+    for name, examples in sorted(forbidden.items(), key=lambda item: len(item[1][0].lines)):
         example = _simplest(examples)
         example_lines = [f"{name}: {example.lines[0]}", *(f"  {line}" for line in example.lines[1:])]
         if example.lines in shown_as:
@@ -536,7 +570,7 @@ def _evidence(
 
 
 def _simplest(examples: Sequence[Anomaly]) -> Anomaly:
-    return min(examples, key=lambda one: (len(one.lines), one.at))
+    return min(examples, key=lambda example: (len(example.lines), example.at))
 
 
 def _quoted(names: Sequence[str]) -> str:

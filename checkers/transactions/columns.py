@@ -1,6 +1,8 @@
 """Encode transactions as columns of integers, with the versions that they read and wrote.
 
-`checkers.compiled.passes` defines the encoding. The reads of a transaction that did not commit are omitted.
+A *column* is an array of integers, on which the compiled passes in `checkers.compiled.passes` work. Transactions, keys
+and *versions* (the result of one write to a key) are each numbered from 0, and the columns are indexed by those
+numbers. The reads of a transaction that did not commit are omitted.
 """
 
 from __future__ import annotations
@@ -37,13 +39,15 @@ class Columns(msgspec.Struct):
     """Transactions, in the order of their calls.
 
     Attributes:
-        status, call, ret, process: one entry for each transaction. ``ret`` is `NEVER` if it is indeterminate, and
-            processes are numbered from 0.
-        op_start: the offset of each transaction's first operation, followed by the total.
-        op_kind, op_key: `READ` or `WRITE`, and the number of the key.
-        op_at: for a write, its version. For a register read, the version, `INITIAL` or `NO_WRITER`. For a list read,
-            its offset in `elements`; ``op_size`` is then its length.
-        by, of, last: for each version, its writer, its key, and whether it is that writer's last write of the key.
+        status, call, ret, process: for each transaction, `OK`, `INFO` or `FAIL`; the positions of its invocation and
+            completion in real-time order (`NEVER` if it is indeterminate); and its process, numbered from 0.
+        op_start: the offset of each transaction's first micro-operation, followed by the total.
+        op_kind, op_key: for each micro-operation, `READ` or `WRITE`, and the number of its key.
+        op_at: for a write, its version. For a register read, the version, `INITIAL`, or `NO_WRITER` for a value that
+            was never written. For a list read, its offset in `elements`; ``op_size`` is then its length.
+        elements: the contents of all list reads, as versions.
+        writer_of, key_of: for each version, its transaction and its key.
+        is_last_write: for each version, whether it is its transaction's last write of that key.
         keys: the keys, by number.
     """
 
@@ -57,10 +61,11 @@ class Columns(msgspec.Struct):
     op_at: Column = msgspec.field(default_factory=_empty)
     op_size: Column = msgspec.field(default_factory=_empty)
     elements: Column = msgspec.field(default_factory=_empty)
-    by: Column = msgspec.field(default_factory=_empty)
-    of: Column = msgspec.field(default_factory=_empty)
-    last: Column = msgspec.field(default_factory=_empty)
+    writer_of: Column = msgspec.field(default_factory=_empty)
+    key_of: Column = msgspec.field(default_factory=_empty)
+    is_last_write: Column = msgspec.field(default_factory=_empty)
     keys: Sequence[Any] = ()
+    # Caches, filled on first use: the number of each key, its versions, and its versions by value.
     _numbers: dict[Any, int] = msgspec.field(default_factory=dict)
     _versions: dict[int, list[int]] = msgspec.field(default_factory=dict)
     _by_value: dict[int, dict[Any, int]] = msgspec.field(default_factory=dict)
@@ -73,14 +78,14 @@ class Columns(msgspec.Struct):
 
     def value(self, transactions: Sequence[Transaction], version: int) -> Any:
         """Return the value of a version. Versions are numbered by transaction, and then by step."""
-        writer = self.by[version]
-        wrote = [value for f, _, value in transactions[writer].ops if f != "r"]
-        return wrote[version - bisect_left(self.by, writer)]
+        writer = self.writer_of[version]
+        written_values = [value for f, _, value in transactions[writer].ops if f != "r"]
+        return written_values[version - bisect_left(self.writer_of, writer)]
 
     def version(self, transactions: Sequence[Transaction], number: int, value: Any) -> int | None:
-        """Return the version of a key that has this canonical value, or None."""
+        """Return the version of key number `number` that has this value (as `hashable` returns it), or None."""
         if not self._versions:
-            for version, key in enumerate(self.of):
+            for version, key in enumerate(self.key_of):
                 self._versions.setdefault(key, []).append(version)
         if number not in self._by_value:
             versions = reversed(self._versions.get(number, ()))
@@ -114,31 +119,32 @@ def columns_of(  # noqa: C901
         ),
     )
     keys: dict[Any, int] = {}
-    versions: dict[tuple[int, Any], int] = {}
+    versions: dict[tuple[int, Any], int] = {}  # by key number and value
     initial_value = None if write == "append" else hashable(initial)
     for t, transaction in enumerate(transactions):
-        last: dict[int, int] = {}
+        last_version_of_key: dict[int, int] = {}
         for f, key, value in transaction.ops:
             if f == "r" and not transaction.committed:
                 continue
-            number = keys.setdefault(key, len(keys))
+            key_number = keys.setdefault(key, len(keys))
             if f == "r":
                 continue
             if f != write:
                 return _wrong_checker_message(transaction, f)
-            version = (number, hashable(value))
-            if write == "w" and (version[1] is None or version[1] == initial_value):
+            written_value = hashable(value)
+            if write == "w" and (written_value is None or written_value == initial_value):
                 return f"{show_value(value)}, the initial value, is written to key {key}: values {NOT_UNIQUE}"
-            if version in versions:
+            key_and_value = (key_number, written_value)
+            if key_and_value in versions:
                 if write == "w":
                     return f"{show_value(value)} is written twice to key {key}: values {NOT_UNIQUE}"
                 return f"{show_value(value)} is appended twice to key {key}: elements {NOT_UNIQUE}"
-            last[number] = versions[version] = len(versions)
-            columns.by.append(t)
-            columns.of.append(number)
-            columns.last.append(0)
-        for last_version in last.values():
-            columns.last[last_version] = 1
+            last_version_of_key[key_number] = versions[key_and_value] = len(versions)
+            columns.writer_of.append(t)
+            columns.key_of.append(key_number)
+            columns.is_last_write.append(0)
+        for last_version in last_version_of_key.values():
+            columns.is_last_write[last_version] = 1
     columns.keys = list(keys)
     for transaction in transactions:
         _append_operations(columns, transaction, keys, versions, initial_value, lists=write == "append")
@@ -164,13 +170,13 @@ def _append_operations(
     for f, key, value in transaction.ops:
         if f == "r" and not transaction.committed:
             continue
-        number = keys[key]
+        key_number = keys[key]
         if f != "r":
-            at, size, kind = versions[number, hashable(value)], 0, WRITE
+            at, size, kind = versions[key_number, hashable(value)], 0, WRITE
         elif lists:
             kind, at = READ, len(columns.elements)
             columns.elements.extend(
-                versions.get((number, hashable(element)), NO_WRITER) for element in value or ()
+                versions.get((key_number, hashable(element)), NO_WRITER) for element in value or ()
             )
             size = len(columns.elements) - at
         else:
@@ -179,10 +185,10 @@ def _append_operations(
             at = (
                 INITIAL
                 if canonical is None or canonical == initial_value
-                else versions.get((number, canonical), NO_WRITER)
+                else versions.get((key_number, canonical), NO_WRITER)
             )
         columns.op_kind.append(kind)
-        columns.op_key.append(number)
+        columns.op_key.append(key_number)
         columns.op_at.append(at)
         columns.op_size.append(size)
     columns.op_start.append(len(columns.op_kind))

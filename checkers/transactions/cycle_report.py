@@ -1,4 +1,9 @@
-"""Explain a dependency cycle in text and as a figure: its transactions, and why each precedes the next."""
+"""Explains a dependency cycle in text and as a figure: its transactions, and why each precedes the next.
+
+Reads do not always reveal which of two transactions wrote a key first. A *proof* then consists of several `ProofStep`
+objects, each with a cycle. The last is the cycle to report. It assumes an order for some pairs of writers, and each
+earlier step justifies one assumption, by showing that the opposite order (its `choice`) also gives a cycle.
+"""
 
 from __future__ import annotations
 
@@ -9,21 +14,26 @@ from splitbrain.checkers.history.calls import Call, seconds
 from splitbrain.checkers.transactions import Anomaly, Transaction, shown
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import PROCESS, REALTIME, RW, WR, WW
-from splitbrain.checkers.transactions.parts import Step
+from splitbrain.checkers.transactions.parts import ProofStep
 from splitbrain.checkers.verdict.drawing import Arrow, Box, Figure
 from splitbrain.checkers.verdict.words import counted
 
 #: Explains a dependency, given the names of its two transactions.
 Reason = Callable[[Edge, str, str], str]
 
-_ARROWS = {REALTIME: "real time", PROCESS: "real time", WR: "saw", WW: "wrote over", RW: "missed"}
-_MEMBERS_MAX = 12
-_SUMMARY_EDGES_MAX = 3
-_OTHERS_MAX = 3
+#: The kind of arrow (`checkers.verdict.drawing`) for each kind of edge.
+_ARROW_KINDS = {REALTIME: "real time", PROCESS: "real time", WR: "saw", WW: "wrote over", RW: "missed"}
+_MEMBERS_MAX = 12  # transactions listed in the text
+_SUMMARY_EDGES_MAX = 3  # edges explained in the one-line summary
+_CHOICES_MAX = 3  # assumed write orders that are justified in the text
 
 
 def cycle_anomaly(
-    name: str, proof: Sequence[Step], transactions: Sequence[Transaction], reason: Reason, keys: Sequence[Any]
+    name: str,
+    proof: Sequence[ProofStep],
+    transactions: Sequence[Transaction],
+    reason: Reason,
+    keys: Sequence[Any],
 ) -> Anomaly:
     """Build an anomaly with a line for each edge of its cycle, and for the version order that it assumes.
 
@@ -34,45 +44,47 @@ def cycle_anomaly(
         reason: explains a dependency.
         keys: the keys, by the numbers that edges use.
     """
-    main = _rotated(proof[-1].cycle)
-    others = (edge for step in reversed(proof[:-1]) for edge in step.cycle)
-    members = list(dict.fromkeys(edge.first for edge in (*main, *others)))
+    main_cycle = _rotated(proof[-1].cycle)
+    supporting_edges = (edge for step in reversed(proof[:-1]) for edge in step.cycle)
+    members = list(dict.fromkeys(edge.first for edge in (*main_cycle, *supporting_edges)))
     names = {index: f"T{number}" for number, index in enumerate(members, 1)}
-    lines = [f"cycle {_arrows(main, names)}"]
+    lines = [f"cycle {_cycle_text(main_cycle, names)}"]
     if len(members) > _MEMBERS_MAX:
-        lines[0] = f"cycle {_arrows(main[:_MEMBERS_MAX], names).rpartition(' ')[0]} ... ({len(main)} steps)"
+        lines[0] = (
+            f"cycle {_cycle_text(main_cycle[:_MEMBERS_MAX], names).rpartition(' ')[0]} ... ({len(main_cycle)} steps)"
+        )
     if len(proof) > 1:
         lines[0] += " (the reads do not reveal the order of the writes, but every order gives a cycle)"
     lines += [f"{names[index]} = {shown(transactions[index])}" for index in members[:_MEMBERS_MAX]]
     explained: set[Edge] = set()
-    for edge in main[:_MEMBERS_MAX]:
+    for edge in main_cycle[:_MEMBERS_MAX]:
         explained.add(edge)
         condition = " (in the assumed order of writes)" if len(proof) > 1 and edge.kind in (WW, RW) else ""
         why = _explain_edge(edge, names, transactions, reason)
         lines.append(f"{names[edge.first]} precedes {names[edge.second]}: {why}{condition}")
-    settled = [step for step in proof[:-1] if step.choice is not None]
-    for step in settled[::-1][:_OTHERS_MAX]:
+    refuted_choices = [step for step in proof[:-1] if step.choice is not None]
+    for step in refuted_choices[::-1][:_CHOICES_MAX]:
         lines += _explain_choice(
             step, names, explained, transactions, reason, key=_contested_key(step, transactions, keys)
         )
-    if len(settled) > _OTHERS_MAX:
+    if len(refuted_choices) > _CHOICES_MAX:
         lines.append(
-            f"the order of {counted(len(settled) - _OTHERS_MAX, 'more pair')} of writes is derived in "
+            f"the order of {counted(len(refuted_choices) - _CHOICES_MAX, 'more pair')} of writes is derived in "
             "the same way (not shown)"
         )
     at = max(transactions[index].call.complete.index for index in members)
     invocations = tuple(transactions[index].call.invoke.index for index in members)
     spans = {index: transactions[index].call.span for index in members}
     summary = "; ".join(
-        _explain_edge(edge, spans, transactions, reason) for edge in main[:_SUMMARY_EDGES_MAX]
+        _explain_edge(edge, spans, transactions, reason) for edge in main_cycle[:_SUMMARY_EDGES_MAX]
     )
     return Anomaly(
         name,
         at,
         tuple(lines),
-        _figure(name, main, names, transactions, reason),
+        _figure(name, main_cycle, names, transactions, reason),
         invocations,
-        f"these transactions form a cycle: {summary}{'; ...' * (len(main) > _SUMMARY_EDGES_MAX)}",
+        f"these transactions form a cycle: {summary}{'; ...' * (len(main_cycle) > _SUMMARY_EDGES_MAX)}",
     )
 
 
@@ -83,22 +95,24 @@ def _rotated(cycle: Sequence[Edge]) -> Sequence[Edge]:
     return [*cycle[start:], *cycle[:start]]
 
 
-def _arrows(cycle: Sequence[Edge], names: dict[int, str]) -> str:
+def _cycle_text(cycle: Sequence[Edge], names: dict[int, str]) -> str:
     return "".join(f"{names[edge.first]} -[{edge.name}]-> " for edge in cycle) + names[cycle[0].first]
 
 
-def _contested_key(step: Step, transactions: Sequence[Transaction], keys: Sequence[Any]) -> Any:
+def _contested_key(step: ProofStep, transactions: Sequence[Transaction], keys: Sequence[Any]) -> Any:
     """Return a key that both transactions of the step's choice wrote, preferably one that its cycle depends on."""
     assert step.choice is not None
-    first, second = ([key for f, key, _ in transactions[index].ops if f != "r"] for index in step.choice)
+    first_keys, second_keys = (
+        [key for f, key, _ in transactions[index].ops if f != "r"] for index in step.choice
+    )
     in_cycle = [
-        keys[edge.why] for edge in step.cycle if edge.kind in (WW, RW) and edge.second == step.choice[1]
+        keys[edge.key] for edge in step.cycle if edge.kind in (WW, RW) and edge.second == step.choice[1]
     ]
-    return next(key for key in (*in_cycle, *first) if key in first and key in second)
+    return next(key for key in (*in_cycle, *first_keys) if key in first_keys and key in second_keys)
 
 
 def _explain_choice(
-    step: Step,
+    step: ProofStep,
     names: dict[int, str],
     explained: set[Edge],
     transactions: Sequence[Transaction],
@@ -112,7 +126,7 @@ def _explain_choice(
     lines = [
         (
             f"this example assumes that {earlier} wrote key {key} before {later} did. The opposite order "
-            f"gives an alternative cycle: {_arrows(step.cycle, names)}"
+            f"gives an alternative cycle: {_cycle_text(step.cycle, names)}"
         )
     ]
     for edge in step.cycle:
@@ -166,7 +180,7 @@ def _figure(
         Arrow(
             transactions[edge.first].call.invoke.index,
             transactions[edge.second].call.invoke.index,
-            _ARROWS[edge.kind],
+            _ARROW_KINDS[edge.kind],
             _explain_edge(edge, names, transactions, reason),
             in_cycle=True,
         )

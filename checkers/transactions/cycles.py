@@ -8,6 +8,9 @@ Adya's names for anomalies describe the kinds of edges on a cycle:
     G-nonadjacent   several anti-dependencies, no two of them adjacent (long fork)
     G2-item         several anti-dependencies (write skew)
 
+A write dependency (ww) leads to the transaction that overwrote a value, and a read dependency (wr) to one that read it.
+An anti-dependency (rw) leads from a reader to the transaction that overwrote what it read.
+
 The suffix "-process" or "-realtime" means that the cycle needs an edge of process order or real-time order.
 """
 
@@ -21,12 +24,16 @@ from splitbrain.checkers.transactions.graph import KIND_NAMES
 
 
 class Edge(msgspec.Struct, frozen=True):
-    """A dependency: transaction `first` precedes `second`. For ww, wr and rw, `why` is the number of the key."""
+    """A dependency: transaction number `first` must precede transaction number `second`.
+
+    `kind` is one of the constants in `checkers.transactions.graph`. For ww, wr and rw, `key` is the number of the key
+    that causes the dependency; otherwise it is None.
+    """
 
     first: int
     second: int
     kind: int
-    why: Any = None
+    key: Any = None
 
     @property
     def name(self) -> str:

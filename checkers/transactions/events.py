@@ -1,4 +1,9 @@
-"""The fast path for reading transactions: straight from a history's event columns, without an object for each."""
+"""The fast path for reading transactions: straight from a history's event columns, without an object for each.
+
+A large history is held as arrays of integers (`checkers.compiled.events`), in which each key and value is a *code*.
+`Pairs` matches its invocations with their completions. `checkers.transactions.columns.columns_of` is the general path,
+which gives the same result from `Transaction` objects.
+"""
 
 from __future__ import annotations
 
@@ -33,20 +38,25 @@ class LazyTransactions(Sequence[Transaction]):
         return self._cache[number]
 
     def _make(self, start: int, end: int) -> Transaction:
-        first = self._history.lines[start]
-        last = first if end < 0 else self._history.lines[end]
-        status: Any = "info" if end < 0 else last.type
-        ret = None if status == "info" else self._pairs.rank(end)
+        """Create a transaction from the positions of its two events; `end` is -1 if it never completed."""
+        invocation = self._history.lines[start]
+        completion = invocation if end < 0 else self._history.lines[end]
+        status: Any = "info" if end < 0 else completion.type
+        ret = None if status == "info" else self._pairs.rank(end)  # a rank is a position in real-time order
         call = Call(
-            int(first.process), first.f, first.key, first.value, last.value, status, self._pairs.rank(start), ret,
-            first, last,
+            int(invocation.process), invocation.f, invocation.key, invocation.value, completion.value, status,
+            self._pairs.rank(start), ret, invocation, completion,
         )  # fmt: skip
         return Transaction(call, ops_of(call, self._history))
 
 
 def from_events(history: History, write: str) -> tuple[LazyTransactions, Columns] | None:
-    """Return the transactions and the same columns as `columns_of`; None if the history needs the general path."""
-    pairs = pairs_of(history) if history.client_fs().isdisjoint(SINGLE) else None
+    """Return the transactions and their columns; None if the history needs the general path.
+
+    `write` is the micro-operation that writes: ``append`` for lists, ``w`` for registers.
+    """
+    has_only_transactions = history.client_fs().isdisjoint(SINGLE)  # no bare read, write or append
+    pairs = pairs_of(history) if has_only_transactions else None
     if pairs is None:
         return None
     table = pairs.table
@@ -67,8 +77,9 @@ def from_events(history: History, write: str) -> tuple[LazyTransactions, Columns
         "elements",
     )
     columns = Columns(
-        **{name: getattr(builder, name).column() for name in (*names, "by", "last")},
-        of=builder.versions.first.column(),
+        **{name: getattr(builder, name).column() for name in (*names, "writer_of", "is_last_write")},
+        # A `Numbering` numbers pairs: (key number, value code) for `versions`, and (0, key code) for `keys`.
+        key_of=builder.versions.first.column(),
         keys=[table.decode_value(code) for code in builder.keys.second.column()],
     )
     return LazyTransactions(history, pairs), columns

@@ -11,8 +11,8 @@ Nodes are transactions. An edge means that the first must precede the second, fo
 A history is strictly serializable only if the graph is acyclic. Which weaker models a cycle violates depends on its
 kinds of edges (`checkers.transactions.cycles`).
 
-Graphs are passed as `out`, a dict from each node to its successors. A topological sort (`sorted_by`) shows in linear
-time that a graph is acyclic. networkx is imported only to find cycles among the nodes that cannot be sorted.
+Graphs are passed as `successors`, a dict from each node to the targets of its edges. `topological_sort` shows in linear
+time that a graph is acyclic. networkx is slow to import, so it is used only on the nodes that cannot be sorted.
 """
 
 from __future__ import annotations
@@ -24,24 +24,24 @@ WW, WR, RW, PROCESS, REALTIME = 1, 2, 4, 8, 16
 KIND_NAMES = {WW: "ww", WR: "wr", RW: "rw", PROCESS: "process", REALTIME: "realtime"}
 
 
-def sorted_by(out: dict[int, list[int]]) -> list[int]:
+def topological_sort(successors: dict[int, list[int]]) -> list[int]:
     """Sort the nodes topologically, leaving out those that are on a cycle or reachable from one."""
-    degree = dict.fromkeys(out, 0)
-    for others in out.values():
-        for other in others:
-            degree[other] += 1
-    order = [node for node, count in degree.items() if not count]
+    in_degree = dict.fromkeys(successors, 0)
+    for targets in successors.values():
+        for target in targets:
+            in_degree[target] += 1
+    order = [node for node, count in in_degree.items() if not count]
     for node in order:  # grows during the loop
-        for other in out[node]:
-            degree[other] -= 1
-            if not degree[other]:
-                order.append(other)
+        for target in successors[node]:
+            in_degree[target] -= 1
+            if not in_degree[target]:
+                order.append(target)
     return order
 
 
-def cyclic_components(out: dict[int, list[int]]) -> list[list[int]]:
+def cyclic_components(successors: dict[int, list[int]]) -> list[list[int]]:
     """Return the strongly connected components with more than one node, sorted."""
-    unsorted = _unsorted(out)
+    unsorted = _unsorted(successors)
     if not unsorted:
         return []
     from splitbrain.checkers.verdict import digraphs  # noqa: PLC0415 - imports networkx
@@ -49,37 +49,37 @@ def cyclic_components(out: dict[int, list[int]]) -> list[list[int]]:
     return digraphs.cyclic_components(digraphs.from_successors(unsorted))
 
 
-def find_cycle(out: dict[int, list[int]]) -> list[int]:
+def find_cycle(successors: dict[int, list[int]]) -> list[int]:
     """Return the nodes of a short cycle; an empty list if the graph is acyclic.
 
     >>> find_cycle({0: [1], 1: [2], 2: [1, 3], 3: []})
     [1, 2]
     """
-    components = cyclic_components(out)
+    components = cyclic_components(successors)
     if not components:
         return []
     from splitbrain.checkers.verdict import digraphs  # noqa: PLC0415 - imports networkx
 
-    graph = digraphs.from_successors({node: out[node] for node in components[0]})
+    graph = digraphs.from_successors({node: successors[node] for node in components[0]})
     return digraphs.shortest_cycle(graph, components[0][:1])
 
 
-def path_finder(out: dict[int, list[int]]) -> Callable[[int, int], list[int]]:
+def path_finder(successors: dict[int, list[int]]) -> Callable[[int, int], list[int]]:
     """Return a function that finds a shortest path between two nodes. Its first call builds the networkx graph."""
     graph: Any = None
 
-    def shortest_path(source: int, target: int) -> list[int]:
+    def shortest_path(source: int, goal: int) -> list[int]:
         from splitbrain.checkers.verdict import digraphs  # noqa: PLC0415 - imports networkx
 
         nonlocal graph
         if graph is None:
-            graph = digraphs.from_successors(out)
-        return digraphs.shortest_path(graph, source, target)
+            graph = digraphs.from_successors(successors)
+        return digraphs.shortest_path(graph, source, goal)
 
     return shortest_path
 
 
-def _unsorted(out: dict[int, list[int]]) -> dict[int, list[int]]:
+def _unsorted(successors: dict[int, list[int]]) -> dict[int, list[int]]:
     """Return the subgraph of nodes that are on a cycle or reachable from one."""
-    is_sorted = set(sorted_by(out))
-    return {node: others for node, others in out.items() if node not in is_sorted}
+    sorted_nodes = set(topological_sort(successors))
+    return {node: targets for node, targets in successors.items() if node not in sorted_nodes}

@@ -34,9 +34,13 @@ from collections.abc import Iterable, Mapping
 
 from splitbrain.checkers.history import CheckerCallError
 
+#: The anomalies that are dependency cycles. Each has variants with a suffix, for cycles that need an edge of process
+#: order or of real time.
 CYCLES = ("G0", "G1c", "OTV", "fractured-read", "lost-update", "G-single", "G-nonadjacent", "G2-item")
 SUFFIXES = ("", "-process", "-realtime")
 
+# The anomalies that each model forbids; `_BASE_MODELS` spells out the abbreviations. The "...-cycle-exists" anomalies
+# are Elle's names for a cycle that it could not classify.
 _RU = frozenset({"G0", "duplicate-elements", "unexpected-element", "cyclic-versions", "PL-1-cycle-exists"})
 _RC = _RU | {"G1a", "G1b", "G1c", "incompatible-order", "dirty-update", "future-read", "PL-2-cycle-exists"}
 _MAV = _RC | {"OTV"}
@@ -48,7 +52,7 @@ _SI = _PSI | {"G-nonadjacent"}
 _RR = _CS | _CV | {"G-nonadjacent", "G2-item"}
 _SER = _SI | _RR | {"PL-3-cycle-exists"}
 
-_PLAIN: Mapping[str, frozenset[str]] = {
+_BASE_MODELS: Mapping[str, frozenset[str]] = {
     "read-uncommitted": _RU,
     "read-committed": _RC,
     "monotonic-atomic-view": _MAV,
@@ -68,15 +72,22 @@ def _with_suffixes(anomalies: frozenset[str], suffixes: tuple[str, ...]) -> froz
 
 
 MODELS: Mapping[str, frozenset[str]] = {
-    **_PLAIN,
-    **{f"strong-session-{name}": _with_suffixes(found, ("-process",)) for name, found in _PLAIN.items()},
-    **{f"strong-{name}": _with_suffixes(found, ("-process", "-realtime")) for name, found in _PLAIN.items()},
+    **_BASE_MODELS,
+    **{
+        f"strong-session-{name}": _with_suffixes(forbidden, ("-process",))
+        for name, forbidden in _BASE_MODELS.items()
+    },
+    **{
+        f"strong-{name}": _with_suffixes(forbidden, ("-process", "-realtime"))
+        for name, forbidden in _BASE_MODELS.items()
+    },
     "strong-serializable": _with_suffixes(_SER, ("-process", "-realtime")) | {"PL-SS-cycle-exists"},
 }
 """The anomalies that each model forbids, weaker models first."""
 
-ANOMALIES = MODELS["strong-serializable"]
+ANOMALIES = MODELS["strong-serializable"]  # all of them, since the strongest model forbids every anomaly
 
+#: Other names of the models, including Adya's levels (PL-...).
 ALIASES: Mapping[str, str] = {
     "strict-serializable": "strong-serializable",
     "PL-1": "read-uncommitted",
@@ -132,7 +143,7 @@ def models_in(text: str) -> list[str]:
 
 
 def is_known_name(name: str) -> bool:
-    """Whether `forbids` knows this model, or can name the nearest ones."""
+    """Whether the name is that of a supported model, or of an unsupported one in `_NEAREST_MODELS`."""
     return is_model(name) or name in _NEAREST_MODELS
 
 
@@ -156,7 +167,9 @@ def forbids(model: str) -> frozenset[str]:
     if name not in MODELS:
         close = difflib.get_close_matches(model, [*MODELS, *ALIASES, "causal"], n=1)
         hint = (
-            f"did you mean {close[0]!r}?" if close else f"known: {', '.join([*_PLAIN, *ALIASES, 'causal'])}"
+            f"did you mean {close[0]!r}?"
+            if close
+            else f"known: {', '.join([*_BASE_MODELS, *ALIASES, 'causal'])}"
         )
         raise CheckerCallError(f"unknown consistency model {model!r}; {hint}")
     return MODELS[name]

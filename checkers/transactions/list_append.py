@@ -57,7 +57,8 @@ def check_list_append(
 class Lists:
     """The list-specific part of the check: it finds anomalous reads, and explains dependencies.
 
-    `place` is the index of a transaction, and `number` the index of a key.
+    Transactions, keys and versions (one for each append) are numbered as in `checkers.transactions.columns.Columns`.
+    `txn_number` is an index into `transactions`, and `key_number` an index into the keys.
     """
 
     write = "append"
@@ -70,10 +71,10 @@ class Lists:
 
     # -- single reads -----------------------------------------------------------------------------------------
 
-    def check_reads(self, place: int) -> None:
+    def check_reads(self, txn_number: int) -> None:
         """Record the anomalies in a transaction's reads, and in the order of its appends."""
-        transaction = self.transactions[place]
-        self._check_append_order(place)
+        transaction = self.transactions[txn_number]
+        self._check_append_order(txn_number)
         if not transaction.committed:
             return
         full_lists: dict[Any, list[Any]] = {}  # the whole list, once it has been read
@@ -90,12 +91,12 @@ class Lists:
             elif own and observed[-len(own) :] != own:
                 self._note_internal(transaction, key, observed, own, "must end in ")
             full_lists[key] = list(observed)
-            later = {
+            later_appends = {
                 hashable(step_value)
                 for step_f, step_key, step_value in transaction.ops[step:]
                 if step_f == "append" and step_key == key
             }
-            self._check_elements(place, key, [hashable(element) for element in observed], later)
+            self._check_elements(txn_number, key, [hashable(element) for element in observed], later_appends)
 
     def _note_internal(
         self, transaction: Transaction, key: Any, observed: list[Any], expected: list[Any], relation: str
@@ -106,10 +107,12 @@ class Lists:
         )
         self._note("internal", transaction, message)
 
-    def _check_elements(self, place: int, key: Any, elements: list[Any], later: set[Any]) -> None:
-        """Check a list that was read against the writers of its elements; `later` are the reader's later appends."""
-        transaction = self.transactions[place]
-        number = self._number(key)
+    def _check_elements(
+        self, txn_number: int, key: Any, elements: list[Any], later_appends: set[Any]
+    ) -> None:
+        """Check a list that was read against the writers of its elements, and the reader's own later appends."""
+        transaction = self.transactions[txn_number]
+        key_number = self._key_number(key)
         if len(set(elements)) != len(elements):
             duplicate = next(e for n, e in enumerate(elements) if e in elements[:n])
             self._note(
@@ -118,14 +121,14 @@ class Lists:
                 f"a read of key {key} contains the element {show_value(duplicate)} twice",
             )
         for element in elements:
-            if element in later:
+            if element in later_appends:
                 self._note(
                     "future-read",
                     transaction,
                     f"a transaction read {show_value(element)} from key {key} before appending it",
                 )
                 continue
-            writer = self._writer(number, element)
+            writer = self._writer(key_number, element)
             if writer is None:
                 self._note(
                     "unexpected-element",
@@ -139,10 +142,11 @@ class Lists:
                     "appended it failed"
                 )
                 self._note("G1a", transaction, message, writer)
-        self._check_prefix(place, key, number, elements)
-        while elements and self._writer(number, elements[-1]) is transaction:
+        self._check_prefix(txn_number, key, key_number, elements)
+        # G1b: ignoring the reader's own appends, the list must end with its last writer's final append to the key.
+        while elements and self._writer(key_number, elements[-1]) is transaction:
             elements = elements[:-1]
-        writer = self._writer(number, elements[-1]) if elements else None
+        writer = self._writer(key_number, elements[-1]) if elements else None
         if writer is not None:
             final = hashable(_appended(writer, key)[-1])
             if final != elements[-1]:
@@ -152,34 +156,38 @@ class Lists:
                 )
                 self._note("G1b", transaction, message, writer)
 
-    def _check_prefix(self, place: int, key: Any, number: int, elements: list[Any]) -> None:
+    def _check_prefix(self, txn_number: int, key: Any, key_number: int, elements: list[Any]) -> None:
         """Record an anomaly if the list that was read is not a prefix of the key's longest list."""
-        longest, order = self.longest(number)
-        if order[: len(elements)] != elements:
-            transaction, other = self.transactions[place], self.transactions[longest]
+        longest_reader, longest_list = self.longest(key_number)
+        if longest_list[: len(elements)] != elements:
+            transaction, other = self.transactions[txn_number], self.transactions[longest_reader]
             at = max(transaction.call.complete.index, other.call.complete.index)
             message = f"no order of the appends to key {key} explains both reads"
             self.findings.add_among("incompatible-order", at, message, transaction, other)
 
-    def _check_append_order(self, place: int) -> None:
-        """Check that the longest list has a prefix of the transaction's appends, in their order."""
-        v, transaction = self.versions, self.transactions[place]
+    def _check_append_order(self, txn_number: int) -> None:
+        """Check that each key's longest list contains the transaction's appends in order, and skips none of them.
+
+        A transaction's versions are numbered in the order of its appends. A key's *row* holds the versions in its
+        longest list.
+        """
+        versions, transaction = self.versions, self.transactions[txn_number]
         for key in dict.fromkeys(step_key for f, step_key, _ in transaction.ops if f == "append"):
-            number = self._number(key)
-            row = v.row[v.row_start[number] : v.row_start[number + 1]]
-            own_versions = [version for version in row if v.by[version] == place]
+            key_number = self._key_number(key)
+            row = versions.row[versions.row_start[key_number] : versions.row_start[key_number + 1]]
+            own_versions = [version for version in row if versions.writer_of[version] == txn_number]
             if not own_versions:
                 continue
             for first, second in itertools.pairwise(own_versions):
                 if first > second:
                     self._note_displaced(
-                        key, number, transaction, first, f"before {show_value(self.value(second))}"
+                        key, key_number, transaction, first, f"before {show_value(self.value(second))}"
                     )
-            for version in range(bisect_left(v.columns.by, place), max(own_versions)):
-                if v.of[version] == number and version not in own_versions:
+            for version in range(bisect_left(versions.columns.writer_of, txn_number), max(own_versions)):
+                if versions.key_of[version] == key_number and version not in own_versions:
                     self._note_displaced(
                         key,
-                        number,
+                        key_number,
                         transaction,
                         max(own_versions),
                         f"without {show_value(self.value(version))}",
@@ -187,9 +195,10 @@ class Lists:
                     break
 
     def _note_displaced(
-        self, key: Any, number: int, transaction: Transaction, version: int, where: str
+        self, key: Any, key_number: int, transaction: Transaction, version: int, where: str
     ) -> None:
-        longest = self.transactions[self.longest(number)[0]]
+        """Record that an append is out of place in the longest list; `where` is "before X" or "without X"."""
+        longest = self.transactions[self.longest(key_number)[0]]
         reason = (
             "it was appended later"
             if where.startswith("before")
@@ -204,13 +213,13 @@ class Lists:
 
     def check_keys(self) -> None:
         """Record the first committed append that follows an aborted one, for each key."""
-        for number, key in enumerate(self.versions.columns.keys):
-            place = self.versions.longest[number]
-            if place < 0 or not self.versions.anomalous[place]:
+        for key_number, key in enumerate(self.versions.columns.keys):
+            txn_number = self.versions.longest[key_number]
+            if txn_number < 0 or not self.versions.anomalous[txn_number]:
                 continue
             aborted: Any = None
-            for element in self.longest(number)[1]:
-                writer = self._writer(number, element)
+            for element in self.longest(key_number)[1]:
+                writer = self._writer(key_number, element)
                 if writer is not None and writer.call.status == "fail":
                     aborted = element
                 elif writer is not None and aborted is not None:
@@ -218,7 +227,7 @@ class Lists:
                         f"in key {key}, the element {show_value(element)} follows {show_value(aborted)}, "
                         "which a failed transaction appended"
                     )
-                    self._note("dirty-update", self.transactions[place], message, writer)
+                    self._note("dirty-update", self.transactions[txn_number], message, writer)
                     break
 
     def _note(
@@ -229,31 +238,31 @@ class Lists:
 
     # -- writers of elements ------------------------------------------------------------------------------------
 
-    def _number(self, key: Any) -> int:
+    def _key_number(self, key: Any) -> int:
         return self.versions.columns.number(key)
 
     def value(self, version: int) -> Any:
         """Return the element whose append created a version."""
         return self.versions.columns.value(self.transactions, version)
 
-    def _writer(self, number: int, element: Any) -> Transaction | None:
-        version = self.versions.columns.version(self.transactions, number, element)
-        return None if version is None else self.transactions[self.versions.by[version]]
+    def _writer(self, key_number: int, element: Any) -> Transaction | None:
+        version = self.versions.columns.version(self.transactions, key_number, element)
+        return None if version is None else self.transactions[self.versions.writer_of[version]]
 
-    def longest(self, number: int) -> tuple[int, list[Any]]:
+    def longest(self, key_number: int) -> tuple[int, list[Any]]:
         """Return the reader of a key's longest list, and that list."""
-        if number not in self._longest:
-            place = self.versions.longest[number]
-            key = self.versions.columns.keys[number]
-            self._longest[number] = place, max(_reads(self.transactions[place], key), key=len)
-        return self._longest[number]
+        if key_number not in self._longest:
+            txn_number = self.versions.longest[key_number]
+            key = self.versions.columns.keys[key_number]
+            self._longest[key_number] = txn_number, max(_reads(self.transactions[txn_number], key), key=len)
+        return self._longest[key_number]
 
     # -- explanations -----------------------------------------------------------------------------------------
 
     def reason(self, edge: Edge, earlier: str, later: str) -> str:
         """Explain a dependency by the elements that prove it, given the names of its two transactions."""
         first, second = self.transactions[edge.first], self.transactions[edge.second]
-        key = self.versions.columns.keys[edge.why]
+        key = self.versions.columns.keys[edge.key]
         first_appends, second_appends = (
             _appended_by_canonical_form(first, key),
             _appended_by_canonical_form(second, key),
@@ -269,6 +278,7 @@ class Lists:
             seen = set().union(*_reads(second, key))
             last = next(value for element, value in reversed(first_appends.items()) if element in seen)
             return f"{earlier} appended {show_value(last)} to key {key}, which {later} read"
+        # An rw edge: the first transaction read a list that lacks an append of the second.
         read, missing = next(
             (read, value)
             for read in _reads(first, key)
@@ -284,33 +294,49 @@ class Lists:
 
     def _order_evidence(self, edge: Edge, earlier: Any, later: Any) -> str:
         """Name the read that shows the order of two elements; "" if it is in one of the edge's transactions."""
-        if self.versions.longest[edge.why] < 0:
+        if self.versions.longest[edge.key] < 0:
             return ""
-        place, order = self.longest(edge.why)
-        span = self.transactions[place].call.span
+        txn_number, order = self.longest(edge.key)
+        span = self.transactions[txn_number].call.span
         if later not in order:
             return f" (evidence: transaction {span} saw {show_value(earlier)} without {show_value(later)})"
-        return "" if place in (edge.first, edge.second) else f" (transaction {span} read them in this order)"
+        return (
+            ""
+            if txn_number in (edge.first, edge.second)
+            else f" (transaction {span} read them in this order)"
+        )
 
     def _closest_pair(
         self, edge: Edge, first_appends: Mapping[Any, Any], second_appends: Mapping[Any, Any]
     ) -> tuple[Any, Any]:
-        """Return the closest pair of an element of `first_appends` and a later one of `second_appends`."""
-        order = self.longest(edge.why)[1] if self.versions.longest[edge.why] >= 0 else []
-        last = None
-        best: tuple[int, Any, Any] | None = None
-        for position, element in enumerate(order):
+        """Return the closest pair of an element of `first_appends` and a later one of `second_appends`.
+
+        Distance is measured in the key's longest list. If that list has no such pair, the second element is one that
+        was never read, and so follows the whole list.
+        """
+        longest_list = self.longest(edge.key)[1] if self.versions.longest[edge.key] >= 0 else []
+        first_position = None
+        closest: tuple[int, Any, Any] | None = None
+        for position, element in enumerate(longest_list):
             if element in first_appends:
-                last = position
+                first_position = position
             elif (
-                element in second_appends and last is not None and (best is None or position - last < best[0])
+                element in second_appends
+                and first_position is not None
+                and (closest is None or position - first_position < closest[0])
             ):
-                best = position - last, first_appends[order[last]], second_appends[element]
-        if best is not None:
-            return best[1:]
-        observed = set(order)
+                closest = (
+                    position - first_position,
+                    first_appends[longest_list[first_position]],
+                    second_appends[element],
+                )
+        if closest is not None:
+            return closest[1:]
+        observed = set(longest_list)
         later = next((value for element, value in second_appends.items() if element not in observed), None)
-        return list(first_appends.values())[-1] if last is None else first_appends[order[last]], later
+        return list(first_appends.values())[-1] if first_position is None else first_appends[
+            longest_list[first_position]
+        ], later
 
 
 def _appended(transaction: Transaction, key: Any) -> list[Any]:

@@ -6,6 +6,9 @@ because one of them may show a state that was rolled back.
 
 Registers may have any version order. Every model still forbids a cycle of versions in which each writer had first read
 the previous version.
+
+A *version* is the result of one write. A key's *row* is the sequence of its versions whose order a read has shown, and
+its *free* versions follow the row in an unknown order. `checkers.transactions.versions.Versions` describes the columns.
 """
 
 from __future__ import annotations
@@ -17,42 +20,48 @@ from dataclasses import replace
 from splitbrain.checkers.compiled.passes import FREE, OK, READ
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import WR, find_cycle
-from splitbrain.checkers.transactions.parts import Step
+from splitbrain.checkers.transactions.parts import ProofStep
 from splitbrain.checkers.transactions.versions import Versions
 
 
-def acknowledged(versions: Versions) -> Versions:
-    """Return the list versions that committed transactions wrote, in their known order, and without any reads."""
-    c = versions.columns
-    doubtful = _keys_read_by(versions, [t for t, anomalous in enumerate(versions.anomalous) if anomalous])
-    longest = _longest(versions, doubtful)
-    count = len(versions.of)
-    place, row_start, row = [0] * count, [0], []
-    for key in range(len(c.keys)):
+def committed_versions(versions: Versions) -> Versions:
+    """Rebuild the versions of lists from the appends of committed transactions only, and drop all reads."""
+    columns = versions.columns
+    # The row of a key that an anomalous transaction read cannot be trusted, so it is derived again.
+    untrusted_keys = _keys_read_by(
+        versions, [t for t, anomalous in enumerate(versions.anomalous) if anomalous]
+    )
+    longest = _longest_committed_reads(versions, untrusted_keys)
+    count = len(versions.key_of)
+    row_position, row_start, row = [0] * count, [0], []
+    for key in range(len(columns.keys)):
         ordered = (
             longest[key]
-            if key in doubtful
+            if key in untrusted_keys
             else versions.row[versions.row_start[key] : versions.row_start[key + 1]]
         )
-        for n, version in enumerate([v for v in ordered or () if c.status[c.by[v]] == OK], 1):
-            place[version] = n
+        for n, version in enumerate(
+            [v for v in ordered or () if columns.status[columns.writer_of[v]] == OK], 1
+        ):
+            row_position[version] = n
             row.append(version)
         row_start.append(len(row))
-    free: list[list[int]] = [[] for _ in c.keys]
+    # List each transaction's writes. Its first append to a key that is not in the row becomes a free version.
+    free: list[list[int]] = [[] for _ in columns.keys]
     writes: list[int] = []
     write_start = [0]
-    for t, status in enumerate(c.status):
+    for t, status in enumerate(columns.status):
         unordered: dict[int, int] = {}
-        for op in range(c.op_start[t], c.op_start[t + 1]) if status == OK else ():
-            key, version = c.op_key[op], c.op_at[op]
-            if c.op_kind[op] == READ or (key in doubtful and longest[key] is None):
+        for op in range(columns.op_start[t], columns.op_start[t + 1]) if status == OK else ():
+            key, version = columns.op_key[op], columns.op_at[op]
+            if columns.op_kind[op] == READ or (key in untrusted_keys and longest[key] is None):
                 continue
-            if place[version]:
+            if row_position[version]:
                 writes.append(version)
             elif key not in unordered:
                 unordered[key] = version
         for key, version in unordered.items():
-            place[version] = FREE
+            row_position[version] = FREE
             free[key].append(version)
             writes.append(version)
         write_start.append(len(writes))
@@ -61,40 +70,42 @@ def acknowledged(versions: Versions) -> Versions:
         free_start.append(free_start[-1] + len(key_versions))
     return replace(
         versions,
-        there=array("q", (status == OK for status in c.status)),
-        place=array("q", place),
+        took_effect=array("q", (status == OK for status in columns.status)),
+        row_position=array("q", row_position),
         row_start=array("q", row_start),
         row=array("q", row),
         free_start=array("q", free_start),
         free=array("q", (version for key_versions in free for version in key_versions)),
-        read_start=array("q", [0] * (len(c.status) + 1)),
+        read_start=array("q", [0] * (len(columns.status) + 1)),
         reads=array("q"),
         write_start=array("q", write_start),
         writes=array("q", writes),
         rank=versions.rank[:],
-        forced=1,
+        misplaced_count=1,  # the guessed order has not been verified against these versions
     )
 
 
 def _keys_read_by(versions: Versions, transactions: Iterable[int]) -> set[int]:
-    c = versions.columns
+    columns = versions.columns
     return {
-        c.op_key[op]
+        columns.op_key[op]
         for t in transactions
-        for op in range(c.op_start[t], c.op_start[t + 1])
-        if c.op_kind[op] == READ
+        for op in range(columns.op_start[t], columns.op_start[t + 1])
+        if columns.op_kind[op] == READ
     }
 
 
-def _longest(versions: Versions, keys: set[int]) -> dict[int, list[int] | None]:
+def _longest_committed_reads(versions: Versions, keys: set[int]) -> dict[int, list[int] | None]:
     """Return the committed elements of the longest list read from each key; None if two reads contradict."""
-    c = versions.columns
+    columns = versions.columns
     reads: dict[int, list[list[int]]] = {key: [] for key in keys}
-    for t, status in enumerate(c.status):
-        for op in range(c.op_start[t], c.op_start[t + 1]) if status == OK and keys else ():
-            if c.op_kind[op] == READ and c.op_key[op] in keys:
-                elements = c.elements[c.op_at[op] : c.op_at[op] + c.op_size[op]]
-                reads[c.op_key[op]].append([e for e in elements if e >= 0 and c.status[c.by[e]] == OK])
+    for t, status in enumerate(columns.status):
+        for op in range(columns.op_start[t], columns.op_start[t + 1]) if status == OK and keys else ():
+            if columns.op_kind[op] == READ and columns.op_key[op] in keys:
+                elements = columns.elements[columns.op_at[op] : columns.op_at[op] + columns.op_size[op]]
+                reads[columns.op_key[op]].append(
+                    [e for e in elements if e >= 0 and columns.status[columns.writer_of[e]] == OK]
+                )
     by_key: dict[int, list[int] | None] = {}
     for key, lists in reads.items():
         longest = max(lists, key=len, default=[])
@@ -102,15 +113,18 @@ def _longest(versions: Versions, keys: set[int]) -> dict[int, list[int] | None]:
     return by_key
 
 
-def version_cycles(versions: Versions, members: Iterable[int]) -> list[tuple[list[int], list[Step]]]:
-    """Find a cycle of transactions in which each read the previous one's version of a register, and overwrote it."""
-    c = versions.columns
-    successors: dict[int, list[int]] = {}
+def version_cycles(versions: Versions, members: Iterable[int]) -> list[tuple[list[int], list[ProofStep]]]:
+    """Find a cycle of transactions in which each read the previous one's version of a register, and overwrote it.
+
+    Return a list of at most one entry: the transactions of the cycle, and the cycle as a proof.
+    """
+    columns = versions.columns
+    successors: dict[int, list[int]] = {}  # for each version, those written by a transaction that had read it
     for t in members:
         read_versions: dict[int, list[int]] = {}
-        for op in range(c.op_start[t], c.op_start[t + 1]) if c.status[t] == OK else ():
-            key, version = c.op_key[op], c.op_at[op]
-            if c.op_kind[op] == READ:
+        for op in range(columns.op_start[t], columns.op_start[t + 1]) if columns.status[t] == OK else ():
+            key, version = columns.op_key[op], columns.op_at[op]
+            if columns.op_kind[op] == READ:
                 read_versions.setdefault(key, []).append(version)
                 continue
             for earlier in read_versions.get(key, ()):
@@ -120,9 +134,9 @@ def version_cycles(versions: Versions, members: Iterable[int]) -> list[tuple[lis
     cycle = find_cycle(successors)
     if not cycle:
         return []
-    writers = [c.by[version] for version in cycle]
+    writers = [columns.writer_of[version] for version in cycle]
     edges = tuple(
-        Edge(first, second, WR, c.of[cycle[0]])
+        Edge(first, second, WR, columns.key_of[cycle[0]])
         for first, second in zip(writers, writers[1:] + writers[:1], strict=True)
     )
-    return [(sorted(set(writers)), [Step(None, edges)])]
+    return [(sorted(set(writers)), [ProofStep(None, edges)])]

@@ -39,7 +39,8 @@ def check_rw_register(
 class Registers:
     """The register-specific part of the check: it finds anomalous reads, and explains dependencies.
 
-    `place` is the index of a transaction, and `number` the index of a key.
+    Transactions, keys and versions (one for each write) are numbered as in `checkers.transactions.columns.Columns`.
+    `txn_number` is an index into `transactions`, and `key_number` an index into the keys.
     """
 
     write = "w"
@@ -51,21 +52,21 @@ class Registers:
 
     # -- single reads -----------------------------------------------------------------------------------------
 
-    def check_reads(self, place: int) -> None:
+    def check_reads(self, txn_number: int) -> None:
         """Record the anomalies in the reads of the transaction with this number."""
-        c, transaction = self.versions.columns, self.transactions[place]
-        latest: dict[int, int] = {}
+        columns, transaction = self.versions.columns, self.transactions[txn_number]
+        latest: dict[int, int] = {}  # for each key, the version that the transaction last read or wrote
         own_versions: set[int] = set()
         reads = [value for f, _, value in transaction.ops if f == "r"]
-        for op in range(c.op_start[place], c.op_start[place + 1]):
-            number, version = c.op_key[op], c.op_at[op]
-            if c.op_kind[op] != READ:
-                latest[number] = version
+        for op in range(columns.op_start[txn_number], columns.op_start[txn_number + 1]):
+            key_number, version = columns.op_key[op], columns.op_at[op]
+            if columns.op_kind[op] != READ:
+                latest[key_number] = version
                 own_versions.add(version)
                 continue
-            value, key = reads.pop(0), c.keys[number]
-            if number in latest and latest[number] != version:
-                expected_version = latest[number]
+            value, key = reads.pop(0), columns.keys[key_number]
+            if key_number in latest and latest[key_number] != version:
+                expected_version = latest[key_number]
                 expected = (
                     "a value never written"
                     if expected_version == NO_WRITER
@@ -76,7 +77,7 @@ class Registers:
                     f"imply {expected}"
                 )
                 self._note("internal", transaction, message)
-            latest[number] = version
+            latest[key_number] = version
             if version not in own_versions:
                 self._check_external_read(transaction, key, value, version)
 
@@ -91,7 +92,7 @@ class Registers:
                 f"a transaction read {show_value(value)} from key {key}, but no transaction wrote that value",
             )
             return
-        writer = self.transactions[self.versions.by[version]]
+        writer = self.transactions[self.versions.writer_of[version]]
         if writer is transaction:
             self._note(
                 "future-read",
@@ -106,7 +107,7 @@ class Registers:
                 "wrote it failed",
                 writer,
             )
-        elif not self.versions.columns.last[version]:
+        elif not self.versions.columns.is_last_write[version]:
             message = (
                 f"a transaction read {show_value(value)} from key {key}, an intermediate value that "
                 "its writer overwrote in the same transaction"
@@ -124,7 +125,8 @@ class Registers:
 
     def value(self, version: int) -> Any:
         """Return the value of a version."""
-        if version == INITIAL or version >= len(self.versions.columns.by):
+        # The initial versions of the keys are numbered after all written ones.
+        if version == INITIAL or version >= len(self.versions.columns.writer_of):
             return self.versions.initial
         return self.versions.columns.value(self.transactions, version)
 
@@ -132,28 +134,35 @@ class Registers:
 
     def reason(self, edge: Edge, earlier: str, later: str) -> str:
         """Explain a dependency, given the names of its two transactions."""
-        v = self.versions
-        key = v.columns.keys[edge.why]
+        versions = self.versions
+        key = versions.columns.keys[edge.key]
         if edge.kind == WR:
             return (
-                f"{earlier} wrote {self._last_written(edge.first, edge.why)} to key {key}, which {later} read"
+                f"{earlier} wrote {self._last_written(edge.first, edge.key)} to key {key}, which {later} read"
             )
-        writes = self._last_written(edge.second, edge.why)
+        new_value = self._last_written(edge.second, edge.key)
         if edge.kind == WW:
             return (
-                f"{earlier} wrote {self._last_written(edge.first, edge.why)} to key {key}, and {later} overwrote "
-                f"it with {writes}"
+                f"{earlier} wrote {self._last_written(edge.first, edge.key)} to key {key}, and {later} overwrote "
+                f"it with {new_value}"
             )
         reads = [
             show_value(self.value(version))
-            for version in v.reads[v.read_start[edge.first] : v.read_start[edge.first + 1]]
-            if v.of[version] == edge.why
+            for version in versions.reads[
+                versions.read_start[edge.first] : versions.read_start[edge.first + 1]
+            ]
+            if versions.key_of[version] == edge.key
         ]
-        read = next((value for value in reads if value != writes), reads[0])
-        return f"{earlier} read key {key} as {read}, and {later} overwrote it with {writes}"
+        old_value = next((value for value in reads if value != new_value), reads[0])
+        return f"{earlier} read key {key} as {old_value}, and {later} overwrote it with {new_value}"
 
-    def _last_written(self, place: int, number: int) -> str:
-        key = self.versions.columns.keys[number]
+    def _last_written(self, txn_number: int, key_number: int) -> str:
+        """Format the last value that a transaction wrote to a key."""
+        key = self.versions.columns.keys[key_number]
         return show_value(
-            [value for f, step_key, value in self.transactions[place].ops if f == "w" and step_key == key][-1]
+            [
+                value
+                for f, step_key, value in self.transactions[txn_number].ops
+                if f == "w" and step_key == key
+            ][-1]
         )

@@ -1,9 +1,15 @@
 """The versions of each key: their readers and writers, their known order, and a guess at the rest of it.
 
+A *version* is the result of one write to a key. Transactions, keys and versions are numbered, and described by
+*columns*: arrays of integers that the compiled passes in `checkers.compiled.passes` fill.
+
 The longest read of a list gives the order of its versions, called the key's *row*; appends that were never read follow
-it. For a register, only the initial value is known to come first. Versions whose order is open are *free*
-(`checkers.compiled.passes`). They are ordered by `Versions.rank`, a guessed position for each transaction, which
+the row. For a register, only the initial value is known to come first. Versions whose order is unknown are *free*. They
+are provisionally ordered by `Versions.rank`, a guessed position for each transaction, which
 `checkers.transactions.violations` corrects where it causes a cycle.
+
+A `time_order` says which order in time a model makes transactions respect: `NO_TIME_ORDER`, `PROCESS_ORDER`, or
+`REAL_TIME_ORDER`, which includes process order.
 
 A pair of columns such as `read_start` and `reads` is in compressed sparse row form: the items of entry `i` are
 `reads[read_start[i] : read_start[i + 1]]`.
@@ -19,12 +25,19 @@ from typing import Any
 from splitbrain.checkers.compiled import passes
 from splitbrain.checkers.compiled.arrays import Column, count_of, counting, full, sort_order
 from splitbrain.checkers.compiled.dependencies import VersionOrder
-from splitbrain.checkers.compiled.passes import ABSENT, FREE, OK
+from splitbrain.checkers.compiled.passes import (
+    ABSENT,
+    FREE,
+    NO_TIME_ORDER,
+    OK,
+    PROCESS_ORDER,
+    REAL_TIME_ORDER,
+)
 from splitbrain.checkers.compiled.transactions import transactions_of_steps
 from splitbrain.checkers.transactions.columns import Columns
 from splitbrain.checkers.transactions.cycles import Edge
 from splitbrain.checkers.transactions.graph import PROCESS, REALTIME, RW, WR, WW
-from splitbrain.checkers.transactions.parts import PAIRS, Kind, Part
+from splitbrain.checkers.transactions.parts import TWO_CYCLE_KINDS, CycleKind, Part
 
 
 @dataclass(slots=True)
@@ -33,9 +46,10 @@ class Versions:
 
     Attributes:
         columns: the transactions.
-        there: for each transaction, whether it took effect: it committed, or a read observed it.
+        took_effect: for each transaction, whether it committed, or was indeterminate and observed by a read.
         anomalous: for each transaction, whether one of its reads is anomalous by itself.
-        of, by, place: for each version, its key, its writer (-1 for an initial version), and its position in the row.
+        key_of, writer_of: for each version, its key and its transaction (-1 for a key's initial version).
+        row_position: for each version, its position in its key's row, from 1; `FREE` for a free version.
         row_start, row: the versions of each key whose order is known.
         free_start, free: the free versions of each key.
         read_start, reads: the versions that each transaction read from other transactions.
@@ -45,16 +59,17 @@ class Versions:
         lists: whether the keys hold lists rather than registers.
         has_real_time: if false, the times in the columns show only the order of each process.
         rank: the position of each transaction in the guessed serial order.
-        forced, early: the numbers of transactions whose reads or real-time order contradict that position; see
-            `passes.replay`. Before `guess_order`, no order is proved.
+        misplaced_count: how many transactions read or write the wrong version when that order is executed. It is 1
+            before `guess_order`, so that no order counts as proved.
+        late_count: how many transactions contradict real time or process order at their positions in that order.
     """
 
     columns: Columns
-    there: Column
+    took_effect: Column
     anomalous: Column
-    of: Column
-    by: Column
-    place: Column
+    key_of: Column
+    writer_of: Column
+    row_position: Column
     row_start: Column
     row: Column
     free_start: Column
@@ -68,82 +83,79 @@ class Versions:
     lists: bool = True
     has_real_time: bool = True
     rank: Column = field(default_factory=lambda: full(0, 0))
-    forced: int = 1
-    early: int = 0
+    misplaced_count: int = 1
+    late_count: int = 0
 
-    def guess_order(self, extra: int = 2) -> None:
-        """Guess a serial order of all transactions, and store it in `rank`.
-
-        Args:
-            extra: the order that it should respect: none (0), that of processes (1), or real time too (2).
-        """
-        c = self.columns
-        count, keys, versions = len(c.call), len(c.keys), len(self.of)
-        begun, ret = c.call[:], c.ret[:]
+    def guess_order(self, time_order: int = REAL_TIME_ORDER) -> None:
+        """Guess a serial order that respects `time_order`, store it in `rank`, and count its contradictions."""
+        columns = self.columns
+        txn_count, key_count, version_count = len(columns.call), len(columns.keys), len(self.key_of)
+        begun, ret = columns.call[:], columns.ret[:]
         if not self.has_real_time:
             VersionOrder(self).guess_times(begun, ret)
-        start, ended = counting(versions - keys, versions), ret[:]
-        done = full(count_of(self.there, 1), 0)
-        if extra < 2:
-            passes.loosen(
-                extra,
-                c.status,
-                c.process,
-                self.there,
+        initial_versions, deadline = counting(version_count - key_count, version_count), ret[:]
+        order = full(count_of(self.took_effect, 1), 0)
+        if time_order < REAL_TIME_ORDER:
+            passes.start_readers_early(
+                time_order,
+                columns.status,
+                columns.process,
+                self.took_effect,
                 ret,
                 self.read_start,
                 self.reads,
                 self.write_start,
-                self.by,
-                full(count, -1),
+                self.writer_of,
+                full(txn_count, -1),  # scratch space
                 begun,
             )
-        passes.deadlines(self.there, self.read_start, self.reads, self.by, ended)
-        previous = full(count, -1)
-        if extra:
-            passes.link_sessions(c.status, c.process, self.there, previous)
-        passes.serial(
-            previous,
-            sort_order(ended),
+        passes.deadlines(self.took_effect, self.read_start, self.reads, self.writer_of, deadline)
+        previous_in_process = full(txn_count, -1)
+        if time_order != NO_TIME_ORDER:
+            passes.link_sessions(columns.status, columns.process, self.took_effect, previous_in_process)
+        passes.search_serial_order(
+            previous_in_process,
+            sort_order(deadline),
             sort_order(begun),
             sort_order(ret),
-            self.there,
+            self.took_effect,
             begun,
             ret,
             self.read_start,
             self.reads,
             self.write_start,
             self.writes,
-            self.of,
-            self.place,
+            self.key_of,
+            self.row_position,
             self.row_start,
-            start[:],
-            full(versions, 0),
-            full(5 * count + 4, 0),
-            full(versions, 0),
-            full(4 << count.bit_length(), 0),
-            full(len(done) + 1, 0),
-            full(len(done), 0),
-            done,
+            initial_versions[:],
+            # Six scratch arrays, in the sizes that the pass documents.
+            full(version_count, 0),
+            full(5 * txn_count + 4, 0),
+            full(version_count, 0),
+            full(4 << txn_count.bit_length(), 0),
+            full(len(order) + 1, 0),
+            full(len(order), 0),
+            order,
         )
-        self.rank = full(count, 0)
+        self.rank = full(txn_count, 0)
         contradictions: Any = passes.replay(
-            previous,
-            done,
+            previous_in_process,
+            order,
             begun,
             ret,
             self.read_start,
             self.reads,
             self.write_start,
             self.writes,
-            self.of,
-            self.place,
+            self.key_of,
+            self.row_position,
             self.row_start,
-            start,
+            initial_versions,
             self.rank,
-            full(len(done), 0),
+            full(len(order), 0),  # marks the contradicting positions, which are not needed here
         )
-        self.forced, self.early = contradictions
+        self.misplaced_count, self.late_count = contradictions
 
     def copy(self) -> Versions:
         """Return a copy with its own `rank`."""
@@ -151,48 +163,63 @@ class Versions:
 
     # -- parts --------------------------------------------------------------------------------------------------
 
-    def precedes(self, one: int, other: int, extra: int) -> int:
-        """Return `PROCESS` or `REALTIME` if `one` precedes `other` in an order that `extra` includes, else 0."""
-        c = self.columns
-        if c.status[one] != OK or c.call[one] >= c.call[other] or not extra:
+    def precedes(self, first: int, second: int, time_order: int) -> int:
+        """Return `PROCESS` or `REALTIME` if transaction `first` precedes `second` under `time_order`; else 0."""
+        columns = self.columns
+        if (
+            columns.status[first] != OK
+            or columns.call[first] >= columns.call[second]
+            or time_order == NO_TIME_ORDER
+        ):
             return 0
-        if c.process[one] == c.process[other]:
+        if columns.process[first] == columns.process[second]:
             return PROCESS
-        return REALTIME if extra == 2 and c.ret[one] < c.call[other] else 0
+        return REALTIME if time_order == REAL_TIME_ORDER and columns.ret[first] < columns.call[second] else 0
 
-    def part(self, members: Sequence[int], kind: Kind, extra: int) -> Part:
-        """Return the dependencies and choices among `members`, which are renumbered by their positions."""
+    def part(self, members: Sequence[int], kind: CycleKind, time_order: int) -> Part:
+        """Build the input for an exact search among the transactions `members` (`checkers.transactions.parts`).
+
+        A `Part` holds their certain dependencies, and a *choice* for each pair of writers whose order is unknown.
+        It numbers each transaction by its position in `members`. `kind` says which cycles the model forbids.
+        """
         part = Part(len(members))
         # Cycles of length two are matched directly, so they also need the edges that transitivity implies.
-        transitive = kind in PAIRS
-        part.seen = {} if kind == Kind.MONOTONIC else None
-        if extra:
-            self._add_time(part, members, extra)
-        number = {t: n for n, t in enumerate(members)}
+        transitive = kind in TWO_CYCLE_KINDS
+        part.observed_before = {} if kind == CycleKind.MONOTONIC else None
+        if time_order >= PROCESS_ORDER:
+            self._add_time(part, members, time_order)
+        member_index = {t: n for n, t in enumerate(members)}
         # For each key, the members' versions in its row, and their free versions.
         written: dict[int, tuple[list[int], list[int]]] = {}
         for t in members:
             for version in self.writes[self.write_start[t] : self.write_start[t + 1]]:
-                written.setdefault(self.of[version], ([], []))[self.place[version] == FREE].append(version)
+                row, free = written.setdefault(self.key_of[version], ([], []))
+                (free if self.row_position[version] == FREE else row).append(version)
         for key, (row, free) in written.items():
-            row.sort(key=lambda version: self.place[version])
-            self._add_writes(part, key, row, free, number, transitive=transitive)
-        if kind != Kind.UNCOMMITTED:
+            row.sort(key=lambda version: self.row_position[version])
+            self._add_writes(part, key, row, free, member_index, transitive=transitive)
+        if kind != CycleKind.UNCOMMITTED:
             for t in members:
-                before = {n for one, n in number.items() if self.precedes(one, t, extra)} if extra else set()
-                self._add_reads(part, t, written, number, before, transitive=transitive)
+                predecessors = (
+                    {n for member, n in member_index.items() if self.precedes(member, t, time_order)}
+                    if time_order
+                    else set()
+                )
+                self._add_reads(part, t, written, member_index, predecessors, transitive=transitive)
         return part
 
-    def _add_time(self, part: Part, members: Sequence[int], extra: int) -> None:
+    def _add_time(self, part: Part, members: Sequence[int], time_order: int) -> None:
         """Add the process and real-time edges, as `precedes` defines them."""
-        c = self.columns
-        times = [(c.call[t], c.ret[t], c.process[t], c.status[t] == OK) for t in members]
-        for a, (begun, ret, process, is_committed) in enumerate(times):
+        columns = self.columns
+        times = [
+            (columns.call[t], columns.ret[t], columns.process[t], columns.status[t] == OK) for t in members
+        ]
+        for first, (begun, ret, process, is_committed) in enumerate(times):
             if not is_committed:
                 continue
-            for b, (call, _, other_process, _) in enumerate(times):
-                if begun < call if process == other_process else extra == 2 and ret < call:
-                    part.edges.append(Edge(a, b, PROCESS if process == other_process else REALTIME))
+            for second, (call, _, other_process, _) in enumerate(times):
+                if begun < call if process == other_process else time_order == REAL_TIME_ORDER and ret < call:
+                    part.edges.append(Edge(first, second, PROCESS if process == other_process else REALTIME))
 
     def _add_writes(
         self,
@@ -200,103 +227,148 @@ class Versions:
         key: int,
         row: list[int],
         free: list[int],
-        number: dict[int, int],
+        member_index: dict[int, int],
         *,
         transitive: bool,
     ) -> None:
         """Add the write dependencies of a key, and a choice for each pair of its free versions."""
-        for place, one in enumerate(row):
-            for other in row[place + 1 :] if transitive else row[place + 1 : place + 2]:
-                if self.by[one] != self.by[other]:
-                    part.edges.append(Edge(number[self.by[one]], number[self.by[other]], WW, key))
-        writers = [number[self.by[version]] for version in free]
+        for position, earlier in enumerate(row):
+            for later in row[position + 1 :] if transitive else row[position + 1 : position + 2]:
+                if self.writer_of[earlier] != self.writer_of[later]:
+                    part.edges.append(
+                        Edge(
+                            member_index[self.writer_of[earlier]],
+                            member_index[self.writer_of[later]],
+                            WW,
+                            key,
+                        )
+                    )
+        writers = [member_index[self.writer_of[version]] for version in free]
         for version in row if transitive else row[-1:]:
-            known = number[self.by[version]]
-            part.edges += [Edge(known, writer, WW, key) for writer in writers if writer != known]
-        for one, other in combinations(writers, 2):
-            part.choices.setdefault((min(one, other), max(one, other)), []).append(key)
+            row_writer = member_index[self.writer_of[version]]
+            part.edges += [Edge(row_writer, writer, WW, key) for writer in writers if writer != row_writer]
+        for earlier, later in combinations(writers, 2):
+            part.choices.setdefault((min(earlier, later), max(earlier, later)), []).append(key)
 
     def _add_reads(
         self,
         part: Part,
         t: int,
         written: dict[int, tuple[list[int], list[int]]],
-        number: dict[int, int],
-        before: set[int],
+        member_index: dict[int, int],
+        predecessors: set[int],
         *,
         transitive: bool,
     ) -> None:
-        """Add the wr and rw edges of transaction `t`; `before` holds its process and real-time predecessors."""
-        reader = number[t]
+        """Add the wr and rw edges of transaction `t`; `predecessors` precede it in process or real time."""
+        reader = member_index[t]
         reads = self.reads[self.read_start[t] : self.read_start[t + 1]]
-        seen: dict[int, set[int]] = {}  # by version, the transactions observed before its last read
-        for n, version in enumerate(reads if part.seen is not None else ()):
-            seen[version] = before.union(number.get(self.by[one], -1) for one in reads[:n])
+        # Only for monotonic atomic view: by version, the transactions that `t` had observed before its last read of it.
+        seen: dict[int, set[int]] = {}
+        for n, version in enumerate(reads if part.observed_before is not None else ()):
+            seen[version] = predecessors.union(
+                member_index.get(self.writer_of[other], -1) for other in reads[:n]
+            )
         for version in dict.fromkeys(reads):
-            key, writer = self.of[version], number.get(self.by[version])
-            if part.seen is not None and writer is not None:
-                part.seen[reader, writer, key] = seen[version]
+            key, writer = self.key_of[version], member_index.get(self.writer_of[version])
+            if part.observed_before is not None and writer is not None:
+                part.observed_before[reader, writer, key] = seen[version]
             if writer is not None:
                 part.edges.append(Edge(writer, reader, WR, key))
-            if self.place[version] == FREE:
+            if self.row_position[version] == FREE:
                 if writer is not None:
                     part.readers.setdefault((writer, key), []).append(reader)
                 continue
             row, free = written.get(key, ([], []))
-            later = [one for one in row if self.place[one] > self.place[version] and self.by[one] != t]
+            later = [
+                other
+                for other in row
+                if self.row_position[other] > self.row_position[version] and self.writer_of[other] != t
+            ]
             missed = [*later, *free] if transitive else later[:1] or free
-            others = [number[self.by[one]] for one in missed if self.by[one] != t]
+            missed_writers = [
+                member_index[self.writer_of[other]] for other in missed if self.writer_of[other] != t
+            ]
             part.edges += [
-                Edge(reader, one, RW, key) for one in others if part.seen is None or one in seen[version]
+                Edge(reader, other, RW, key)
+                for other in missed_writers
+                if part.observed_before is None or other in seen[version]
             ]
 
 
 def versions_of(columns: Columns, *, lists: bool) -> Versions:
     """Derive the versions from the columns of transactions."""
-    c = columns
-    keys, count, txns, ops = len(c.keys), len(c.by), len(c.status), len(c.op_kind)
-    place, row_start, aside = full(count + keys, 0), full(keys + 1, 0), full(count, 0)
-    row = full(count if lists else 0, 0)
-    read, anomalous, observed = full(ops, ABSENT), full(txns, 0), full(txns, 0)
-    longest = full(keys if lists else 0, -1)
-    shared = (c.status, c.op_start, c.op_kind, c.op_key, c.op_at)
+    key_count, write_total, txn_count, op_count = (
+        len(columns.keys),
+        len(columns.writer_of),
+        len(columns.status),
+        len(columns.op_kind),
+    )
+    # The passes fill these columns. Each key has one more version, its initial one.
+    row_position, row_start, is_outside_row = (
+        full(write_total + key_count, 0),
+        full(key_count + 1, 0),
+        full(write_total, 0),
+    )
+    row = full(write_total if lists else 0, 0)
+    version_read, anomalous, observed = full(op_count, ABSENT), full(txn_count, 0), full(txn_count, 0)
+    longest = full(key_count if lists else 0, -1)
+    op_columns = (columns.status, columns.op_start, columns.op_kind, columns.op_key, columns.op_at)
     if lists:
-        operations = (*shared, c.op_size, c.elements, c.by)
-        passes.line_up(*operations, c.of, longest, place, row_start, row, anomalous)
-        passes.look_at_lists(
-            *operations, c.last, place, row_start, row, full(ops, 0), read, anomalous, observed, aside
+        list_columns = (*op_columns, columns.op_size, columns.elements, columns.writer_of)
+        passes.derive_rows(*list_columns, columns.key_of, longest, row_position, row_start, row, anomalous)
+        passes.resolve_list_reads(
+            *list_columns,
+            columns.is_last_write,
+            row_position,
+            row_start,
+            row,
+            full(op_count, 0),
+            version_read,
+            anomalous,
+            observed,
+            is_outside_row,
         )
     else:
-        passes.look_at_registers(*shared, c.by, c.last, keys, read, anomalous, observed)
-    there = full(txns, 0)
-    passes.happened(c.status, observed, there)
-    read_start, write_start, free_start = (full(size + 1, 0) for size in (txns, txns, keys))
-    reads, writes, free = full(ops, 0), full(count, 0), full(count, 0)
-    sizes: Any = passes.lay_out(
+        passes.resolve_register_reads(
+            *op_columns,
+            columns.writer_of,
+            columns.is_last_write,
+            key_count,
+            version_read,
+            anomalous,
+            observed,
+        )
+    took_effect = full(txn_count, 0)
+    passes.mark_took_effect(columns.status, observed, took_effect)
+    read_start, write_start, free_start = (full(size + 1, 0) for size in (txn_count, txn_count, key_count))
+    reads, writes, free = full(op_count, 0), full(write_total, 0), full(write_total, 0)
+    sizes: Any = passes.index_reads_and_writes(
         int(lists),
-        there,
-        *shared[1:],
-        c.of,
-        c.last,
-        read,
-        aside,
-        place,
+        took_effect,
+        *op_columns[1:],
+        columns.key_of,
+        columns.is_last_write,
+        version_read,
+        is_outside_row,
+        row_position,
         read_start,
         reads,
         write_start,
         writes,
         free_start,
         free,
-        full(keys, -1),
+        full(key_count, -1),
     )
-    del free[free_start[keys] :], reads[sizes[0] :], writes[sizes[1] :]
+    read_count, write_count = sizes
+    del free[free_start[key_count] :], reads[read_count:], writes[write_count:]  # cut off the unused space
     return Versions(
         columns,
-        there,
+        took_effect,
         anomalous,
-        c.of + counting(0, keys),
-        c.by + full(keys, -1),
-        place,
+        columns.key_of + counting(0, key_count),
+        columns.writer_of + full(key_count, -1),
+        row_position,
         row_start,
         row,
         free_start,
@@ -305,6 +377,6 @@ def versions_of(columns: Columns, *, lists: bool) -> Versions:
         reads,
         write_start,
         writes,
-        transactions_of_steps(c.op_start, longest),
+        transactions_of_steps(columns.op_start, longest),
         lists=lists,
     )

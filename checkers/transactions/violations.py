@@ -1,19 +1,24 @@
-"""Find the violations of a consistency model: locate suspect transactions, and then decide those exactly.
+"""Finds the violations of a consistency model: locates suspect transactions quickly, and then decides those exactly.
 
-1. `Versions.guess_order` proposes a serial order. If no transaction contradicts it, the history is serializable, and
-   satisfies all weaker models. If the model ignores real time, a second guess ignores it too, which explains stale
-   reads; at weak levels, the reads of registers give the order instead.
+Dependencies between transactions (ww, wr, rw) follow from the order of each key's *versions*, the results of its
+writes. The history fixes that order only in part. The versions whose order it leaves open are *free*, and a history is
+valid if some order of them gives no forbidden cycle.
+
+1. `Versions.guess_order` proposes a serial order of the transactions, which also orders the free versions. If no
+   transaction contradicts it, the history is serializable, and satisfies all weaker models. If the model ignores real
+   time, a second guess ignores it too, which accounts for stale reads. For registers at weak levels
+   (`is_weak`), the order is derived from the reads instead.
 2. Otherwise the dependency graph is built from the guessed version order. A forbidden cycle lies within one strongly
-   connected component, but the guess may be its cause, so `checkers.transactions.parts` tries all orders of each
-   component (a *part*).
-3. If no order fits, the part is a violation, since a contradiction among some transactions holds for the whole history.
-4. If one fits, the guess is corrected and the graph is rebuilt. A new cycle must involve further transactions, so the
-   parts grow, and the loop terminates.
+   connected component. The cycle may be due to a wrong guess, so `checkers.transactions.parts` searches all version
+   orders for the transactions of each component (a *part*).
+3. If no order works, the part is a violation: a contradiction among some transactions holds for the whole history.
+4. If an order works, the guess is corrected and the graph is rebuilt. A new cycle must involve further transactions, so
+   the parts grow, and the loop terminates.
 
-A component that is too large for that search is judged by one of its cycles. If the cycle depends on no guess, it is a
-violation, whatever its length. Otherwise its transactions are the first part to search.
+If a component is too large for that search, one of its cycles is examined instead. A cycle that depends on no guess is
+a violation, whatever its length. Otherwise the transactions of the cycle are the first part to search.
 
-When a limit is reached, `NotDecided` names the transactions that remain undecided.
+When a limit is reached, `UndecidedTransactions` names the transactions that remain undecided.
 """
 
 from __future__ import annotations
@@ -32,42 +37,55 @@ from splitbrain.checkers.compiled.dependencies import (
     WW_ONLY,
     VersionOrder,
 )
-from splitbrain.checkers.compiled.passes import FREE
+from splitbrain.checkers.compiled.passes import FREE, NO_TIME_ORDER, REAL_TIME_ORDER
 from splitbrain.checkers.transactions.cycles import Edge
-from splitbrain.checkers.transactions.graph import RW, WR, WW, find_cycle, path_finder, sorted_by
-from splitbrain.checkers.transactions.parts import PAIRS, Kind, Meter, Step, Undecided, fits
-from splitbrain.checkers.transactions.read_uncommitted import acknowledged, version_cycles
+from splitbrain.checkers.transactions.graph import RW, WR, WW, find_cycle, path_finder, topological_sort
+from splitbrain.checkers.transactions.parts import (
+    TWO_CYCLE_KINDS,
+    CycleKind,
+    LimitReached,
+    Meter,
+    ProofStep,
+    find_order,
+)
+from splitbrain.checkers.transactions.read_uncommitted import committed_versions, version_cycles
 from splitbrain.checkers.transactions.versions import Versions
 
 PART_MAX = 150  # a component with more transactions is judged by one of its cycles
 TRIED_MAX = 1500  # the largest part whose orders are searched
 ROUNDS_MAX = 60  # of correcting the guess
-STEPS_MAX = 30_000_000
+STEPS_MAX = 30_000_000  # the work budget of one check, counted by a `Meter`
 _STARTS_MAX = 16  # the approximate number of nodes from which to search for a short cycle
-_BITS = 2048  # the number of anti-dependencies whose reachability is computed at once
+_RW_BATCH_SIZE = 2048  # the number of anti-dependencies whose reachability is computed at once
 #: The edges that the graph contains, for each kind of forbidden cycle.
 _EDGES_OF_KIND = {
-    Kind.UNCOMMITTED: WW_ONLY,
-    Kind.COMMITTED: WW_AND_WR,
-    Kind.MONOTONIC: WW_AND_WR,
-    Kind.ATOMIC: WW_AND_WR,
-    Kind.CURSOR: WW_AND_WR,
-    Kind.VIEW: SPLIT,
-    Kind.SNAPSHOT: SPLIT,
-    Kind.SERIAL: ALL_DEPENDENCIES,
+    CycleKind.UNCOMMITTED: WW_ONLY,
+    CycleKind.COMMITTED: WW_AND_WR,
+    CycleKind.MONOTONIC: WW_AND_WR,
+    CycleKind.ATOMIC: WW_AND_WR,
+    CycleKind.CURSOR: WW_AND_WR,
+    CycleKind.VIEW: SPLIT,
+    CycleKind.SNAPSHOT: SPLIT,
+    CycleKind.SERIAL: ALL_DEPENDENCIES,
 }
+#: For the kinds that forbid cycles of two transactions, the anomaly that `VersionOrder.suspect_pairs` looks for.
 _ANOMALY_OF_PAIRS = {
-    Kind.MONOTONIC: dependencies.VANISHED_TRANSACTION,
-    Kind.ATOMIC: dependencies.FRACTURED_READ,
-    Kind.CURSOR: dependencies.LOST_UPDATE,
+    CycleKind.MONOTONIC: dependencies.VANISHED_TRANSACTION,
+    CycleKind.ATOMIC: dependencies.FRACTURED_READ,
+    CycleKind.CURSOR: dependencies.LOST_UPDATE,
 }
 
 
 class Level(msgspec.Struct, frozen=True):
-    """The cycles that a model forbids; `extra` adds the edges of process order (1), or of real time too (2)."""
+    """A consistency model, expressed as the cycles that it forbids.
 
-    kind: Kind
-    extra: int
+    Attributes:
+        kind: which combinations of edges make a cycle forbidden.
+        time_order: the edges added to the dependencies: `NO_TIME_ORDER`, `PROCESS_ORDER`, or `REAL_TIME_ORDER` (both).
+    """
+
+    kind: CycleKind
+    time_order: int
 
 
 @dataclass(slots=True)
@@ -82,11 +100,11 @@ class Violation:
 
     level: Level
     members: list[int]
-    proof: list[Step]
+    proof: list[ProofStep]
 
 
-class NotDecided(Exception):
-    """A bound was reached before it was known whether these transactions fit."""
+class UndecidedTransactions(Exception):
+    """A limit was reached before it was known whether some version order explains these transactions."""
 
     def __init__(self, members: Sequence[int]) -> None:
         super().__init__(len(members))
@@ -94,10 +112,12 @@ class NotDecided(Exception):
 
 
 class _Graph(msgspec.Struct):
-    """The dependency graph under the guessed version order. Auxiliary nodes from `size` on encode real time.
+    """The dependency graph under the guessed version order.
 
-    The successors of a node are `out[start[node] : start[node + 1]]`. In a `split` graph, transaction t is the two
-    nodes 2t (its start) and 2t + 1 (its commit).
+    The successors of a node are `out[start[node] : start[node + 1]]`. Nodes from `size` on are auxiliary: a chain that
+    encodes real-time order in a linear number of edges. In a `split` graph, transaction t is the two nodes 2t (its
+    start) and 2t + 1 (its commit). There rw edges lead from a start to a commit, and all other dependencies from a
+    commit to a start, so no path has two rw edges in a row.
     """
 
     split: bool
@@ -112,67 +132,80 @@ class _Graph(msgspec.Struct):
 
 def is_weak(level: Level) -> bool:
     """Whether, for registers, the reads alone determine which version orders satisfy the level."""
-    return level.kind <= Kind.ATOMIC and level.extra < 2
+    return level.kind <= CycleKind.ATOMIC and level.time_order < REAL_TIME_ORDER
 
 
 def violations(versions: Versions, level: Level, meter: Meter) -> list[Violation]:
     """Return the violations of a level; none if the history satisfies it.
 
     Raises:
-        NotDecided: a limit was reached before any violation was proved.
+        UndecidedTransactions: a limit was reached before any violation was proved.
     """
-    proved = not versions.forced and (not versions.early or not level.extra)
+    is_guess_valid = not versions.misplaced_count and (
+        not versions.late_count or level.time_order == NO_TIME_ORDER
+    )
     # Read-uncommitted has its own version order, in which anomalous reads may still form a cycle.
-    if proved and (level.kind != Kind.UNCOMMITTED or not any(versions.anomalous)):
+    if is_guess_valid and (level.kind != CycleKind.UNCOMMITTED or not any(versions.anomalous)):
         return []
-    if level.kind == Kind.UNCOMMITTED:
+    if level.kind == CycleKind.UNCOMMITTED:
         if not versions.lists:
-            cycles = version_cycles(versions, range(len(versions.there)))
+            cycles = version_cycles(versions, range(len(versions.took_effect)))
             return [Violation(level, members, proof) for members, proof in cycles]
-        versions = acknowledged(versions)
+        versions = committed_versions(versions)
     elif is_weak(level) and not versions.lists:
         anomaly = _ANOMALY_OF_PAIRS.get(level.kind, dependencies.NO_PAIRS)
-        versions = replace(versions, rank=VersionOrder(versions).rank_by_reads(anomaly, level.extra))
-    elif level.extra < 2:
-        versions = _without_time(versions, level.extra)
-        if not versions.forced and not versions.early:
+        versions = replace(versions, rank=VersionOrder(versions).rank_by_reads(anomaly, level.time_order))
+    elif level.time_order < REAL_TIME_ORDER:
+        versions = _without_time(versions, level.time_order)
+        if not versions.misplaced_count and not versions.late_count:
             return []
     return _refine_and_decide(versions, level, meter)
 
 
-def _without_time(versions: Versions, extra: int) -> Versions:
+def _without_time(versions: Versions, time_order: int) -> Versions:
     """Guess an order that ignores real time, and use it if fewer transactions contradict it."""
-    other = versions.copy()
-    other.guess_order(extra)
-    return other if (other.forced, other.early) < (versions.forced, versions.early) else versions
+    second_guess = versions.copy()
+    second_guess.guess_order(time_order)
+    return (
+        second_guess
+        if (second_guess.misplaced_count, second_guess.late_count)
+        < (versions.misplaced_count, versions.late_count)
+        else versions
+    )
 
 
 def _refine_and_decide(versions: Versions, level: Level, meter: Meter) -> list[Violation]:
     """Alternate between finding suspects and deciding them, until a violation is proved or none is left."""
-    grown: list[set[int]] = []
+    merged_parts: list[set[int]] = []  # the parts of all rounds so far, merged where they overlap
     for _ in range(ROUNDS_MAX):
         try:
             suspects = list(_suspects(versions, level, meter))
-        except Undecided:
+        except LimitReached:
             break
         if not suspects:
             return []
-        certain = [Violation(level, members, [Step(None, cycle)]) for members, cycle in suspects if cycle]
-        parts = [_grow(grown, _with_writers(versions, members)) for members, cycle in suspects if not cycle]
+        certain = [
+            Violation(level, members, [ProofStep(None, cycle)]) for members, cycle in suspects if cycle
+        ]
+        parts = [
+            _merge_part(merged_parts, _with_writers(versions, members))
+            for members, cycle in suspects
+            if not cycle
+        ]
         found, undecided = _decide_parts(versions, level, parts, meter)
         if certain or found:
             return certain + found
         if undecided:
-            raise NotDecided(undecided)
-    raise NotDecided(sorted(set().union(*grown)))
+            raise UndecidedTransactions(undecided)
+    raise UndecidedTransactions(sorted(set().union(*merged_parts)))
 
 
-def _grow(grown: list[set[int]], part: set[int]) -> set[int]:
-    """Merge a part with those in `grown` that overlap it, replace them, and return the result."""
-    for other in [earlier for earlier in grown if earlier & part]:
+def _merge_part(merged_parts: list[set[int]], part: set[int]) -> set[int]:
+    """Merge a part with those in `merged_parts` that overlap it, replace them, and return the result."""
+    for other in [earlier for earlier in merged_parts if earlier & part]:
         part |= other
-        grown.remove(other)
-    grown.append(part)
+        merged_parts.remove(other)
+    merged_parts.append(part)
     return part
 
 
@@ -184,40 +217,42 @@ def _decide_parts(
     undecided: set[int] = set()
     for part in parts:
         try:
-            broken = _decide_part(versions, level, sorted(part), meter)
-        except Undecided:
+            violation = _decide_part(versions, level, sorted(part), meter)
+        except LimitReached:
             undecided |= part
             continue
-        if broken is not None:
-            found.append(broken)
+        if violation is not None:
+            found.append(violation)
     return found, sorted(undecided)
 
 
 def _with_writers(versions: Versions, members: Sequence[int]) -> set[int]:
     """Add the writers of the free versions that `members` read, whose positions decide the anti-dependencies."""
     writers = {
-        versions.by[version]
+        versions.writer_of[version]
         for t in members
         for version in versions.reads[versions.read_start[t] : versions.read_start[t + 1]]
-        if versions.place[version] == FREE
+        if versions.row_position[version] == FREE
     }
     return writers | set(members)
 
 
-def broken_at(versions: Versions, level: Level, members: Sequence[int], meter: Meter) -> Violation | None:
+def violation_among(
+    versions: Versions, level: Level, members: Sequence[int], meter: Meter
+) -> Violation | None:
     """Return the violation of a level by these transactions alone, or None.
 
     Raises:
-        Undecided: a bound was reached.
+        LimitReached: a bound was reached.
     """
     meter.check_clock()
-    if level.kind == Kind.UNCOMMITTED:
+    if level.kind == CycleKind.UNCOMMITTED:
         if not versions.lists:
             found = version_cycles(versions, members)
             return Violation(level, *found[0]) if found else None
-        versions = acknowledged(versions)
-        members = [t for t in members if versions.there[t]]
-    answer = fits(versions.part(members, level.kind, level.extra), level.kind, meter)
+        versions = committed_versions(versions)
+        members = [t for t in members if versions.took_effect[t]]
+    answer = find_order(versions.part(members, level.kind, level.time_order), level.kind, meter)
     if answer.order is not None:
         return None
     return Violation(level, list(members), [_renumbered(step, members) for step in answer.proof])
@@ -226,9 +261,9 @@ def broken_at(versions: Versions, level: Level, members: Sequence[int], meter: M
 def _decide_part(versions: Versions, level: Level, members: list[int], meter: Meter) -> Violation | None:
     """Return the violation by these transactions, or correct their ranks and return None."""
     if len(members) > TRIED_MAX:
-        raise Undecided
+        raise LimitReached
     meter.check_clock()
-    answer = fits(versions.part(members, level.kind, level.extra), level.kind, meter)
+    answer = find_order(versions.part(members, level.kind, level.time_order), level.kind, meter)
     if answer.order is None:
         return Violation(level, members, [_renumbered(step, members) for step in answer.proof])
     ranks = sorted(versions.rank[t] for t in members)
@@ -237,28 +272,33 @@ def _decide_part(versions: Versions, level: Level, members: list[int], meter: Me
     return None
 
 
-def _renumbered(step: Step, members: Sequence[int]) -> Step:
+def _renumbered(step: ProofStep, members: Sequence[int]) -> ProofStep:
+    """Translate a proof step from positions in `members` to the history's transaction numbers."""
     choice = None if step.choice is None else (members[step.choice[0]], members[step.choice[1]])
-    return Step(choice, tuple(Edge(members[e.first], members[e.second], e.kind, e.why) for e in step.cycle))
+    return ProofStep(
+        choice, tuple(Edge(members[e.first], members[e.second], e.kind, e.key) for e in step.cycle)
+    )
 
 
 # -- locating cycles ----------------------------------------------------------------------------------------------
 
 
 def _suspects(versions: Versions, level: Level, meter: Meter) -> Iterator[tuple[list[int], tuple[Edge, ...]]]:
-    """Yield each set of transactions with a forbidden cycle under the guess, and the cycle if it needs no guess."""
+    """Yield (transactions, cycle) for each forbidden cycle under the guess. The cycle is empty unless it is certain."""
     order = VersionOrder(versions)
     position = order.arrange(
         versions.row_start, versions.row, versions.free_start, versions.free, versions.rank
     )
     cyclic = False
-    if _EDGES_OF_KIND[level.kind] != WW_AND_WR or not order.follows(versions.rank, level.extra):
+    # A graph of only ww and wr edges need not be built if all its edges follow the ranks, since it is then acyclic.
+    if _EDGES_OF_KIND[level.kind] != WW_AND_WR or not order.follows(versions.rank, level.time_order):
         for suspect in _cycles(versions, level, order, position, meter):
             cyclic = True
             yield suspect
-    if not cyclic and level.kind in PAIRS:
-        meter.step(len(versions.there) + len(versions.reads))
-        triples = order.suspect_pairs(_ANOMALY_OF_PAIRS[level.kind], level.extra)
+    if not cyclic and level.kind in TWO_CYCLE_KINDS:
+        meter.step(len(versions.took_effect) + len(versions.reads))
+        # Flat triples: a reader, a transaction whose write it missed, and the writer that it read from (or -1).
+        triples = order.suspect_pairs(_ANOMALY_OF_PAIRS[level.kind], level.time_order)
         for at in range(0, len(triples), 3):
             yield sorted(set(triples[at : at + 3]) - {-1}), ()
 
@@ -267,13 +307,13 @@ def _cycles(
     versions: Versions, level: Level, order: VersionOrder, position: Column, meter: Meter
 ) -> Iterator[tuple[list[int], tuple[Edge, ...]]]:
     """Yield the suspects that are cycles of the dependency graph."""
-    built = order.graph(_EDGES_OF_KIND[level.kind], level.extra)
+    built = order.graph(_EDGES_OF_KIND[level.kind], level.time_order)
     split = _EDGES_OF_KIND[level.kind] == SPLIT
-    graph = _Graph(split, (2 if split else 1) * len(versions.there), built.start, built.out)
+    graph = _Graph(split, (2 if split else 1) * len(versions.took_effect), built.start, built.out)
     meter.step(len(graph.out))
     finder = _CycleFinder(versions, graph, level, position, meter)
     for nodes in built.cyclic_components():
-        if level.kind == Kind.VIEW:
+        if level.kind == CycleKind.VIEW:
             yield from map(finder.suspect, finder.single_rw_cycles(nodes))
             continue
         members = sorted({t for t in map(graph.transaction, nodes) if t >= 0})
@@ -294,54 +334,76 @@ class _CycleFinder(msgspec.Struct):
 
     def suspect(self, cycle: list[int]) -> tuple[list[int], tuple[Edge, ...]]:
         """Return the transactions of a cycle of nodes, and its edges if none of them depends on a guess."""
-        steps = [node for node in cycle if node < self.graph.size]
+        transaction_nodes = [node for node in cycle if node < self.graph.size]
         if self.graph.split:
             # An edge from a transaction's start node to another transaction is an anti-dependency.
-            pairs = [
+            hops = [
                 (first // 2, second // 2, first % 2 == 0)
-                for first, second in zip(steps, steps[1:] + steps[:1], strict=True)
+                for first, second in zip(
+                    transaction_nodes, transaction_nodes[1:] + transaction_nodes[:1], strict=True
+                )
                 if first // 2 != second // 2
             ]
         else:
-            pairs = [
-                (first, second, False) for first, second in zip(steps, steps[1:] + steps[:1], strict=True)
+            hops = [
+                (first, second, False)
+                for first, second in zip(
+                    transaction_nodes, transaction_nodes[1:] + transaction_nodes[:1], strict=True
+                )
             ]
         edges = []
         certain = True
-        for first, second, missed in pairs:
-            edge, guessed = self.edge(first, second, missed=missed)
+        for first, second, is_rw in hops:
+            edge, guessed = self.edge(first, second, is_rw=is_rw)
             edges.append(edge)
             certain &= not guessed
-        members = sorted({first for first, _, _ in pairs})
+        members = sorted({first for first, _, _ in hops})
         return members, tuple(edges) if certain else ()
 
-    def edge(self, one: int, other: int, *, missed: bool) -> tuple[Edge, bool]:
-        """Return the dependency between two transactions, and whether it is guessed. Prefer certain and non-rw ones."""
-        reasons = sorted(self._reasons(one, other), key=lambda reason: (reason[1], reason[0].kind == RW))
+    def edge(self, source: int, other: int, *, is_rw: bool) -> tuple[Edge, bool]:
+        """Return a dependency from transaction `source` to `other`, and whether it depends on the guess.
+
+        Certain edges are preferred, and then those that are not rw. In a split graph, `is_rw` asks for an rw edge.
+        """
+        reasons = sorted(
+            self._dependencies(source, other), key=lambda reason: (reason[1], reason[0].kind == RW)
+        )
         if self.graph.split:
-            reasons = [reason for reason in reasons if (reason[0].kind == RW) == missed] or reasons
+            reasons = [reason for reason in reasons if (reason[0].kind == RW) == is_rw] or reasons
         return reasons[0]
 
-    def _reasons(self, one: int, other: int) -> Iterator[tuple[Edge, bool]]:
-        """Yield each dependency from transaction `one` to `other`, and whether it depends on the guess."""
-        v = self.versions
-        order = v.precedes(one, other, self.level.extra)
-        if order:
-            yield Edge(one, other, order), False
-        first_writes = {v.of[w]: w for w in v.writes[v.write_start[one] : v.write_start[one + 1]][::-1]}
-        first_reads = v.reads[v.read_start[one] : v.read_start[one + 1]]
-        second_reads = v.reads[v.read_start[other] : v.read_start[other + 1]]
+    def _dependencies(self, source: int, other: int) -> Iterator[tuple[Edge, bool]]:
+        """Yield each dependency from transaction `source` to `other`, and whether it depends on the guess."""
+        versions = self.versions
+        time_edge_kind = versions.precedes(source, other, self.level.time_order)
+        if time_edge_kind:
+            yield Edge(source, other, time_edge_kind), False
+        first_writes = {
+            versions.key_of[w]: w
+            for w in versions.writes[versions.write_start[source] : versions.write_start[source + 1]][::-1]
+        }
+        first_reads = versions.reads[versions.read_start[source] : versions.read_start[source + 1]]
+        second_reads = versions.reads[versions.read_start[other] : versions.read_start[other + 1]]
         for version in second_reads:
-            if v.by[version] == one:
-                yield Edge(one, other, WR, v.of[version]), False
-        for version in v.writes[v.write_start[other] : v.write_start[other + 1]]:
-            key = v.of[version]
+            if versions.writer_of[version] == source:
+                yield Edge(source, other, WR, versions.key_of[version]), False
+        for version in versions.writes[versions.write_start[other] : versions.write_start[other + 1]]:
+            key = versions.key_of[version]
             before = first_writes.get(key)
             if before is not None and self.position[before] < self.position[version]:
-                yield Edge(one, other, WW, key), v.place[before] == v.place[version] == FREE
+                yield (
+                    Edge(source, other, WW, key),
+                    versions.row_position[before] == versions.row_position[version] == FREE,
+                )
             for read_version in first_reads:
-                if v.of[read_version] == key and self.position[read_version] < self.position[version]:
-                    yield Edge(one, other, RW, key), v.place[read_version] == v.place[version] == FREE
+                if (
+                    versions.key_of[read_version] == key
+                    and self.position[read_version] < self.position[version]
+                ):
+                    yield (
+                        Edge(source, other, RW, key),
+                        versions.row_position[read_version] == versions.row_position[version] == FREE,
+                    )
 
     # -- cycles ------------------------------------------------------------------------------------------------
 
@@ -359,13 +421,16 @@ class _CycleFinder(msgspec.Struct):
     def single_rw_cycles(self, nodes: Sequence[int]) -> Iterator[list[int]]:
         """Yield disjoint cycles with at most one anti-dependency, in a component of a split graph.
 
-        Reachability without anti-dependencies is computed for many of them at once, by propagating bit sets.
+        An rw edge closes such a cycle if its target reaches its source without another rw edge. That is tested for a
+        batch of rw edges at once, by propagating one bit for each along a topological order.
         """
         inside = set(nodes)
-        out = {node: [other for other in self._non_rw_successors(node) if other in inside] for node in nodes}
-        order = sorted_by(out)
+        non_rw_graph = {
+            node: [other for other in self._non_rw_successors(node) if other in inside] for node in nodes
+        }
+        order = topological_sort(non_rw_graph)
         if len(order) < len(nodes):
-            yield find_cycle(out)
+            yield find_cycle(non_rw_graph)
             return
         rw_edges = [
             (node, other)
@@ -374,26 +439,26 @@ class _CycleFinder(msgspec.Struct):
             for other in self.graph.out[self.graph.start[node] : self.graph.start[node + 1]]
             if other != node + 1 and other in inside
         ]
-        taken: set[int] = set()
-        shortest_path = path_finder(out)
-        for begin in range(0, len(rw_edges), _BITS):
-            batch = rw_edges[begin : begin + _BITS]
+        in_earlier_cycles: set[int] = set()
+        shortest_path = path_finder(non_rw_graph)
+        for begin in range(0, len(rw_edges), _RW_BATCH_SIZE):
+            batch = rw_edges[begin : begin + _RW_BATCH_SIZE]
             reached = dict.fromkeys(nodes, 0)
-            for bit, (_, later) in enumerate(batch):
-                reached[later] |= 1 << bit
+            for bit, (_, overwriter) in enumerate(batch):
+                reached[overwriter] |= 1 << bit
             for node in order:
                 mask = reached[node]
                 if mask:
-                    for other in out[node]:
+                    for other in non_rw_graph[node]:
                         reached[other] |= mask
             self.meter.step(len(nodes) + len(batch))
-            for bit, (reader, later) in enumerate(batch):
+            for bit, (reader, overwriter) in enumerate(batch):
                 if reached[reader] >> bit & 1:
-                    cycle = shortest_path(later, reader)
+                    cycle = shortest_path(overwriter, reader)
                     members = {self.graph.transaction(node) for node in cycle} - {-1}
                     self.meter.step(len(nodes))
-                    if not members & taken:
-                        taken |= members
+                    if not members & in_earlier_cycles:
+                        in_earlier_cycles |= members
                         yield cycle
 
     def _non_rw_successors(self, node: int) -> Iterator[int]:

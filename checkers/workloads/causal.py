@@ -30,7 +30,7 @@ from typing import Any
 
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
-from splitbrain.checkers.transactions.graph import cyclic_components, sorted_by
+from splitbrain.checkers.transactions.graph import cyclic_components, topological_sort
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings, some
 
@@ -157,7 +157,7 @@ class _CausalOrder:
             )
             return False
         self._clock = [{} for _ in self.calls]
-        for node in sorted_by(self._effects):
+        for node in topological_sort(self._effects):
             process, position = self._positions[node]
             clock = self._clock[node]
             clock[process] = position

@@ -64,23 +64,23 @@ def test_brute_force_knows_what_stores_promise(lists):
 MUTANTS = {
     "anti-dependencies close no circle": (
         violations,
-        "fits",
+        "find_order",
         parts,
-        "return bool(kind >= Kind.VIEW and back)",
+        "return bool(kind >= CycleKind.VIEW and back)",
         "return False",
     ),
     "choices are made without looking ahead": (
         violations,
-        "fits",
+        "find_order",
         parts,
         "return any(self._closes(edge) for edge in edges)",
         "return False",
     ),
     "anti-dependencies may follow each other": (
         violations,
-        "fits",
+        "find_order",
         parts,
-        "self._reach(2 * first, 2 * second + 1)",
+        "self._add_to_closure(2 * first, 2 * second + 1)",
         "pass",
     ),
     "whatever order is found counts as proved": (
@@ -94,7 +94,7 @@ MUTANTS = {
         versions,
         "passes",
         passes,
-        "if had[key] != ABSENT and had[key] != version:",
+        "if expected[key] != ABSENT and expected[key] != version:",
         "if False:",
     ),
 }
@@ -146,9 +146,9 @@ def test_columns_from_events_are_those_from_objects(lists):
             "op_kind",
             "op_key",
             "op_at",
-            "by",
-            "of",
-            "last",
+            "writer_of",
+            "key_of",
+            "is_last_write",
         ):
             assert getattr(packed, name).tolist() == list(getattr(plain, name)), (seed, name)
         assert (packed.elements.tolist() if lists else []) == plain.elements.tolist()
@@ -214,7 +214,7 @@ def test_a_long_circle_of_writes_is_found():
 def test_an_order_that_fits_is_found_at_once_where_all_is_open():
     """As many transactions write the same key, and nobody reads it."""
     pairs = {pair: [0] for pair in itertools.combinations(range(60), 2)}
-    answer = parts.fits(parts.Part(60, choices=pairs), parts.Kind.SERIAL, parts.Meter(100_000))
+    answer = parts.find_order(parts.Part(60, choices=pairs), parts.CycleKind.SERIAL, parts.Meter(100_000))
     assert sorted(answer.order) == list(range(60))
 
 

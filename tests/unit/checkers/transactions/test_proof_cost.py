@@ -51,7 +51,7 @@ def test_only_the_cycles_of_the_proof_are_searched():
     history = interleaved(1, transactions=100, keys=10)
     with (
         mock.patch.object(parts._State, "cycle", autospec=True, side_effect=parts._State.cycle) as searched,
-        mock.patch.object(parts, "_Settled", wraps=parts._Settled) as settled,
+        mock.patch.object(parts, "_RefutedChoice", wraps=parts._RefutedChoice) as settled,
     ):
         assert check_rw_register(history).valid == "invalid"
     assert 0 < searched.call_count < settled.call_count / 4
