@@ -22,11 +22,14 @@ def check_answered(history: History, *, share: float = 1.0) -> Verdict:
     """
     findings = Findings()
     calls = calls_of(history)
+    # A `Call` without a completion has its invocation in that place too.
     pending = sum(call.complete is call.invoke for call in calls)
-    failed = [call for call in calls if call.status != "ok" and call.complete is not call.invoke]
-    best_share = 1 - len(failed) / len(calls) if calls else 0.0
+    unsuccessful = [call for call in calls if call.status != "ok" and call.complete is not call.invoke]
+    best_share = (
+        1 - len(unsuccessful) / len(calls) if calls else 0.0
+    )  # if all pending operations were to succeed
     if calls and best_share < share:
-        first = failed[0]
+        first = unsuccessful[0]
         findings.add(
             "unanswered",
             first.complete.index,

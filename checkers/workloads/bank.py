@@ -8,9 +8,9 @@ Rules
     2. The anomalies are a sum other than `total` (wrong-total), an unknown account (unexpected-key), a null balance
        (null-balance), and a negative balance unless `negative` allows it (negative-value).
     3. Each key is a separate bank.
-    4. Without `total`, it is the sum of the history's initial balances. If there are none, reads with different sums
-       are invalid, and reads that all have `USUAL_TOTAL` are valid. If they all have another sum, the verdict is
-       ``unknown``.
+    4. If the option `total` is not given, the expected total is the sum of the history's initial balances. If the
+       history has none either, reads with different sums are invalid, and reads that all sum to `USUAL_TOTAL` are
+       valid. If all reads agree on another sum, the verdict is ``unknown``.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.amounts import Amount, exact, is_amount, rounding_error
 from splitbrain.checkers.history.calls import Call, calls_of, hashable, unknown_form
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, some
+from splitbrain.checkers.workloads.findings import Findings, format_values
 
 NAME = "bank"
 #: The total of Jepsen's bank test.
@@ -63,7 +63,7 @@ def check_bank(
             )
     for call in reads:
         _check_read(call, findings, exact(total), accounts, negative=negative)
-    if "negative-value" in findings.wrong:
+    if "negative-value" in findings.examples:
         notes.append("if balances may be negative, pass --checker bank:negative=true")
     keys = {hashable(call.key) for call in calls}
     return findings.verdict(NAME, len(calls), len(keys), cause, notes)
@@ -88,12 +88,15 @@ def _balances_read(call: Call) -> dict[str, Any]:
 
 
 def _sum(balances: dict[str, Any]) -> Amount | None:
-    """Return the sum, without the rounding errors of binary floats; None if a balance is null."""
+    """Return the sum of the balances; None if a balance is null.
+
+    If binary floats make the sum differ from a six-digit decimal by no more than rounding error, return that decimal.
+    """
     if None in balances.values():
         return None
     total: Amount = sum(map(exact, balances.values()))
-    rounded = exact(round(float(total), 6)) if (error := _rounding_tolerance(balances)) else total
-    return rounded if -error <= rounded - total <= error else total
+    rounded = exact(round(float(total), 6)) if (tolerance := _rounding_tolerance(balances)) else total
+    return rounded if -tolerance <= rounded - total <= tolerance else total
 
 
 def _rounding_tolerance(balances: dict[str, Any]) -> Amount:
@@ -102,9 +105,9 @@ def _rounding_tolerance(balances: dict[str, Any]) -> Amount:
 
 def _check_read(call: Call, findings: Findings, total: Amount, accounts: int, *, negative: bool) -> None:
     balances = _balances_read(call)
-    read_total, error = _sum(balances), _rounding_tolerance(balances)
+    read_total, tolerance = _sum(balances), _rounding_tolerance(balances)
     at = call.complete.index
-    where = f"the read {call.span} of process {call.process}" + (
+    read_text = f"the read {call.span} of process {call.process}" + (
         f" on key {call.key}" if call.key is not None else ""
     )
     unknown_accounts = [
@@ -112,28 +115,30 @@ def _check_read(call: Call, findings: Findings, total: Amount, accounts: int, *,
     ]
     if unknown_accounts:
         findings.add(
-            "unexpected-key", at, f"{where} returned accounts that do not exist: [{some(unknown_accounts)}]"
+            "unexpected-key",
+            at,
+            f"{read_text} returned accounts that do not exist: [{format_values(unknown_accounts)}]",
         )
     elif read_total is None:
         findings.add(
             "null-balance",
             at,
-            f"{where} returned a balance that is not a number; balances by account: {_format_balances(balances)}",
+            f"{read_text} returned a balance that is not a number; balances by account: {_format_balances(balances)}",
         )
-    elif not -error <= read_total - total <= error:
+    elif not -tolerance <= read_total - total <= tolerance:
         findings.add(
             "wrong-total",
             at,
-            f"{where} returned balances that add up to {read_total}, not {total}; balances "
+            f"{read_text} returned balances that add up to {read_total}, not {total}; balances "
             f"by account: {_format_balances(balances)}",
         )
-    elif not negative and min(balances.values(), default=0) < -error:
+    elif not negative and min(balances.values(), default=0) < -tolerance:
         findings.add(
             "negative-value",
             at,
-            f"{where} returned a negative balance; balances by account: {_format_balances(balances)}",
+            f"{read_text} returned a negative balance; balances by account: {_format_balances(balances)}",
         )
 
 
 def _format_balances(balances: dict[str, Any]) -> str:
-    return ", ".join(f"{name}={some([balance])}" for name, balance in sorted(balances.items()))
+    return ", ".join(f"{name}={format_values([balance])}" for name, balance in sorted(balances.items()))

@@ -32,7 +32,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.transactions.graph import cyclic_components, topological_sort
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, some
+from splitbrain.checkers.workloads.findings import Findings, format_values
 
 NAME = "causal"
 WORK_MAX = 50_000_000
@@ -48,12 +48,12 @@ def check_causal(history: History, *, convergence: bool = True) -> Verdict:
     findings = Findings()
     keys = len({hashable(call.key) for call in calls})
     order = _CausalOrder(calls, findings, history.initial)
-    cause = order.prepare()
-    if not cause and not findings.wrong and order.sort():
+    unknown_reason = order.prepare()
+    if not unknown_reason and not findings.examples and order.compute_clocks():
         order.check_reads()
-        if convergence and not findings.wrong:
+        if convergence and not findings.examples:
             order.check_conflicts()
-    return findings.verdict(NAME, len(calls), keys, cause)
+    return findings.verdict(NAME, len(calls), keys, unknown_reason)
 
 
 class _CausalOrder:
@@ -61,10 +61,13 @@ class _CausalOrder:
 
     def __init__(self, calls: Sequence[Call], findings: Findings, initial: Any) -> None:
         self._findings = findings
-        self._all = calls
+        self._all_calls = calls
         self._initial = hashable(initial)
-        # Indeterminate reads prove nothing, and indeterminate writes matter only if they were read.
-        read = {(hashable(c.key), hashable(c.result)) for c in calls if c.f == "read" and c.status == "ok"}
+        # Keep the successful operations. An indeterminate read proves nothing, and an indeterminate write matters only
+        # if its value was read.
+        values_read = {
+            (hashable(c.key), hashable(c.result)) for c in calls if c.f == "read" and c.status == "ok"
+        }
         self.calls = [
             call
             for call in calls
@@ -72,57 +75,60 @@ class _CausalOrder:
             or (
                 call.f == "write"
                 and call.status == "info"
-                and (hashable(call.key), hashable(call.argument)) in read
+                and (hashable(call.key), hashable(call.argument)) in values_read
             )
         ]
-        self._writer: dict[tuple[Any, Any], int] = {}
-        self._positions: list[
-            tuple[int, int]
-        ] = []  # for each node, the number of its process and its position there
+        self._writer: dict[tuple[Any, Any], int] = {}  # by key and value
+        # For each node, the number of its process and its position in that process.
+        self._positions: list[tuple[int, int]] = []
         self._writes: dict[tuple[int, Any], list[tuple[int, int]]] = {}  # (process, key) -> (position, node)
+        # For each node, its vector clock: for each process, the position of the node's last cause there.
         self._clock: list[dict[int, int]] = []
-        self._effects: dict[int, list[int]] = {node: [] for node in range(len(self.calls))}
+        self._successors: dict[int, list[int]] = {node: [] for node in range(len(self.calls))}
 
     def prepare(self) -> str:
-        """Build the graph of direct causes. Return the cause of an unknown verdict, or ""."""
+        """Add the edges of process order and from writes to their reads. Return why the verdict is unknown, or ""."""
         aborted = {
             (hashable(c.key), hashable(c.argument))
-            for c in self._all
+            for c in self._all_calls
             if c.f == "write" and c.status == "fail"
         }
-        numbers: dict[Any, int] = {}
-        last: dict[int, int] = {}
+        process_numbers: dict[Any, int] = {}
+        previous_node: dict[int, int] = {}
         lengths: dict[int, int] = {}
-        ends = {call.process: node for node, call in enumerate(self.calls)}
+        final_node = {call.process: node for node, call in enumerate(self.calls)}
         for node, call in enumerate(self.calls):
-            is_separate = (
-                call.ret is None and ends[call.process] != node
-            )  # it gets a process of its own (rule 2)
-            process = numbers.setdefault((call.process, node if is_separate else None), len(numbers))
+            # An indeterminate write does not cause the later operations of its process (rule 2), so if there are any,
+            # it counts as a process of its own.
+            is_separate = call.ret is None and final_node[call.process] != node
+            process = process_numbers.setdefault(
+                (call.process, node if is_separate else None), len(process_numbers)
+            )
             position = lengths.get(process, 0)
             lengths[process] = position + 1
             self._positions.append((process, position))
-            if call.process in last:
-                self._effects[last[call.process]].append(node)
+            if call.process in previous_node:
+                self._successors[previous_node[call.process]].append(node)
             if not is_separate:
-                last[call.process] = node
+                previous_node[call.process] = node
             if call.f == "write":
-                name = (hashable(call.key), hashable(call.argument))
+                key, value = hashable(call.key), hashable(call.argument)
                 if self._is_initial(call.argument):
                     return (
-                        f"{some(name[1:])}, the initial value, is written to key {some(name[:1])}: "
+                        f"{format_values([value])}, the initial value, is written to key {format_values([key])}: "
                         "values must be unique"
                     )
-                if name in self._writer:
+                if (key, value) in self._writer:
                     return (
-                        f"{some([name[1]])} is written twice to key {some([name[0]])}: values must be unique"
+                        f"{format_values([value])} is written twice to key {format_values([key])}: "
+                        "values must be unique"
                     )
-                self._writer[name] = node
-                self._writes.setdefault((process, name[0]), []).append((position, node))
-        if len(numbers) * len(self.calls) > WORK_MAX:
+                self._writer[key, value] = node
+                self._writes.setdefault((process, key), []).append((position, node))
+        if len(process_numbers) * len(self.calls) > WORK_MAX:
             return (
                 f"the history is too large for the causal check ({len(self.calls)} operations from "
-                f"{len(numbers)} processes)"
+                f"{len(process_numbers)} processes)"
             )
         reads = [node for node, call in enumerate(self.calls) if call.f == "read"]
         for node in reads:
@@ -130,22 +136,24 @@ class _CausalOrder:
         return "" if reads else "no read succeeded: there is nothing to check"
 
     def _link_read(self, node: int, aborted: set[tuple[Any, Any]]) -> None:
+        """Add the edge from a read's writer to the read, or report that its value has no writer."""
         call = self.calls[node]
-        name = (hashable(call.key), hashable(call.result))
+        key, value = hashable(call.key), hashable(call.result)
         if self._is_initial(call.result):
             return
-        writer = self._writer.get(name)
+        writer = self._writer.get((key, value))
         if writer is not None:
-            self._effects[writer].append(node)
+            self._successors[writer].append(node)
             return
-        anomaly = "aborted-read" if name in aborted else "thin-air-read"
-        reason = "but the write of that value failed" if name in aborted else "but no client wrote that value"
-        message = f"{self._describe(node)} returned {some([name[1]])} from key {some([name[0]])}, {reason}"
+        is_aborted = (key, value) in aborted
+        anomaly = "aborted-read" if is_aborted else "thin-air-read"
+        reason = "but the write of that value failed" if is_aborted else "but no client wrote that value"
+        message = f"{self._describe(node)} returned {format_values([value])} from key {format_values([key])}, {reason}"
         self._findings.add(anomaly, call.complete.index, message)
 
-    def sort(self) -> bool:
+    def compute_clocks(self) -> bool:
         """Compute the vector clocks in topological order. If there is a cycle, report it and return False."""
-        cyclic = cyclic_components(self._effects)
+        cyclic = cyclic_components(self._successors)
         if cyclic:
             shown = "; ".join(self._describe(node) for node in cyclic[0][:4])
             at = max(self.calls[node].complete.index for node in cyclic[0])
@@ -157,32 +165,33 @@ class _CausalOrder:
             )
             return False
         self._clock = [{} for _ in self.calls]
-        for node in topological_sort(self._effects):
+        for node in topological_sort(self._successors):
             process, position = self._positions[node]
             clock = self._clock[node]
             clock[process] = position
-            for successor in self._effects[node]:
+            for successor in self._successors[node]:
                 successor_clock = self._clock[successor]
-                for other, upto in clock.items():
-                    if successor_clock.get(other, -1) < upto:
-                        successor_clock[other] = upto
+                for other, last_position in clock.items():
+                    if successor_clock.get(other, -1) < last_position:
+                        successor_clock[other] = last_position
         return True
 
     def _last_writes(self, node: int, key: Any) -> list[int]:
         """Return each process's last write of the key among the causes of a node."""
         last_writes = []
-        for process, upto in self._clock[node].items():
+        for process, last_position in self._clock[node].items():
             writes = self._writes.get((process, key))
             if writes is None:
                 continue
-            count = bisect_right(writes, (upto, len(self.calls)))
+            # Count the writes at positions up to `last_position`, and take the last one that is not the node itself.
+            count = bisect_right(writes, (last_position, len(self.calls)))
             if count and writes[count - 1][1] != node:
                 last_writes.append(writes[count - 1][1])
             elif count > 1:
                 last_writes.append(writes[count - 2][1])
         return last_writes
 
-    def _causes(self, first: int, second: int) -> bool:
+    def _is_cause_of(self, first: int, second: int) -> bool:
         process, position = self._positions[first]
         return first != second and self._clock[second].get(process, -1) >= position
 
@@ -196,7 +205,8 @@ class _CausalOrder:
             if self._is_initial(value) and causes:
                 write = self._describe(causes[0])
                 problem = (
-                    f"returned the initial value of key {some([key])}, although {write} causally precedes it"
+                    f"returned the initial value of key {format_values([key])}, "
+                    f"although {write} causally precedes it"
                 )
                 message = f"{self._describe(node)} {problem}"
                 self._findings.add(
@@ -208,13 +218,13 @@ class _CausalOrder:
                 (
                     cause
                     for cause in causes
-                    if cause != writer and writer >= 0 and self._causes(writer, cause)
+                    if cause != writer and writer >= 0 and self._is_cause_of(writer, cause)
                 ),
                 None,
             )
             if overwriter is not None:
                 message = (
-                    f"{self._describe(node)} returned {some([value])} from key {some([key])}, but "
+                    f"{self._describe(node)} returned {format_values([value])} from key {format_values([key])}, but "
                     f"{self._describe(overwriter)} had overwritten that value, and causally precedes the read"
                 )
                 self._findings.add(
@@ -226,14 +236,15 @@ class _CausalOrder:
 
     def check_conflicts(self) -> None:
         """Report writes of one key that the reads put into contradictory orders."""
+        # A read that returned one write's value puts that write after all other writes of the key among its causes.
         for node, call in enumerate(self.calls):
             if call.f == "read" and not self._is_initial(call.result):
                 key = hashable(call.key)
                 writer = self._writer[key, hashable(call.result)]
                 for other in self._last_writes(node, key):
                     if other != writer:
-                        self._effects[other].append(writer)
-        cyclic = cyclic_components(self._effects)
+                        self._successors[other].append(writer)
+        cyclic = cyclic_components(self._successors)
         if cyclic:
             writes = [node for node in cyclic[0] if self.calls[node].f == "write"]
             at = max(self.calls[node].complete.index for node in cyclic[0])
@@ -250,5 +261,5 @@ class _CausalOrder:
 
     def _describe(self, node: int) -> str:
         call = self.calls[node]
-        action = f"write of {some([hashable(call.argument)])}" if call.f == "write" else "read"
+        action = f"write of {format_values([hashable(call.argument)])}" if call.f == "write" else "read"
         return f"the {action} by process {call.process} at {call.span}"

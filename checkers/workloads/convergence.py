@@ -17,8 +17,8 @@ Other reads serve only as evidence of which elements existed.
 `eventual-counter`
     Each final read must equal the sum of the acknowledged additions plus some subset of the indeterminate ones. The
     possible sums are kept as a bit set in one integer, and an indeterminate addition of n ORs in a copy shifted by n.
-    So many such additions are cheap if they are small. If the sums spread beyond `SPREAD_MAX`, only the minimum and
-    maximum are kept, and a read between those gives ``unknown``.
+    That is cheap even for many additions, as long as their amounts are small. If the sums spread beyond `SPREAD_MAX`,
+    only the minimum and maximum are kept, and a read between those gives ``unknown``.
 
 Rules
     1. The verdict is ``unknown`` if a final read did not succeed, since its node's state is unknown; also if there are
@@ -40,16 +40,16 @@ from splitbrain.checkers.history.amounts import Amount, exact, is_between
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.counters import amount_of, count_read
-from splitbrain.checkers.workloads.findings import Findings, elements_read, some
+from splitbrain.checkers.workloads.findings import Findings, elements_read, format_values
 from splitbrain.checkers.workloads.sets import latency_notes
 
 SET = "eventual-set"
 COUNTER = "eventual-counter"
 FINAL = "final-read"
-SPREAD_MAX = 1 << 24  # the maximum distance between the lowest and highest sum, in units
-_NEVER = 1 << 62
-_ADDS = ("add", "broadcast")
-_COUNTS = ("add", "subtract")
+SPREAD_MAX = 1 << 24  # the maximum distance between the lowest and highest sum, in multiples of the unit
+_NEVER = 1 << 62  # a time after all events
+_ADDS = ("add", "broadcast")  # Maelstrom uses the latter
+_COUNTER_UPDATES = ("add", "subtract")
 
 
 def check_eventual_set(history: History) -> Verdict:
@@ -73,8 +73,8 @@ def check_eventual_set(history: History) -> Verdict:
 
 def _check_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
     """Check one set, and return the number of elements that its final reads were required to contain."""
-    begun: dict[Any, int] = {}
-    acknowledged: dict[Any, int] = {}
+    begun: dict[Any, int] = {}  # for each element, when its first add that did not fail began
+    acknowledged: dict[Any, int] = {}  # and when its first add was acknowledged
     for call in calls:
         element = hashable(call.argument)
         if call.f in _ADDS and call.status != "fail":
@@ -88,29 +88,29 @@ def _check_set(key: Any, calls: Sequence[Call], findings: Findings) -> int:
             continue
         ended = call.ret or 0
         elements = [hashable(element) for element in elements_read(call)]
-        there = set(elements)
-        reads.append((call, there))
-        findings.count("duplicated", len(elements) - len(there))
+        present = set(elements)
+        reads.append((call, present))
+        findings.count("duplicated", len(elements) - len(present))
         unexpected = [e for e in dict.fromkeys(elements) if begun.get(e, _NEVER) > ended]
-        what = f"returned by {_describe_read(call)}, but not added before that read ended"
-        findings.several("unexpected", unexpected, key, call.complete.index, what, updates=calls)
-        for element in there:
+        predicate = f"returned by {_describe_read(call)}, but not added before that read ended"
+        findings.add_elements("unexpected", unexpected, key, call.complete.index, predicate, updates=calls)
+        for element in present:
             since = 0 if call.f == FINAL else ended  # all final reads observe the same final state
             first_seen[element] = min(since, first_seen.get(element, since))
     checked = 0
-    for call, there in reads:
+    for call, present in reads:
         if call.f == FINAL:
-            lost = [e for e, at in acknowledged.items() if at < call.call and e not in there]
+            lost = [e for e, at in acknowledged.items() if at < call.call and e not in present]
             diverged = [
                 e
                 for e, at in first_seen.items()
-                if at < call.call and e in begun and e not in there and e not in acknowledged
+                if at < call.call and e in begun and e not in present and e not in acknowledged
             ]
             at = call.complete.index
-            findings.several(
+            findings.add_elements(
                 "lost", lost, key, at, f"acknowledged, but missing from {_describe_read(call)}", updates=calls
             )
-            findings.several(
+            findings.add_elements(
                 "diverged",
                 diverged,
                 key,
@@ -134,14 +134,17 @@ def check_eventual_counter(history: History) -> Verdict:
     undecided = ""
     for key, calls in groups.items():
         amounts = [
-            (call, amount_of(call, history)) for call in calls if call.f in _COUNTS and call.status != "fail"
+            (call, amount_of(call, history))
+            for call in calls
+            if call.f in _COUNTER_UPDATES and call.status != "fail"
         ]
+        # The unit is the finest decimal place among the amounts, so that every sum is a whole number of units.
         decimals = max((-int(n.as_tuple().exponent) for _, n in amounts if isinstance(n, Decimal)), default=0)
         sums = _PossibleSums(exact(history.initial or 0), Decimal(1).scaleb(-decimals) if decimals > 0 else 1)
-        end = min((call.call for call in calls if call.f == FINAL), default=_NEVER)
+        first_final_read = min((call.call for call in calls if call.f == FINAL), default=_NEVER)
         for call, amount in amounts:
             added = True
-            sums.add(amount, certain=call.ret is not None and call.ret < end)
+            sums.add(amount, certain=call.ret is not None and call.ret < first_final_read)
         for call in calls:
             if call.f != FINAL or call.status != "ok":
                 continue
@@ -154,9 +157,10 @@ def check_eventual_counter(history: History) -> Verdict:
                     f"{sums.low} to {sums.high})"
                 )
             elif not possible:
-                for_key = f" for key {some([key])}" if key is not None else ""
+                for_key = f" for key {format_values([key])}" if key is not None else ""
                 message = (
-                    f"{_describe_read(call)}{for_key} returned {some([value])}, which is impossible: {sums}"
+                    f"{_describe_read(call)}{for_key} returned {format_values([value])}, "
+                    f"which is impossible: {sums}"
                 )
                 findings.add("wrong-sum", call.complete.index, message)
     cause = _unknown_cause(groups, "" if added else "nothing was added") or undecided
@@ -169,11 +173,11 @@ class _PossibleSums:
     `_bits` is 0 once the sums are too far apart to track.
     """
 
-    def __init__(self, first: Amount, unit: Amount) -> None:
+    def __init__(self, initial: Amount, unit: Amount) -> None:
         self._unit = unit
-        self.low = first
-        self.high = first
-        self.unknown = 0  # the number of indeterminate additions
+        self.low = initial
+        self.high = initial
+        self.indeterminate_count = 0  # the number of indeterminate additions
         self._bits = 1
 
     def add(self, number: Amount, *, certain: bool) -> None:
@@ -182,7 +186,7 @@ class _PossibleSums:
             self.low += number
             self.high += number
             return
-        self.unknown += 1
+        self.indeterminate_count += 1
         self.low += min(number, 0)
         self.high += max(number, 0)
         if self.high - self.low > SPREAD_MAX * self._unit:
@@ -201,9 +205,9 @@ class _PossibleSums:
         return is_between(value, nearest, nearest) and bool(self._bits >> units & 1)
 
     def __str__(self) -> str:
-        if not self.unknown:
+        if not self.indeterminate_count:
             return f"all additions were acknowledged, and their sum is {self.low}"
-        outcomes = "1 addition" if self.unknown == 1 else f"{self.unknown} additions"
+        outcomes = "1 addition" if self.indeterminate_count == 1 else f"{self.indeterminate_count} additions"
         return (
             f"with {outcomes} of unknown outcome, the possible sums range from {self.low} to {self.high}"
             + (
@@ -221,19 +225,19 @@ def _by_key(calls: Sequence[Call]) -> dict[Any, list[Call]]:
     return groups
 
 
-def _unknown_cause(groups: dict[Any, list[Call]], otherwise: str) -> str:
-    """Return the cause of an unknown verdict by rule 1, or "". `otherwise` is the caller's reason, if it has one."""
+def _unknown_cause(groups: dict[Any, list[Call]], nothing_added: str) -> str:
+    """Return why the verdict is unknown by rule 1, or "". `nothing_added` is the message if nothing was added."""
     finals = [call for calls in groups.values() for call in calls if call.f == FINAL]
     unsuccessful = [call for call in finals if call.status != "ok"]
     if len(unsuccessful) == len(finals):
         return f"no {FINAL} succeeded: there is nothing to check"
-    if otherwise:
-        return f"{otherwise}: there is nothing to check"
+    if nothing_added:
+        return f"{nothing_added}: there is nothing to check"
     if unsuccessful:
         return f"{_describe_read(unsuccessful[0])} did not succeed: the final state of its node is unknown"
     unread = [key for key, calls in groups.items() if not any(call.f == FINAL for call in calls)]
     return (
-        f"these keys had no {FINAL} operation, so their final state is unknown: {some(unread)}"
+        f"these keys had no {FINAL} operation, so their final state is unknown: {format_values(unread)}"
         if unread
         else ""
     )

@@ -22,7 +22,7 @@ from splitbrain.checkers.history.amounts import Amount, exact, is_amount, is_bet
 from splitbrain.checkers.history.calls import Call, calls_of, hashable, unknown_form
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, some
+from splitbrain.checkers.workloads.findings import Findings, format_values
 
 COUNTER = "counter"
 UNIQUE_IDS = "unique-ids"
@@ -35,11 +35,11 @@ def check_counter(history: History) -> Verdict:
         HistoryError: the history is malformed, or an amount is not a number.
     """
     findings = Findings()
-    groups: dict[Any, list[Call]] = {}
+    calls_by_key: dict[Any, list[Call]] = {}
     for call in calls_of(history):
-        groups.setdefault(hashable(call.key), []).append(call)
+        calls_by_key.setdefault(hashable(call.key), []).append(call)
     reads = 0
-    for calls in groups.values():
+    for calls in calls_by_key.values():
         adds = [
             (call, amount_of(call, history))
             for call in calls
@@ -50,19 +50,22 @@ def check_counter(history: History) -> Verdict:
             if call.f != "read" or call.status != "ok":
                 continue
             reads += 1
-            low, high = bounds.of(call)
+            low, high = bounds.during(call)
             value = count_read(call)
             if not is_between(value, low, high):
-                of = f" on counter {call.key}" if call.key is not None else ""
+                on_counter = f" on counter {call.key}" if call.key is not None else ""
                 findings.add(
                     "out-of-bounds",
                     call.complete.index,
-                    f"the read {call.span} of process {call.process}{of} returned {some([value])}, but "
+                    f"the read {call.span} of process {call.process}{on_counter} returned "
+                    f"{format_values([value])}, but "
                     f"the value must have been {low if low == high else f'between {low} and {high}'}",
                 )
-    cause = "" if groups else "the history has no counter operations: there is nothing to check"
-    notes = () if reads or not groups else ("no read succeeded, so no value of the counter was checked",)
-    return findings.verdict(COUNTER, sum(map(len, groups.values())), len(groups), cause, notes)
+    cause = "" if calls_by_key else "the history has no counter operations: there is nothing to check"
+    notes = (
+        () if reads or not calls_by_key else ("no read succeeded, so no value of the counter was checked",)
+    )
+    return findings.verdict(COUNTER, sum(map(len, calls_by_key.values())), len(calls_by_key), cause, notes)
 
 
 def amount_of(call: Call, history: History) -> Amount:
@@ -91,10 +94,11 @@ def count_read(call: Call) -> Any:
 
 
 class _Bounds:
-    """The bounds of a counter over time: sums of its additions, by invocation and by acknowledgement."""
+    """The bounds of a counter over time, from the sums of the additions that had begun or were acknowledged."""
 
-    def __init__(self, adds: Sequence[tuple[Call, Amount]], first: Amount) -> None:
-        self._initial = first
+    def __init__(self, adds: Sequence[tuple[Call, Amount]], initial: Amount) -> None:
+        self._initial = initial
+        # Both are indexed by sign: 1 for the increments, -1 for the decrements.
         self._begun = {
             sign: _PrefixSums([(call.call, n) for call, n in adds if n * sign > 0]) for sign in (1, -1)
         }
@@ -103,7 +107,7 @@ class _Bounds:
             for sign in (1, -1)
         }
 
-    def of(self, read: Call) -> tuple[Amount, Amount]:
+    def during(self, read: Call) -> tuple[Amount, Amount]:
         """Return the lowest and the highest value that the read may return."""
         end = read.ret if read.ret is not None else read.call
         low = self._initial + self._acknowledged[1].before(read.call) + self._begun[-1].before(end)
@@ -131,17 +135,17 @@ def check_unique_ids(history: History) -> Verdict:
     """
     calls = [call for call in calls_of(history) if call.f == "generate"]
     findings = Findings()
-    owner: dict[Any, Call] = {}
+    first_call_by_id: dict[Any, Call] = {}
     returned = 0
     for call in sorted((call for call in calls if call.status == "ok"), key=lambda call: call.ret or 0):
         returned += 1
-        name = (hashable(call.key), hashable(call.result))
-        first = owner.setdefault(name, call)
+        key_and_id = (hashable(call.key), hashable(call.result))
+        first = first_call_by_id.setdefault(key_and_id, call)
         if first is not call:
             findings.add(
                 "duplicate-id",
                 call.complete.index,
-                f"the ID {some([hashable(call.result)])} was returned both to operation {first.span} "
+                f"the ID {format_values([hashable(call.result)])} was returned both to operation {first.span} "
                 f"of process {first.process} and to operation {call.span} of process {call.process}",
                 proof=[first],
             )

@@ -7,7 +7,7 @@ from typing import Any
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.calls import calls_of, hashable
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, some
+from splitbrain.checkers.workloads.findings import Findings, format_values
 
 ECHO = "echo"
 
@@ -23,7 +23,7 @@ def check_echo(history: History) -> Verdict:
     answered = [call for call in calls if call.status == "ok"]
     for call in answered:
         if hashable(call.argument) not in map(hashable, _payloads(call.result)):
-            received, sent = some([call.result]), some([call.argument])
+            received, sent = format_values([call.result]), format_values([call.argument])
             findings.add(
                 "altered",
                 call.complete.index,

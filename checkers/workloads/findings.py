@@ -1,4 +1,8 @@
-"""Collect a checker's findings by name, with counts and examples, and turn them into a verdict."""
+"""Collects a checker's findings by name, with counts and examples, and turns them into a verdict.
+
+A *finding* is either an anomaly, which makes the history invalid, or a harmless observation, which is only counted.
+Events are identified by their history index (`Op.index`).
+"""
 
 from __future__ import annotations
 
@@ -13,12 +17,12 @@ from splitbrain.checkers.history.values import show
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.words import counted
 
-EVIDENCE_LINES = 20
-EXAMPLES_MAX = 3
-_SHOWN = 8  # the number of elements that a message lists
-_CHARS = 40  # the length to which each is truncated
+EVIDENCE_LINES = 20  # in one verdict
+EXAMPLES_MAX = 3  # of each anomaly
+_ELEMENTS_SHOWN = 8  # the number of elements that a message lists
+_ELEMENT_CHARS = 40  # the length to which each is truncated
 
-#: What the counts of a valid history mean, by their names in Jepsen. Each follows "1 element was" or "2 elements were".
+#: The description of each harmless finding, by its name in Jepsen. It follows "1 element was" or "2 elements were".
 HARMLESS = {
     "recovered": (
         'added without an acknowledgement and later read, which is allowed (Jepsen calls this "recovered")'
@@ -37,14 +41,14 @@ class Findings:
 
     Attributes:
         counts: the number of findings of each name, including harmless ones.
-        wrong: for each anomaly, the event index and message of each example.
+        examples: for each anomaly, the event index and message of each occurrence.
         at: the indexes of the events that reveal anomalies.
         units: the plural noun for what each count measures, where it is not "cases".
-        proofs: for each anomaly, its first example, and the event indexes of the operations that prove it.
+        proofs: for each anomaly, its earliest example, and the event indexes of the operations that prove it.
     """
 
     counts: dict[str, int] = field(default_factory=dict)
-    wrong: dict[str, list[tuple[int, str]]] = field(default_factory=dict)
+    examples: dict[str, list[tuple[int, str]]] = field(default_factory=dict)
     at: list[int] = field(default_factory=list)
     units: dict[str, str] = field(default_factory=dict)
     proofs: dict[str, tuple[tuple[int, str], tuple[int, ...]]] = field(default_factory=dict)
@@ -55,54 +59,62 @@ class Findings:
             self.counts[name] = self.counts.get(name, 0) + number
 
     def add(
-        self, name: str, at: int, sentence: str, *, wrong: bool = True, proof: Iterable[Call | Op] = ()
+        self, name: str, at: int, sentence: str, *, is_anomaly: bool = True, proof: Iterable[Call | Op] = ()
     ) -> None:
-        """Count a finding that the event at index `at` reveals; with `wrong`, it is an anomaly.
+        """Count a finding that the event at index `at` reveals and, if it `is_anomaly`, keep it as an example.
 
-        `proof` has the other operations that the event contradicts. It is iterated only for a first example.
+        `proof` has the other operations that the event contradicts. It may be lazy, and is consumed only if this is
+        the earliest example of its anomaly so far.
         """
         self.count(name, 1)
-        if wrong:
+        if is_anomaly:
             self.at.append(at)
-            self.wrong.setdefault(name, []).append((at, sentence))
+            self.examples.setdefault(name, []).append((at, sentence))
             if name not in self.proofs or (at, sentence) < self.proofs[name][0]:
-                others = (one.invoke.index if isinstance(one, Call) else one.index for one in proof)
+                others = (
+                    operation.invoke.index if isinstance(operation, Call) else operation.index
+                    for operation in proof
+                )
                 self.proofs[name] = (at, sentence), (*others, at)
 
-    def several(
+    def add_elements(
         self,
         name: str,
         elements: Sequence[Hashable],
         key: Hashable,
         at: int,
-        what: str,
+        predicate: str,
         *,
         updates: Iterable[Call] = (),
         proof: Iterable[Call] = (),
     ) -> None:
-        """Report elements of one key that share an anomaly; `what` completes "the values were ...".
+        """Report elements of one key that share an anomaly, in one message. Do nothing if there are no elements.
 
-        Those of the `updates` that wrote the first element are part of the proof.
+        `predicate` completes the sentence "the values were ...". The proof consists of `proof` and those of the
+        `updates` that wrote the first element.
         """
         if elements:
-            self.count(name, len(elements) - 1)
+            self.count(name, len(elements) - 1)  # `add` counts the remaining one
             self.units[name] = "values"
-            in_key = f" in key {some([key])}" if key is not None else ""
-            subject = f"value {some(elements)}{in_key} was"
+            in_key = f" in key {format_values([key])}" if key is not None else ""
+            subject = f"value {format_values(elements)}{in_key} was"
             if len(elements) > 1:
-                subject = f"{len(elements)} values{in_key} ({some(elements)}) were"
-            self.add(name, at, f"{subject} {what}", proof=chain(proof, updates_of(elements[0], updates)))
+                subject = f"{len(elements)} values{in_key} ({format_values(elements)}) were"
+            self.add(name, at, f"{subject} {predicate}", proof=chain(proof, updates_of(elements[0], updates)))
 
     def verdict(
         self, checker: str, operations: int, keys: int, cause: str, notes: Iterable[str] = ()
     ) -> Verdict:
-        """Return ``invalid`` if there are anomalies, else ``unknown`` if there is a `cause`, else ``valid``."""
+        """Return ``invalid`` if there are anomalies, else ``unknown`` if there is a `cause`, else ``valid``.
+
+        `operations` and `keys` are the numbers checked. `cause` says why the check is inconclusive, or is empty.
+        """
         lines = [
             f"{name} ({self._total(name)}): {message}"
-            for name, examples in self.wrong.items()
+            for name, examples in self.examples.items()
             for _, message in sorted(examples)[:EXAMPLES_MAX]
         ]
-        harmless = {name: count for name, count in self.counts.items() if name not in self.wrong}
+        harmless = {name: count for name, count in self.counts.items() if name not in self.examples}
         counts = "; ".join(_describe_harmless(name, count) for name, count in harmless.items())
         (_, summary), proof = next(iter(self.proofs.values()), ((0, ""), ()))
         return Verdict(
@@ -110,10 +122,10 @@ class Findings:
             checker=checker,
             operations=operations,
             keys=keys,
-            cause=cause or None if not lines else None,
+            cause=None if lines else cause or None,
             evidence=tuple(lines[:EVIDENCE_LINES]),
             at=tuple(sorted(set(self.at))),
-            anomalies={name: self.counts[name] for name in sorted(self.wrong)},
+            anomalies={name: self.counts[name] for name in sorted(self.examples)},
             proof=proof,
             reason=summary,
             notes=(*([counts] if counts else []), *notes),
@@ -121,7 +133,7 @@ class Findings:
 
     def _total(self, name: str) -> str:
         """Format the count of an anomaly, with its unit if the count covers more than one example."""
-        if len(self.wrong[name]) == 1:
+        if len(self.examples[name]) == 1:
             return str(self.counts[name])
         return f"{self.counts[name]} {self.units.get(name, 'cases')} in total"
 
@@ -149,22 +161,22 @@ def _describe_harmless(name: str, count: int) -> str:
     return f"{counted(count, 'message' if name == 'unseen' else 'element')} {verb} {HARMLESS[name]}"
 
 
-def some(elements: Sequence[Hashable]) -> str:
+def format_values(elements: Sequence[Hashable]) -> str:
     """Format the first few elements for a message.
 
-    >>> some([3, "x", 7])
+    >>> format_values([3, "x", 7])
     '3, x, 7'
     """
     shown = [
-        _truncate(element) if isinstance(element, str) else show(element, _CHARS)
-        for element in elements[:_SHOWN]
+        _truncate(element) if isinstance(element, str) else show(element, _ELEMENT_CHARS)
+        for element in elements[:_ELEMENTS_SHOWN]
     ]
-    more = f" and {len(elements) - _SHOWN} more" if len(elements) > _SHOWN else ""
+    more = f" and {len(elements) - _ELEMENTS_SHOWN} more" if len(elements) > _ELEMENTS_SHOWN else ""
     return ", ".join(shown) + more
 
 
 def _truncate(text: str) -> str:
-    return text if len(text) <= _CHARS else text[: _CHARS - 3] + "..."
+    return text if len(text) <= _ELEMENT_CHARS else text[: _ELEMENT_CHARS - 3] + "..."
 
 
 def report_unwritten(reads: Iterable[Call], updates: Iterable[Call], findings: Findings) -> None:
@@ -181,5 +193,5 @@ def report_unwritten(reads: Iterable[Call], updates: Iterable[Call], findings: F
             and not is_transaction(call.result)
         ):
             unwritten = [element for element in map(hashable, call.result) if element not in known]
-            what = f"returned by the read {call.span} of process {call.process}, but never written"
-            findings.several("unexpected", unwritten, hashable(call.key), call.complete.index, what)
+            predicate = f"returned by the read {call.span} of process {call.process}, but never written"
+            findings.add_elements("unexpected", unwritten, hashable(call.key), call.complete.index, predicate)

@@ -1,9 +1,10 @@
 """Three checkers for single anomalies: long fork, causal reverse and G2.
 
 `long-fork`
-    Each member of a group is written once, and a read of the group sees some members. Of any two reads, one must see
-    everything that the other sees. If one sees a without b and the other b without a, they observed two orders of the
-    writes, which parallel snapshot isolation allows and snapshot isolation does not.
+    A *group* is a set of keys (or of set elements) that are always read together. Each *member* of a group is written
+    once, and a read of the group sees some members. Of any two reads, one must see everything that the other sees. If
+    one sees a without b and the other b without a, they observed two orders of the writes, which parallel snapshot
+    isolation allows and snapshot isolation does not.
 
 `causal-reverse`
     A write that was acknowledged before another began must be in every read that has the other (strict
@@ -16,8 +17,8 @@
 Input rules
     1. A read returns a list of members or values, or of micro-operations ``["r", key, value]`` with null for an absent
        key.
-    2. Each key is a separate group.
-    3. Inserts of Jepsen's tests have the key in their value: ``[key, [id, null]]``.
+    2. A read of micro-operations covers the group of their keys. Otherwise each operation's key names its group.
+    3. In Jepsen's G2 tests an insert's key is in its value: ``[key, [id, null]]`` or ``[key, [null, id]]``.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.calls import Call, calls_of, completed_steps, hashable
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, elements_read, report_unwritten, some
+from splitbrain.checkers.workloads.findings import Findings, elements_read, format_values, report_unwritten
 
 LONG_FORK = "long-fork"
 CAUSAL_REVERSE = "causal-reverse"
@@ -47,27 +48,31 @@ def check_long_fork(history: History) -> Verdict:
     findings = Findings()
     groups: dict[Any, list[tuple[Call, frozenset[Any]]]] = {}
     group_of: dict[Any, Any] = {}
-    mixed = ""
+    mixed_groups_message = ""
     calls = calls_of(history)
     for call in calls:
-        if call.status == "ok" and (seen := _seen(call)) is not None:
+        if call.status == "ok" and (seen := _members_seen(call)) is not None:
             group = _group(call)
             groups.setdefault(group, []).append((call, seen))
             for member in group if _is_read_only_txn(call.result) else ():
                 if group_of.setdefault(member, group) != group:
-                    mixed = (
+                    mixed_groups_message = (
                         f"key {member} is read together with different sets of keys; this checker "
                         "requires each key to be read with the same other keys every time"
                     )
     for reads in groups.values():
+        # Sorted by size, the reads are ordered by inclusion if each is a subset of the next.
         reads.sort(key=lambda read: (len(read[1]), read[0].call))
         for (smaller, fewer), (larger, more) in itertools.pairwise(reads):
             if not fewer <= more:
-                first, second = some(_ordered(fewer - more)), some(_ordered(more - fewer))
-                written = "the write to key " if _is_read_only_txn(smaller.result) else "element "
+                only_in_smaller, only_in_larger = (
+                    format_values(_ordered(fewer - more)),
+                    format_values(_ordered(more - fewer)),
+                )
+                noun = "the write to key " if _is_read_only_txn(smaller.result) else "element "
                 message = (
-                    f"the read {smaller.span} of process {smaller.process} saw {written}{first} but not {written}"
-                    f"{second}, while the read {larger.span} of process {larger.process} saw the opposite"
+                    f"the read {smaller.span} of process {smaller.process} saw {noun}{only_in_smaller} but not {noun}"
+                    f"{only_in_larger}, while the read {larger.span} of process {larger.process} saw the opposite"
                 )
                 findings.add(
                     "long-fork",
@@ -77,7 +82,7 @@ def check_long_fork(history: History) -> Verdict:
                 )
     _report_unwritten(calls, findings)
     compared = any(len(reads) > 1 for reads in groups.values())
-    cause = mixed if compared else "no group of keys was read twice: there is nothing to check"
+    cause = mixed_groups_message if compared else "no group of keys was read twice: there is nothing to check"
     return findings.verdict(LONG_FORK, len(calls), len(groups), cause)
 
 
@@ -87,11 +92,11 @@ def _report_unwritten(calls: Sequence[Call], findings: Findings) -> None:
     )
 
 
-def _seen(call: Call) -> frozenset[Any] | None:
+def _members_seen(call: Call) -> frozenset[Any] | None:
     """Return the members that a read saw; None for any other operation."""
     value = completed_steps(call)
     if _is_read_only_txn(value):
-        return frozenset(hashable(op[1]) for op in value if op[2] is not None)
+        return frozenset(hashable(key) for _, key, read_value in value if read_value is not None)
     return frozenset(map(hashable, elements_read(call))) if call.f == "read" else None
 
 
@@ -143,8 +148,8 @@ def check_causal_reverse(history: History) -> Verdict:
             if latest is None:
                 continue
             compared += 1
-            before = [writes[n] for _, n in acknowledged[: bisect_left(rets, latest.call)]]
-            missing = [write for write in before if hashable(write.argument) not in seen]
+            earlier_writes = [writes[n] for _, n in acknowledged[: bisect_left(rets, latest.call)]]
+            missing = [write for write in earlier_writes if hashable(write.argument) not in seen]
             if missing:
                 findings.add(
                     "missing-cause",
@@ -159,10 +164,10 @@ def check_causal_reverse(history: History) -> Verdict:
 
 def _causal_reverse_message(read: Call, latest: Call, missing: Sequence[Call]) -> str:
     return (
-        f"the read {read.span} of process {read.process} saw {some([hashable(latest.argument)])} but not "
-        f"{some([hashable(write.argument) for write in missing])}, although write {missing[0].span} (value "
-        f"{some([hashable(missing[0].argument)])}) completed before write {latest.span} (value "
-        f"{some([hashable(latest.argument)])}) began"
+        f"the read {read.span} of process {read.process} saw {format_values([hashable(latest.argument)])} but not "
+        f"{format_values([hashable(write.argument) for write in missing])}, although write {missing[0].span} (value "
+        f"{format_values([hashable(missing[0].argument)])}) completed before write {latest.span} (value "
+        f"{format_values([hashable(latest.argument)])}) began"
     )
 
 
@@ -173,20 +178,20 @@ def check_g2(history: History) -> Verdict:
         HistoryError: the history is malformed.
     """
     findings = Findings()
-    first: dict[Any, Call] = {}
+    first_insert: dict[Any, Call] = {}
     calls = [call for call in calls_of(history) if call.f == "insert"]
     for call in sorted((call for call in calls if call.ret is not None), key=lambda call: call.ret or 0):
         if call.status != "ok":
             continue
         key = _insert_key(call)
-        other = first.setdefault(key, call)
+        other = first_insert.setdefault(key, call)
         if other is not call:
             message = (
-                f"two inserts for key {some([key])} succeeded, but at most one may: operations "
+                f"two inserts for key {format_values([key])} succeeded, but at most one may: operations "
                 f"{other.span} and {call.span}"
             )
             findings.add("G2", call.complete.index, message, proof=[other])
-    cause = "" if first else "no insert succeeded: there is nothing to check"
+    cause = "" if first_insert else "no insert succeeded: there is nothing to check"
     return findings.verdict(G2, len(calls), len({_insert_key(call) for call in calls}), cause)
 
 

@@ -49,32 +49,40 @@ def check_multi_register(
         for key, group in histories.items()
     }
     not_valid = [(key, verdict) for key, verdict in verdicts.items() if verdict.valid != "valid"]
+    # A verdict that the independent second checker contradicted reveals a bug in splitbrain, and takes precedence.
     if disputed := next((verdict for verdict in verdicts.values() if verdict.has_disagreement), None):
         return replace(disputed, checker=NAME)
-    valid = worst(verdict.valid for verdict in verdicts.values())
-    first = next((verdict for _, verdict in not_valid if verdict.valid == valid), Verdict(valid=valid))
+    validity = worst(verdict.valid for verdict in verdicts.values())
+    reported = next(
+        (verdict for _, verdict in not_valid if verdict.valid == validity), Verdict(valid=validity)
+    )
     return replace(
-        first,
+        reported,
         checker=NAME,
         operations=sum(verdict.operations for verdict in verdicts.values()),
         keys=len(groups),
-        confirmation=_combined(first, verdicts.values()),
+        confirmation=_combined_confirmation(reported, verdicts.values()),
         failing_keys=tuple(key for key, verdict in not_valid if verdict.valid == "invalid"),
         unknown_keys=tuple(key for key, verdict in not_valid if verdict.valid == "unknown"),
-        at=tuple(sorted(_last_line(groups, key) for key, verdict in not_valid if verdict.valid == "invalid")),
+        at=tuple(
+            sorted(_last_event_index(groups, key) for key, verdict in not_valid if verdict.valid == "invalid")
+        ),
     )
 
 
-def _combined(shown: Verdict, verdicts: Iterable[Verdict]) -> Confirmation | None:
-    """Merge the confirmations of all groups, keeping the counterexample of the verdict `shown`."""
-    parts = [verdict.confirmation for verdict in verdicts if verdict.confirmation is not None]
-    if not parts:
+def _combined_confirmation(reported: Verdict, verdicts: Iterable[Verdict]) -> Confirmation | None:
+    """Add up how many keys the independent second checker confirmed in all groups; None if it did not run.
+
+    The other fields come from `reported`, the verdict whose counterexample is printed.
+    """
+    confirmations = [verdict.confirmation for verdict in verdicts if verdict.confirmation is not None]
+    if not confirmations:
         return None
     return replace(
-        shown.confirmation or parts[0],
-        keys=sum(part.keys for part in parts),
-        confirmed_keys=sum(part.confirmed_keys for part in parts),
-        reason=next((part.reason for part in parts if part.reason), ""),
+        reported.confirmation or confirmations[0],
+        keys=sum(confirmation.keys for confirmation in confirmations),
+        confirmed_keys=sum(confirmation.confirmed_keys for confirmation in confirmations),
+        reason=next((confirmation.reason for confirmation in confirmations if confirmation.reason), ""),
     )
 
 
@@ -86,5 +94,6 @@ def _model(initial: Any) -> MultiRegister:
     return model
 
 
-def _last_line(groups: dict[Any, list[Op]], name: str) -> int:
+def _last_event_index(groups: dict[Any, list[Op]], name: str) -> int:
+    """Return the index of the last event of the group whose key is printed as `name`."""
     return next(lines[-1].index for key, lines in groups.items() if show(key) == name)

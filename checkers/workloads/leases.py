@@ -9,9 +9,11 @@ Each key is held by one process at a time, with these operations:
 
 A lease that was granted or renewed by an operation that began at t lasts at least until t + ttl, because the store
 cannot have started counting earlier. A ``look`` that finds nothing within that time is a violation (expired-early),
-unless a client tried to hold or drop the key meanwhile. A hold is not checked if an earlier one may still have replaced
-its lease: a concurrent one, or an indeterminate one within twice the ttl. A ``look`` that began after a successful drop
-must not find that lease (alive-after-drop). Late expiry is allowed, since a safe store may stop a lease's clock.
+unless a client tried to hold or drop the key meanwhile. A ``look`` that began after a successful drop must not find
+that lease (alive-after-drop). Late expiry is allowed, since a safe store may stop a lease's clock.
+
+A hold is not checked if an earlier hold may have taken effect after it, and so replaced its lease. That is the case if
+the earlier one was concurrent, or was indeterminate and timed out less than twice the ttl before.
 
 All times come from the history, and so from the harness's single clock. A history without times is ``unknown``.
 """
@@ -26,7 +28,7 @@ from typing import Any
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, some
+from splitbrain.checkers.workloads.findings import Findings, format_values
 
 NAME = "lease"
 _LATE_TTLS = 2  # an indeterminate hold may take effect up to this many TTLs after its timeout
@@ -63,26 +65,28 @@ def _check_key(calls: Sequence[Call], findings: Findings, ttl_ns: int) -> int:
     """Check one key, and return the number of reads that fell within a lease."""
     checked = 0
     holds, renewals, drops = _Holds(calls, ttl_ns), _by_lease(calls, "renew"), _by_lease(calls, "drop")
-    for look in calls:
-        if look.f != "look" or look.ret is None or look.status != "ok":
+    for read in calls:
+        if read.f != "look" or read.ret is None or read.status != "ok":
             continue
-        hold = holds.active_during(look)
+        hold = holds.active_during(read)
         if hold is not None:
             renewed = renewals.get(hashable(hold.result))
-            until_ns = (renewed.since_ns(hold, look) if renewed else hold.invoke.time_ns) + ttl_ns
-            if look.complete.time_ns < until_ns:
+            until_ns = (renewed.lease_start_ns(hold, read) if renewed else hold.invoke.time_ns) + ttl_ns
+            if read.complete.time_ns < until_ns:
                 checked += 1
-                if look.result is None:
-                    _report_early_expiry(findings, hold, look, until_ns)
-        dropped = drops.get(hashable(look.result)) if look.result is not None else None
-        if dropped is not None and dropped.rets[0] <= look.call:
-            lease = some([hashable(look.result)])
+                if read.result is None:
+                    _report_early_expiry(findings, hold, read, until_ns)
+        dropped = drops.get(hashable(read.result)) if read.result is not None else None
+        if (
+            dropped is not None and dropped.rets[0] <= read.call
+        ):  # its first drop returned before the read began
+            lease = format_values([hashable(read.result)])
             drop_span = dropped.calls[0].span
             message = (
-                f"the read {look.span} of process {look.process} still found the value {lease} after "
+                f"the read {read.span} of process {read.process} still found the value {lease} after "
                 f"operation {drop_span} had released its lease"
             )
-            findings.add("alive-after-drop", look.complete.index, message, proof=dropped.calls[:1])
+            findings.add("alive-after-drop", read.complete.index, message, proof=dropped.calls[:1])
     return checked
 
 
@@ -92,26 +96,31 @@ class _Holds:
     def __init__(self, calls: Sequence[Call], ttl_ns: int) -> None:
         self._calls = [call for call in calls if call.f in ("hold", "drop") and call.status != "fail"]
         self._begun = [call.call for call in self._calls]
-        self._certain: list[bool] = []
-        done, late_ns = -1, -_NEVER_NS  # until when earlier holds may still have put the key with their lease
+        self._certain: list[
+            bool
+        ] = []  # for each of `_calls`, whether it is a hold that certainly owned the key
+        # Until when an earlier hold may take effect: a position in real-time order (like `Call.ret`) for completed
+        # holds, and a timestamp for indeterminate ones.
+        last_hold_ret, indeterminate_until_ns = -1, -_NEVER_NS
         for call in self._calls:
-            alone = call.call > done and call.invoke.time_ns > late_ns
-            self._certain.append(call.f == "hold" and call.ret is not None and alone)
+            is_uncontested = call.call > last_hold_ret and call.invoke.time_ns > indeterminate_until_ns
+            self._certain.append(call.f == "hold" and call.ret is not None and is_uncontested)
             if call.f == "hold" and call.ret is not None:
-                done = max(done, call.ret)
+                last_hold_ret = max(last_hold_ret, call.ret)
             elif call.f == "hold":
                 has_completion = call.complete is not call.invoke
-                late_ns = max(
-                    late_ns, call.complete.time_ns + _LATE_TTLS * ttl_ns if has_completion else _NEVER_NS
+                indeterminate_until_ns = max(
+                    indeterminate_until_ns,
+                    call.complete.time_ns + _LATE_TTLS * ttl_ns if has_completion else _NEVER_NS,
                 )
 
-    def active_during(self, look: Call) -> Call | None:
+    def active_during(self, read: Call) -> Call | None:
         """Return the hold that is certainly active throughout a read, or None."""
-        index = bisect_left(self._begun, look.ret or look.call) - 1
+        index = bisect_left(self._begun, read.ret or read.call) - 1
         if index < 0 or not self._certain[index]:
             return None
         hold = self._calls[index]
-        return hold if hold.ret is not None and hold.ret < look.call else None
+        return hold if hold.ret is not None and hold.ret < read.call else None
 
 
 class _LeaseEvents:
@@ -120,20 +129,22 @@ class _LeaseEvents:
     def __init__(self, calls: Sequence[Call]) -> None:
         self.calls = sorted(calls, key=lambda call: call.ret or 0)
         self.rets = [call.ret or 0 for call in self.calls]
-        self._last = list(accumulate(self.calls, _later))
+        # For each prefix of `calls`, the call in it that was invoked last.
+        self._latest_invoked = list(accumulate(self.calls, _invoked_later))
 
-    def since_ns(self, hold: Call, look: Call) -> int:
+    def lease_start_ns(self, hold: Call, read: Call) -> int:
         """Return the start of the latest renewal between the hold and the read, or else that of the hold."""
-        index = bisect_right(self.rets, look.call - 1) - 1
-        last = self._last[index] if index >= 0 else hold
+        index = bisect_right(self.rets, read.call - 1) - 1
+        last = self._latest_invoked[index] if index >= 0 else hold
         return last.invoke.time_ns if last.call > hold.call else hold.invoke.time_ns
 
 
-def _later(one: Call, other: Call) -> Call:
+def _invoked_later(one: Call, other: Call) -> Call:
     return one if one.call > other.call else other
 
 
 def _by_lease(calls: Sequence[Call], f: str) -> dict[Any, _LeaseEvents]:
+    """Group the successful operations called `f` by the name of their lease, which they return."""
     by_lease: dict[Any, list[Call]] = {}
     for call in calls:
         if call.f == f and call.status == "ok":
@@ -141,11 +152,11 @@ def _by_lease(calls: Sequence[Call], f: str) -> dict[Any, _LeaseEvents]:
     return {lease: _LeaseEvents(lease_calls) for lease, lease_calls in by_lease.items()}
 
 
-def _report_early_expiry(findings: Findings, hold: Call, look: Call, until_ns: int) -> None:
-    left_ms = (until_ns - look.complete.time_ns) / 1e6
-    where = some([hashable(look.key)])
+def _report_early_expiry(findings: Findings, hold: Call, read: Call, until_ns: int) -> None:
+    left_ms = (until_ns - read.complete.time_ns) / 1e6
+    key_text = format_values([hashable(read.key)])
     message = (
-        f"the read {look.span} of process {look.process} found key {where} gone, {left_ms:.0f} ms "
+        f"the read {read.span} of process {read.process} found key {key_text} gone, {left_ms:.0f} ms "
         f"before the lease from operation {hold.span} was due to expire"
     )
-    findings.add("expired-early", look.complete.index, message, proof=[hold])
+    findings.add("expired-early", read.complete.index, message, proof=[hold])

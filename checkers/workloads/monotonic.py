@@ -10,7 +10,8 @@ Input rules
     2. A list of rows holds observations from the past, which are compared only by their values.
     3. An operation that is not a read, and returns a single value, has created that value. So it precedes the reads of
        the value, and no other operation may create it again.
-    4. Additions observe nothing if all of them return their own amount.
+    4. Some clients record the argument of an update, such as the amount added, as its result. If all successful
+       operations of one name may be of that sort (`_may_echo_argument`), their results are not observations.
 """
 
 from __future__ import annotations
@@ -32,13 +33,23 @@ from splitbrain.checkers.workloads.findings import Findings
 
 NAME = "monotonic"
 ORDERS = ("realtime", "process", "none")
-_TIMESTAMP, _VALUE = "the timestamp", "the value"
-_ROW_FIELDS = (("sts", "ts", "timestamp"), ("val", "value"))
-_STEPS_SHOWN = 6
+_TIMESTAMP, _VALUE = "the timestamp", "the value"  # names of observed values, as they appear in messages
+_ROW_FIELDS = (
+    ("sts", "ts", "timestamp"),
+    ("val", "value"),
+)  # the field names for a row's timestamp, and its value
+_STEPS_SHOWN = 6  # edges of a cycle that a message explains
 
 
 class _Observation(NamedTuple):
-    """The values that an operation saw, keyed by their names in messages. `created` names the one that it created."""
+    """The values that an operation observed.
+
+    Attributes:
+        call: the operation.
+        values: each value, by the name under which messages refer to it, such as "the timestamp" or "key 3".
+        created: the name of the value that the operation created (rule 3), or "".
+        is_past: whether it is a row from the past (rule 2), to which the time of the operation does not apply.
+    """
 
     call: Call
     values: dict[str, Any]
@@ -67,11 +78,11 @@ def check_monotonic(history: History, *, order: str = "realtime", unique: bool =
         raise CheckerCallError(f"option order of checker {NAME} is {order!r}; give {', '.join(ORDERS)}")
     calls = calls_of(history)
     answered = [call for call in calls if call.status == "ok"]
-    observers = {call.f for call in answered if not _may_acknowledge(call)}
+    observing_fs = {call.f for call in answered if not _may_echo_argument(call)}
     observations = [
         observation
         for call in answered
-        if call.f in observers
+        if call.f in observing_fs
         for observation in _observations(call, unique=unique)
     ]
     findings = Findings()
@@ -109,8 +120,8 @@ def _is_read(call: Call) -> bool:
     return "read" in call.f or call.f in ("get", "r")
 
 
-def _may_acknowledge(call: Call) -> bool:
-    """Whether the result may only repeat the argument, by rule 4."""
+def _may_echo_argument(call: Call) -> bool:
+    """Whether this is an update whose result may be a mere acknowledgement: null, or its own argument (rule 4)."""
     if _is_read(call) or call.f in WRITES or call.result not in (None, call.argument):
         return False
     is_addition = SPELLINGS.get(call.f, call.f) == "add" or call.result == 1
@@ -118,6 +129,7 @@ def _may_acknowledge(call: Call) -> bool:
 
 
 def _observations(call: Call, *, unique: bool) -> Iterator[_Observation]:
+    """Yield what a successful operation observed: one observation, or one for each row."""
     result, is_read = call.result, _is_read(call)
     if isinstance(result, list | tuple) and all(isinstance(row, dict | list | tuple) for row in result):
         yield from (_Observation(call, _values(call, row), is_past=True) for row in result)
@@ -130,18 +142,19 @@ def _observations(call: Call, *, unique: bool) -> Iterator[_Observation]:
 
 
 def _values(call: Call, result: Any) -> dict[str, Any]:
+    """Parse a result or a row into named values, by rule 1."""
     if isinstance(result, dict):
         fields = {str(name).removeprefix(":"): value for name, value in result.items()}
         row = [[fields[name] for name in names if name in fields] for names in _ROW_FIELDS]
-        result = [found[0] for found in row] if all(row) else result
+        result = [matches[0] for matches in row] if all(row) else result
     values = {}
     if isinstance(result, list | tuple) and len(result) == 2:
         values[_TIMESTAMP], result = result
-    scope = "" if call.key is None else f" of key {show(hashable(call.key))}"
+    key_suffix = "" if call.key is None else f" of key {show(hashable(call.key))}"
     if isinstance(result, dict):
-        values |= {f"key {show(hashable(key))}{scope}": value for key, value in result.items()}
+        values |= {f"key {show(hashable(key))}{key_suffix}": value for key, value in result.items()}
     else:
-        values[_VALUE + scope] = result
+        values[_VALUE + key_suffix] = result
     if not all(value is None or is_amount(value) for value in values.values()):
         raise unknown_form(call, "a number, a map from keys to numbers, or [timestamp, value]")
     return values
@@ -157,7 +170,7 @@ def _order_by_value(
     """Add edges from lower to higher values of `name`, and report a value that was created twice."""
     ranks = {node: observations[node].rank(name) for node in nodes}
     levels = [list(equal) for _, equal in groupby(sorted(nodes, key=ranks.__getitem__), ranks.__getitem__)]
-    for lower, higher in pairwise(levels):
+    for lower, higher in pairwise(levels):  # join each two levels of equal values by a new auxiliary node
         for node in lower:
             graph[node].append(len(graph))
         graph[len(graph)] = higher
@@ -181,19 +194,22 @@ def _order_by_time(
     calls = {
         node: observation.call for node, observation in enumerate(observations) if not observation.is_past
     }
-    last: dict[int, int] = {}
+    previous_node: dict[int, int] = {}
     for node, call in calls.items():
-        if call.process in last:
-            graph[last[call.process]].append(node)
-        last[call.process] = node
-    ends = sorted((call.ret or 0, node) for node, call in calls.items()) if real_time else []
-    first = len(graph)
-    for number, (_, node) in enumerate(ends):
-        graph[node].append(first + number)
-        graph[first + number] = [first + number + 1] if number + 1 < len(ends) else []
+        if call.process in previous_node:
+            graph[previous_node[call.process]].append(node)
+        previous_node[call.process] = node
+    completions = sorted((call.ret or 0, node) for node, call in calls.items()) if real_time else []
+    # Add a chain of auxiliary nodes, one for each completion. An operation follows the last one before its call.
+    first_auxiliary = len(graph)
+    for number, (_, node) in enumerate(completions):
+        graph[node].append(first_auxiliary + number)
+        graph[first_auxiliary + number] = (
+            [first_auxiliary + number + 1] if number + 1 < len(completions) else []
+        )
     for node, call in calls.items():
-        if ended := bisect_left(ends, (call.call, 0)):
-            graph[first + ended - 1].append(node)
+        if ended := bisect_left(completions, (call.call, 0)):
+            graph[first_auxiliary + ended - 1].append(node)
 
 
 def _reason(earlier: _Observation, later: _Observation) -> str:

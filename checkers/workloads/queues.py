@@ -36,7 +36,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.checkers.workloads.findings import Findings, some, updates_of
+from splitbrain.checkers.workloads.findings import Findings, format_values, updates_of
 
 QUEUE = "queue"
 TOTAL_QUEUE = "total-queue"
@@ -55,6 +55,7 @@ def check_queue(history: History, *, fifo: bool = False, redelivery: bool = Fals
     groups = _by_key(history)
     dequeued = 0
     for key, calls in groups.items():
+        # (time, is_dequeue, call): an enqueue counts from its invocation, and a dequeue from its completion.
         events = [(call.call, 0, call) for call in calls if call.f == "enqueue" and call.status != "fail"]
         events += [
             (call.ret or 0, 1, call)
@@ -66,15 +67,15 @@ def check_queue(history: History, *, fifo: bool = False, redelivery: bool = Fals
             if not is_dequeue:
                 queued[hashable(call.argument)] += 1
                 continue
-            for element in _taken(call):
+            for element in _elements_taken(call):
                 dequeued += 1
                 if redelivery and queued[element] > 0:
                     continue
                 queued[element] -= 1
                 if queued[element] < 0:
-                    from_queue = f" from queue {some([key])}" if key is not None else ""
+                    from_queue = f" from queue {format_values([key])}" if key is not None else ""
                     message = (
-                        f"element {some([element])} was dequeued{from_queue} more often than it was enqueued; "
+                        f"element {format_values([element])} was dequeued{from_queue} more often than it was enqueued; "
                         f"the excess dequeue is operation {call.span}"
                     )
                     findings.add(
@@ -87,16 +88,18 @@ def check_queue(history: History, *, fifo: bool = False, redelivery: bool = Fals
     return findings.verdict(QUEUE, sum(map(len, groups.values())), len(groups), cause, notes)
 
 
-_NEVER = 1 << 62
-_Residence = tuple[
-    int, int, Any
-]  # when an element certainly entered, when it may first have left, and the element
+_NEVER = 1 << 62  # a time after all events
+#: The period in which an element was certainly queued: the completion of its enqueue, the earliest time at which it
+#: may have been removed, and the element.
+_Residence = tuple[int, int, Any]
 
 
 def _check_fifo_order(calls: Sequence[Call], findings: Findings) -> None:
     """Report elements that overtook earlier ones, and dequeues that wrongly found the queue empty."""
     dequeues = [call for call in calls if call.f in ("dequeue", "drain")]
-    dequeue_of = {element: call for call in dequeues if call.status == "ok" for element in _taken(call)}
+    dequeue_of = {
+        element: call for call in dequeues if call.status == "ok" for element in _elements_taken(call)
+    }
     enqueues = [
         (hashable(call.argument), call) for call in calls if call.f == "enqueue" and call.status != "fail"
     ]
@@ -104,27 +107,28 @@ def _check_fifo_order(calls: Sequence[Call], findings: Findings) -> None:
     enqueues = [(element, call) for element, call in enqueues if enqueue_counts[element] == 1]
     entered = [(call.ret, element) for element, call in enqueues if call.ret is not None]
     removal_times = _earliest_removals(dequeues, sum(element not in dequeue_of for _, element in entered))
-    # Elements that were never seen again get the indeterminate dequeues, in order.
+    # An element that no dequeue returned may have been removed by an indeterminate dequeue. The earliest of those are
+    # assigned to the earliest such elements.
     residences: list[_Residence] = [
         (ret, dequeue_of[element].call if element in dequeue_of else next(removal_times), element)
         for ret, element in sorted(entered, key=lambda item: item[0])
     ]
     latest = _LatestLeaver(residences)
     for element, call in enqueues:  # in order of call
-        taken = dequeue_of.get(element)
-        if taken is None or taken.ret is None:
+        dequeue = dequeue_of.get(element)
+        if dequeue is None or dequeue.ret is None:
             continue
-        leaves, other = latest.longest(call.call)
-        if leaves > taken.ret:
+        earlier_leaves, earlier_element = latest.latest_before(call.call)
+        if earlier_leaves > dequeue.ret:
             message = (
-                f"element {some([other])} was enqueued before {some([element])}, but operation "
-                f"{taken.span} dequeued {some([element])} first"
+                f"element {format_values([earlier_element])} was enqueued before {format_values([element])}, "
+                f"but operation {dequeue.span} dequeued {format_values([element])} first"
             )
             findings.add(
                 "order",
-                taken.complete.index,
+                dequeue.complete.index,
                 message,
-                proof=(enqueue for value, enqueue in enqueues if value in (other, element)),
+                proof=(enqueue for value, enqueue in enqueues if value in (earlier_element, element)),
             )
     _check_empty_dequeues(calls, residences, findings)
 
@@ -158,7 +162,7 @@ def _check_empty_dequeues(
             continue
         index = bisect_left(starts, call.call) - 1
         if index >= 0 and periods[index][1] > (call.ret or _NEVER):
-            held = some(periods[index][2])
+            held = format_values(periods[index][2])
             message = (
                 f"the dequeue {call.span} of process {call.process} found the queue empty, although "
                 f"throughout that operation the queue held at least one of these elements: {held}"
@@ -171,13 +175,13 @@ def _check_empty_dequeues(
 class _LatestLeaver:
     """Finds the element that leaves last among those enqueued by a given time. Times must not decrease."""
 
-    def __init__(self, inside: Sequence[_Residence]) -> None:
-        self._residences = inside
+    def __init__(self, residences: Sequence[_Residence]) -> None:
+        self._residences = residences
         self._index = 0
         self._last: tuple[int, Any] = (0, None)
 
-    def longest(self, time: int) -> tuple[int, Any]:
-        """Return that element's earliest removal, and the element."""
+    def latest_before(self, time: int) -> tuple[int, Any]:
+        """Among the elements enqueued before `time`, return the latest removal time, and the element that has it."""
         while self._index < len(self._residences) and self._residences[self._index][0] < time:
             _, leaves, element = self._residences[self._index]
             if leaves > self._last[0]:
@@ -205,39 +209,40 @@ def check_total_queue(history: History, *, redelivery: bool = False) -> Verdict:
 
 def _check_total(key: Any, calls: Sequence[Call], findings: Findings, *, redelivery: bool) -> str:
     """Check one queue. Return the cause of an unknown verdict, or ""."""
-    drained = max((call.call for call in calls if _drains(call)), default=-1)
-    left, unmatched, recovered = _match_dequeues(calls, drained)
+    drained = max((call.call for call in calls if _shows_empty_queue(call)), default=-1)
+    unmatched_enqueues, unmatched_dequeues, recovered = _match_dequeues(calls, drained)
     if redelivery:
-        findings.count("redelivered", len(unmatched["duplicated"]))
-        unmatched["duplicated"] = []
-    last = max(
+        findings.count("redelivered", len(unmatched_dequeues["duplicated"]))
+        unmatched_dequeues["duplicated"] = []
+    last_index = max(
         (call.complete.index for call in calls if call.f != "enqueue" and call.status == "ok"), default=0
     )
     for name, what in (
         ("unexpected", "dequeued before being enqueued"),
         ("duplicated", "dequeued more often than enqueued"),
     ):
-        findings.several(name, list(dict.fromkeys(unmatched[name])), key, last, what, updates=calls)
+        findings.add_elements(
+            name, list(dict.fromkeys(unmatched_dequeues[name])), key, last_index, what, updates=calls
+        )
     findings.count("recovered", recovered)
     indeterminate = [call for call in calls if call.f in ("dequeue", "drain") and call.status == "info"]
-    maybe_taken = Counter(element for call in indeterminate for element in _taken(call))
+    maybe_taken = Counter(element for call in indeterminate for element in _elements_taken(call))
     unknown_takes = sum(call.result is None for call in indeterminate)
-    missing = left[_BEFORE_DRAIN] - maybe_taken
+    missing = unmatched_enqueues[_BEFORE_DRAIN] - maybe_taken
     if not missing:
-        late = left[_AFTER_DRAIN] - (
-            maybe_taken - left[_BEFORE_DRAIN]
-        )  # possibly lost, but no drain followed
-        if not late:
+        # Elements that were enqueued after the last drain began may still be queued.
+        maybe_queued = unmatched_enqueues[_AFTER_DRAIN] - (maybe_taken - unmatched_enqueues[_BEFORE_DRAIN])
+        if not maybe_queued:
             return ""
         return (
-            f"the queue {some([key])} was not drained at the end, so "
-            f"{counted(late.total(), 'element')} may be either lost or still queued"
+            f"the queue {format_values([key])} was not drained at the end, so "
+            f"{counted(maybe_queued.total(), 'element')} may be either lost or still queued"
         )
     # An indeterminate drain may have removed every element.
-    drains = any(call.f == "drain" and call.result is None for call in indeterminate)
-    if drains or missing.total() <= unknown_takes:
+    has_unknown_drain = any(call.f == "drain" and call.result is None for call in indeterminate)
+    if has_unknown_drain or missing.total() <= unknown_takes:
         return (
-            f"the queue {some([key])} is missing {counted(missing.total(), 'element')}, which "
+            f"the queue {format_values([key])} is missing {counted(missing.total(), 'element')}, which "
             f"{counted(unknown_takes, 'dequeue')} with unknown outcome may have taken"
         )
     enqueues = [
@@ -245,16 +250,16 @@ def _check_total(key: Any, calls: Sequence[Call], findings: Findings, *, redeliv
         for call in calls
         if call.f == "enqueue" and call.status == "ok" and hashable(call.argument) in missing
     ]
-    by = (
+    enqueued_by = (
         f"enqueued by {'operation' if len(enqueues) == 1 else 'operations'} "
         f"{', '.join(call.span for call in enqueues[:3])}{' and others' if len(enqueues) > 3 else ''}"
     )
-    findings.several(
+    findings.add_elements(
         "lost",
         list(missing),
         key,
-        last,
-        f"{by} but never dequeued, although the queue was drained afterwards",
+        last_index,
+        f"{enqueued_by} but never dequeued, although the queue was drained afterwards",
         updates=enqueues,
     )
     return ""
@@ -281,8 +286,8 @@ def _match_dequeues(
     """
     events = [(call.call, call) for call in calls if call.f == "enqueue" and call.status != "fail"]
     events += [(call.ret or 0, call) for call in calls if call.f != "enqueue" and call.status == "ok"]
-    left: list[Counter[Any]] = [Counter(), Counter(), Counter()]
-    unmatched: dict[str, list[Any]] = {"unexpected": [], "duplicated": []}
+    unmatched_enqueues: list[Counter[Any]] = [Counter(), Counter(), Counter()]
+    unmatched_dequeues: dict[str, list[Any]] = {"unexpected": [], "duplicated": []}
     begun = set()
     recovered = 0
     for _, call in sorted(events, key=lambda event: event[0]):
@@ -294,38 +299,46 @@ def _match_dequeues(
                 if (call.ret or 0) > drained
                 else _BEFORE_DRAIN
             )
-            left[kind][hashable(call.argument)] += 1
+            unmatched_enqueues[kind][hashable(call.argument)] += 1
             begun.add(hashable(call.argument))
             continue
-        for element in _taken(call):
+        for element in _elements_taken(call):
             kind = next(
-                (kind for kind in (_BEFORE_DRAIN, _AFTER_DRAIN, _INDETERMINATE) if left[kind][element]), -1
+                (
+                    kind
+                    for kind in (_BEFORE_DRAIN, _AFTER_DRAIN, _INDETERMINATE)
+                    if unmatched_enqueues[kind][element]
+                ),
+                -1,
             )
             if kind < 0:
-                unmatched["duplicated" if element in begun else "unexpected"].append(element)
+                unmatched_dequeues["duplicated" if element in begun else "unexpected"].append(element)
             else:
-                left[kind][element] -= 1
+                unmatched_enqueues[kind][element] -= 1
                 recovered += kind == _INDETERMINATE
-    return left, unmatched, recovered
+    return unmatched_enqueues, unmatched_dequeues, recovered
 
 
-def _drains(call: Call) -> bool:
+def _shows_empty_queue(call: Call) -> bool:
+    """Whether the operation shows that the queue was empty when it took effect."""
     return call.status == "ok" and (call.f == "drain" or (call.f == "dequeue" and call.result is None))
 
 
-def _taken(call: Call) -> list[Any]:
+def _elements_taken(call: Call) -> list[Any]:
+    """Return the elements that a dequeue or a drain returned."""
     if call.f == "drain" and isinstance(call.result, list | tuple | set | frozenset):
         return [hashable(element) for element in call.result]
     return [] if call.result is None else [hashable(call.result)]
 
 
 def _by_key(history: History) -> dict[Any, list[Call]]:
+    """Group the operations by queue, replacing a result that means "empty" by null (rule 2)."""
     calls = calls_of(history)
     enqueued = {call.argument for call in calls if call.f == "enqueue" and isinstance(call.argument, str)}
     empty = [word for word in _EMPTY_WORDS if word not in enqueued]
     groups: dict[Any, list[Call]] = {}
     for call in calls:
         if call.f in ("enqueue", "dequeue", "drain"):
-            plain = msgspec.structs.replace(call, result=None) if call.result in empty else call
-            groups.setdefault(hashable(call.key), []).append(plain)
+            normalized = msgspec.structs.replace(call, result=None) if call.result in empty else call
+            groups.setdefault(hashable(call.key), []).append(normalized)
     return groups

@@ -31,6 +31,7 @@ from splitbrain.checkers.transactions.isolation import forbids, models_in
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.sequential import check_sequential
 
+#: The search for a serial order may explore this many nodes (`Budget.configurations`), plus so many for each event.
 _SEARCH_STEPS, _STEPS_PER_EVENT = 200_000, 20
 _LABELS_NOTE = (
     "some values are written more than once, and 5#2 means the second write of 5 to its key. The example shows one "
@@ -44,26 +45,31 @@ _Choices = Mapping[int, Any]
 def check_repeated(
     history: History, check: Callable[[History], Verdict], budget: Budget, *, model: str, allow: str
 ) -> Verdict:
-    """Return the verdict of `check`, a checker that needs unique values and has the options `model` and `allow`."""
-    labelled = _Labelled(history)
-    verdict = check(labelled.history({}))
+    """Check a history with repeated values by means of `check`, a transaction checker that needs unique values.
+
+    `model` and `allow` repeat the options that `check` was configured with.
+    """
+    labelled = _LabelledHistory(history)
+    verdict = check(labelled.history({}))  # no choice is made, so all ambiguous reads are omitted
     if verdict.valid == "valid" and labelled.candidates:
-        linear = (
+        serial_verdict = (
             None if labelled.has_lists else _by_serial_order(labelled.history(None), budget, model, allow)
         )
-        if linear is not None:
+        if serial_verdict is not None:
             return replace(
-                linear,
+                serial_verdict,
                 checker=verdict.checker,
                 model=verdict.model,
                 keys=verdict.keys,
                 failing_keys=(),
                 notes=(),
-                violated=(verdict.model,) if linear.valid == "invalid" else (),
+                violated=(verdict.model,) if serial_verdict.valid == "invalid" else (),
             )
         verdict = _by_choices(labelled, check, budget, verdict)
-    if verdict.valid == "invalid":  # other choices may satisfy the weaker models
-        evidence = verdict.evidence[verdict.evidence[0].startswith("anomalies found") :]
+    if verdict.valid == "invalid":
+        # Drop the line that names the weakest violated models: other choices may satisfy those.
+        has_summary_line = verdict.evidence[0].startswith("anomalies found")
+        evidence = verdict.evidence[1:] if has_summary_line else verdict.evidence
         return replace(
             verdict,
             notes=(_LABELS_NOTE,),
@@ -80,9 +86,10 @@ def _by_serial_order(history: History, budget: Budget, model: str, allow: str) -
     forbidden = {anomaly for name in models_in(model) if name != "causal" for anomaly in forbids(name)}
     has_real_time = "G0-realtime" in forbidden
     serial = forbids("strong-serializable" if has_real_time else "strong-session-serializable")
-    # With an initial value, a read of null stands for it, which the search does not know.
+    # Finding no serial order proves a violation only if the model is exactly serializability. It proves nothing if the
+    # history has an initial value: a read of null then stands for that value, which the search does not know.
     is_exact = forbidden == serial and not allow and history.initial is None
-    if not (is_exact and has_real_time):
+    if not (is_exact and has_real_time):  # the search is only a shortcut, so limit it
         steps = _SEARCH_STEPS + _STEPS_PER_EVENT * len(history)
         budget = replace(budget, configurations=min(budget.configurations, steps))
     search = check_linearizable if has_real_time else check_sequential
@@ -90,11 +97,13 @@ def _by_serial_order(history: History, budget: Budget, model: str, allow: str) -
     return verdict if verdict.valid == "valid" or (is_exact and verdict.valid == "invalid") else None
 
 
-class _Labelled:
+class _LabelledHistory:
     """A history's transactions with a label for each repeated write.
 
+    A micro-operation is identified by (t, step): the number of its transaction, and its position in that transaction.
+
     Attributes:
-        candidates: for each choice its labels, the most likely first.
+        candidates: for each choice, the labels of the writes that the read may have observed, the most likely first.
     """
 
     def __init__(self, history: History) -> None:
@@ -103,9 +112,11 @@ class _Labelled:
         self.has_lists = any(
             f == "append" for transaction in self._transactions for f, _, _ in transaction.ops
         )
-        self._initial = () if self.has_lists else (None, hashable(history.initial))
-        self._writes: dict[Hashable, list[tuple[int, int]]] = {}
-        self._labels: dict[tuple[int, int], str] = {}
+        self._initial = (
+            () if self.has_lists else (None, hashable(history.initial))
+        )  # values that need no write
+        self._writes: dict[Hashable, list[tuple[int, int]]] = {}  # the writes of each (key, value)
+        self._labels: dict[tuple[int, int], str] = {}  # the label of each write
         for t, transaction in enumerate(self._transactions):
             for step, (f, key, value) in enumerate(transaction.ops):
                 if f != "r":
@@ -113,7 +124,7 @@ class _Labelled:
                     writes.append((t, step))
                     self._labels[t, step] = f"{show(hashable(value))}#{len(writes)}"
         self.candidates: list[list[Any]] = []
-        self._numbers: dict[Hashable, int] = {}
+        self._choice_numbers: dict[Hashable, int] = {}
         #: For each read, each of its values with the number of its choice, or with None if it is unambiguous.
         self._reads = {
             (t, step): self._choices_of(t, step, key, value)
@@ -133,11 +144,11 @@ class _Labelled:
         occurrences: Counter[Hashable] = Counter()
         values: list[tuple[Any, int | None]] = []
         for value in map(hashable, result or () if self.has_lists else [result]):
-            name = (key, value, occurrences[value]) if self.has_lists else (t, step)
-            if self._is_repeated(key, value) and name not in self._numbers:
-                self._numbers[name] = len(self.candidates)
+            choice_id = (key, value, occurrences[value]) if self.has_lists else (t, step)
+            if self._is_repeated(key, value) and choice_id not in self._choice_numbers:
+                self._choice_numbers[choice_id] = len(self.candidates)
                 self.candidates.append(self._likely_labels(t, step, key, value, occurrences[value]))
-            values.append((value, self._numbers.get(name)))
+            values.append((value, self._choice_numbers.get(choice_id)))
             occurrences[value] += 1
         return values
 
@@ -148,6 +159,7 @@ class _Labelled:
         )
         if self.has_lists:
             return [self._labels[write] for write in (*writes[occurrence:], *reversed(writes[:occurrence]))]
+        # First the earlier committed writes, the latest first; then the initial value; then all other writes.
         earlier = [write for write in writes if write < (t, step) and self._transactions[write[0]].committed]
         labels = [*map(self._labels.get, reversed(earlier)), *[value] * (value in self._initial)]
         return [*labels, *(self._labels[write] for write in writes[len(earlier) :])]
@@ -165,7 +177,10 @@ class _Labelled:
         )
 
     def history(self, choices: _Choices | None) -> History:
-        """Return the labelled history without the reads whose choice is open; for None, the unlabelled one."""
+        """Return the history with labels for repeated values, omitting each read whose choice is not in `choices`.
+
+        If `choices` is None, return the transactions with their original values.
+        """
         values = {}
         for t, transaction in enumerate(self._transactions):
             ops = transaction.ops if choices is None else self._steps(t, transaction, choices)
@@ -190,16 +205,20 @@ class _Labelled:
                 choice is None or choice in choices for _, choice in self._reads[t, step]
             ):
                 read = [
-                    plain if choice is None else choices[choice] for plain, choice in self._reads[t, step]
+                    original_value if choice is None else choices[choice]
+                    for original_value, choice in self._reads[t, step]
                 ]
                 steps.append((f, key, read if self.has_lists else read[0]))
         return steps
 
 
 def _by_choices(
-    labelled: _Labelled, check: Callable[[History], Verdict], budget: Budget, base: Verdict
+    labelled: _LabelledHistory, check: Callable[[History], Verdict], budget: Budget, base: Verdict
 ) -> Verdict:
-    """Search for valid choices by backtracking, learning a conflict from each invalid set."""
+    """Search for valid choices by backtracking, learning a conflict from each invalid set.
+
+    `base` is the verdict without any ambiguous read. Choices are made in the order of their numbers.
+    """
     # For each conflict's last choice and label, the conflict's other members.
     conflicts: dict[tuple[int, Any], list[_Choices]] = {}
     choices: dict[int, Any] = {}
@@ -224,9 +243,9 @@ def _by_choices(
             shown = labelled.choices_in(verdict)
             numbers = _minimal(shown if is_invalid(shown) else list(choices), is_invalid)
             example = conflict = {number: choices[number] for number in numbers}
-        if not conflict:
+        if not conflict:  # the empty conflict: no set of choices is valid
             return check(labelled.history(example))
-        last = max(conflict)
+        last = max(conflict)  # record the conflict under its last choice, and backtrack to that choice
         conflicts.setdefault((last, conflict[last]), []).append(
             {n: conflict[n] for n in conflict if n != last}
         )
@@ -255,7 +274,11 @@ def _choose_next(
 
 
 def _minimal(numbers: list[int], is_invalid: Callable[[Sequence[int]], bool]) -> list[int]:
-    """Shrink an invalid set by binary search: the end of its shortest invalid prefix is needed, and nothing later."""
+    """Shrink an invalid set of choices to a minimal one.
+
+    Find the shortest prefix that is invalid together with the choices already kept. Its last choice is needed, and no
+    later one is. Keep that choice, and repeat with the prefix before it.
+    """
     needed: list[int] = []
     size = len(numbers)
     while size := bisect_left(range(size), True, key=lambda n: is_invalid([*numbers[:n], *needed])):

@@ -9,7 +9,7 @@ one revision to different changes. The anomalies are:
                  a change
 
 A read reports either the store's revision or that of its key's last change (`mod_revision` in etcd). Only the former
-can be compared across keys, which `reads=store` enables.
+can be compared across keys. So by default a read is compared only within its key, and with `reads=store` with all keys.
 
 A response without a revision is ignored. An operation that may have changed nothing, such as a dequeue from an empty
 queue, counts as a read.
@@ -32,11 +32,12 @@ from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.workloads.findings import Findings
 
 NAME = "revisions"
-ALL = ()  # the scope of all keys; the scope of one key is a 1-tuple
+ALL = ()  # stands for all keys in `_with_highest_predecessor`, where the 1-tuple (key,) stands for one key
 #: Operations that change something whenever they succeed, unless they write null or add 0.
 CHANGING = frozenset({
     "write", "put", "cas", "add", "append", "insert", "enqueue", "transfer", "generate", "acquire", "release",
 })  # fmt: skip
+#: Operations that change something only if they return an element.
 TAKING = frozenset({"dequeue", "drain"})
 
 
@@ -57,18 +58,22 @@ def check_revisions(history: History, *, reads: str = "key") -> Verdict:
     with_revision = [call for call in calls if call.status == "ok" and call.complete.revision is not None]
     findings = Findings()
     created_by: dict[int, Call] = {}
-    for call, before in _with_highest_predecessor(with_revision, by_key=reads == "key"):
-        revision, changes = _revision(call), _changes(call)
-        if changes and created_by.setdefault(revision, call) is not call:
+    for call, predecessor in _with_highest_predecessor(with_revision, by_key=reads == "key"):
+        revision, is_change = _revision(call), _is_change(call)
+        if is_change and created_by.setdefault(revision, call) is not call:
             message = (
                 f"{_describe(call)} created revision {revision}, and so did {_describe(created_by[revision])}"
             )
             findings.add("repeated", call.complete.index, message, proof=[created_by[revision]])
-        elif before and revision < _revision(before) + changes:
-            verb = "created" if changes else "saw"
-            known = f"{_describe(before)} had already returned revision {_revision(before)}"
-            message = f"{_describe(call)} {verb} revision {revision}, after {known}"
-            findings.add("backwards", call.complete.index, message, proof=[before])
+        elif (
+            predecessor and revision < _revision(predecessor) + is_change
+        ):  # a change must be higher by at least 1
+            verb = "created" if is_change else "saw"
+            predecessor_text = (
+                f"{_describe(predecessor)} had already returned revision {_revision(predecessor)}"
+            )
+            message = f"{_describe(call)} {verb} revision {revision}, after {predecessor_text}"
+            findings.add("backwards", call.complete.index, message, proof=[predecessor])
     cause = "" if with_revision else "no response has a revision: there is nothing to check"
     return findings.verdict(NAME, len(calls), len({hashable(call.key) for call in calls}), cause)
 
@@ -80,17 +85,21 @@ def _with_highest_predecessor(calls: list[Call], *, by_key: bool) -> Iterator[tu
         calls: successful operations, in order of invocation.
         by_key: whether a read is compared only with operations on its own key.
     """
-    ended: list[tuple[int, int]] = []
-    highest: dict[Hashable, Call] = {}
+    pending: list[
+        tuple[int, int]
+    ] = []  # a heap of (completion time, index) of the calls not yet counted in `highest`
+    highest: dict[
+        Hashable, Call
+    ] = {}  # for each key and for `ALL`, the completed call with the highest revision
     for index, call in enumerate(calls):
-        while ended and ended[0][0] < call.call:
-            last = calls[heappop(ended)[1]]
-            for scope in (ALL, (hashable(last.key),)):
-                if scope not in highest or _revision(last) > _revision(highest[scope]):
-                    highest[scope] = last
-        yield call, highest.get((hashable(call.key),) if by_key and not _changes(call) else ALL)
+        while pending and pending[0][0] < call.call:
+            completed = calls[heappop(pending)[1]]
+            for scope in (ALL, (hashable(completed.key),)):
+                if scope not in highest or _revision(completed) > _revision(highest[scope]):
+                    highest[scope] = completed
+        yield call, highest.get((hashable(call.key),) if by_key and not _is_change(call) else ALL)
         assert call.ret is not None, "it has been answered"
-        heappush(ended, (call.ret, index))
+        heappush(pending, (call.ret, index))
 
 
 def _revision(call: Call) -> int:
@@ -99,21 +108,21 @@ def _revision(call: Call) -> int:
     return revision
 
 
-def _changes(call: Call) -> bool:
+def _is_change(call: Call) -> bool:
     """Whether the operation certainly changed the store."""
     if call.f in TAKING:
         return bool(call.result)
     if call.f == "txn" and isinstance(call.argument, list | tuple):
-        return any(_writes(step) for step in call.argument)
+        return any(_is_write_step(step) for step in call.argument)
     return call.f in CHANGING and (call.f not in ("write", "put", "add") or call.argument not in (None, 0))
 
 
-def _writes(micro: Any) -> bool:
+def _is_write_step(micro_operation: Any) -> bool:
     return (
-        isinstance(micro, list | tuple)
-        and len(micro) == 3
-        and micro[0] in ("w", "append")
-        and micro[2] is not None
+        isinstance(micro_operation, list | tuple)
+        and len(micro_operation) == 3
+        and micro_operation[0] in ("w", "append")
+        and micro_operation[2] is not None
     )
 
 

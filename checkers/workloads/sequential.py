@@ -20,6 +20,7 @@ from splitbrain.checkers.models.validation import ModelError, interrupting_hung_
 from splitbrain.checkers.verdict import Verdict
 
 NAME = "sequential"
+#: The search for a linearization may explore this many nodes (`Budget.configurations`), plus so many for each event.
 _LINEARIZATION_STEPS, _STEPS_PER_EVENT = 20_000, 10
 
 
@@ -35,12 +36,15 @@ def check_sequential(
     budget = (budget or Budget()).started()
     if isinstance(model, str):
         model = _model_named(model, history)
+    # Translate synonyms, such as "get" for "read", into the names of the model's operations.
     history = in_terms_of(history, uses_of(model) or (), history.client_fs())
     if isinstance(model, MultiRegister):
-        history = with_invoked_writes(history)
+        history = with_invoked_writes(history)  # a completion may omit the writes of its transaction
     steps = min(budget.configurations, _LINEARIZATION_STEPS + _STEPS_PER_EVENT * len(history))
     verdict = check_linearizable(history, model, budget=replace(budget, configurations=steps), explain=False)
     if verdict.valid != "valid" and history.client_fs():
+        # The model may be the user's code. `returning` interrupts it with a ModelError if it hangs, and `retrying`
+        # restarts the search when it discovers a property of the model that the search must take into account.
         try:
             with collector_paused(), interrupting_hung_calls(model, budget.seconds):
                 verdict = retrying(lambda: _search(history, model, budget, explain=explain))
@@ -50,7 +54,11 @@ def check_sequential(
 
 
 def default_register(history: History) -> Model:
-    """Return a register that starts absent. In Jepsen's formats, a failed cas need not have compared anything."""
+    """Return a register that starts absent, and supports cas and delete.
+
+    A failed cas normally proves that the register held another value. In Jepsen's formats (`History.bare_mismatch`) it
+    may have failed for any reason, so the model draws no conclusion from it.
+    """
     compares = not history.bare_mismatch
     return Register(
         "kv", freeze(history.initial), cas=True, strict_nil=True, uses_mismatch=compares, delete=True
@@ -67,6 +75,7 @@ def _model_named(name: str, history: History) -> Model:
 
 
 def _search(history: History, model: Model, budget: Budget, *, explain: bool) -> Verdict:
+    """Search for a legal order that respects only the order of each process."""
     check = OrderCheck(groups_of(history, model), model, real_time=False)
     verdict = check.decide(budget)
     return check.explained(verdict, budget) if explain and verdict.valid == "invalid" else verdict

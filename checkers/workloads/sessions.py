@@ -23,7 +23,7 @@ from typing import Any
 from splitbrain.checkers.history import CheckerCallError, History
 from splitbrain.checkers.history.calls import Call, calls_of, hashable
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, elements_read, some, updates_of
+from splitbrain.checkers.workloads.findings import Findings, elements_read, format_values, updates_of
 
 NAME = "session"
 GUARANTEES = ("read-your-writes", "monotonic-reads", "monotonic-writes", "writes-follow-reads")
@@ -57,12 +57,12 @@ def check_sessions(history: History, *, guarantees: str = "+".join(GUARANTEES)) 
             reads += 1
             sessions.read(call, [hashable(value) for value in elements_read(call)])
     sessions.mark_prefixes()
-    for call, seen in sessions.reads:
-        sessions.check_order(call, seen)
+    for call, read_list in sessions.reads:
+        sessions.check_order(call, read_list)
     for name, read, message, value in sessions.violations:
         appends = updates_of(value, (call for call in calls if call.key == read.key))
         findings.add(
-            name, read.complete.index, message, wrong=name in wanted or name == UNEXPECTED, proof=appends
+            name, read.complete.index, message, is_anomaly=name in wanted or name == UNEXPECTED, proof=appends
         )
     cause = "" if reads else "no read succeeded: there is nothing to check"
     return findings.verdict(NAME, len(calls), len({hashable(call.key) for call in calls}), cause)
@@ -70,31 +70,34 @@ def check_sessions(history: History, *, guarantees: str = "+".join(GUARANTEES)) 
 
 @dataclass(slots=True)
 class _ReadList:
-    """The result of a read; it `fits` if it is a prefix of the key's longest list."""
+    """The result of a read. `is_prefix` says whether it is a prefix of the longest list that was read from its key."""
 
     values: list[Any] = field(default_factory=list)
-    fits: bool = False
+    is_prefix: bool = False
 
 
 class _Sessions:
-    """The state of all sessions. `violations` collects (guarantee, event index, message)."""
+    """What each session has appended and read, and the violations found so far."""
 
     def __init__(self) -> None:
-        self.violations: list[tuple[str, Call, str, Any]] = []  # with the missing or misplaced value
+        # The guarantee, the read that violates it, a message, and the missing or misplaced value.
+        self.violations: list[tuple[str, Call, str, Any]] = []
         self.reads: list[tuple[Call, _ReadList]] = []
-        self._appended: dict[_SessionKey, list[Any]] = {}
-        self._last: dict[_SessionKey, _ReadList] = {}
-        self._read: dict[_SessionKey, _ReadList] = {}  # all elements read so far; usually the last list
+        self._appended: dict[_SessionKey, list[Any]] = {}  # the acknowledged appends
+        self._latest_read: dict[_SessionKey, _ReadList] = {}  # the latest read
+        self._ever_read: dict[
+            _SessionKey, _ReadList
+        ] = {}  # all elements read so far; usually the latest read itself
         # (key, value) -> the session's previous append, and the elements that it had read.
-        self._before: dict[tuple[Any, Any], tuple[Any, _ReadList]] = {}
+        self._must_precede: dict[tuple[Any, Any], tuple[Any, _ReadList]] = {}
 
     def append(self, call: Call) -> None:
         """Record an append, and what must precede it in every list."""
         key, value = hashable(call.key), hashable(call.argument)
         own_appends = self._appended.setdefault((call.process, key), [])
-        self._before[key, value] = (
+        self._must_precede[key, value] = (
             own_appends[-1] if own_appends else None,
-            self._read.get((call.process, key), _ReadList()),
+            self._ever_read.get((call.process, key), _ReadList()),
         )
         if call.status == "ok":
             own_appends.append(value)
@@ -102,8 +105,8 @@ class _Sessions:
     def read(self, call: Call, values: list[Any]) -> None:
         """Record a read, and check read-your-writes and monotonic-reads."""
         key = hashable(call.key)
-        seen = _ReadList(values)
-        self.reads.append((call, seen))
+        read_list = _ReadList(values)
+        self.reads.append((call, read_list))
         session = (call.process, key)
         present = set(values)
         missing = [value for value in self._appended.get(session, ()) if value not in present]
@@ -111,56 +114,62 @@ class _Sessions:
             self._note(
                 "read-your-writes",
                 call,
-                f"lacks {some(missing)}, which the same process had appended",
+                f"lacks {format_values(missing)}, which the same process had appended",
                 missing[0],
             )
-        last = self._last.get(session, _ReadList())
-        known = self._read.get(session, last)
-        if values[: len(last.values)] != last.values:
-            vanished = [value for value in last.values if value not in present]
-            change = f"lacks {some(vanished)}, which" if vanished else "reorders values that"
+        previous_read = self._latest_read.get(session, _ReadList())
+        ever_read = self._ever_read.get(session, previous_read)
+        if values[: len(previous_read.values)] != previous_read.values:
+            vanished = [value for value in previous_read.values if value not in present]
+            change = f"lacks {format_values(vanished)}, which" if vanished else "reorders values that"
             what = (
                 f"{change} the same process had read "
-                f"(previous read: {_format_tail(last.values)}; now: {_format_tail(values)})"
+                f"(previous read: {_format_tail(previous_read.values)}; now: {_format_tail(values)})"
             )
             self._note("monotonic-reads", call, what, next(iter(vanished), None))
-        elif known is last:
-            known = seen
-        if known is not seen:
-            known = _ReadList([*values, *(value for value in known.values if value not in present)])
-        self._read[session], self._last[session] = known, seen
+        elif (
+            ever_read is previous_read
+        ):  # all reads so far were monotonic, so this one has every element read
+            ever_read = read_list
+        if ever_read is not read_list:  # keep the elements that earlier reads had and this one lacks
+            ever_read = _ReadList([*values, *(value for value in ever_read.values if value not in present)])
+        self._ever_read[session], self._latest_read[session] = ever_read, read_list
 
     def mark_prefixes(self) -> None:
         """Mark the reads that are a prefix of their key's longest list."""
         longest: dict[Any, list[Any]] = {}
-        for call, seen in self.reads:
+        for call, read_list in self.reads:
             key = hashable(call.key)
-            if len(seen.values) > len(longest.get(key, ())):
-                longest[key] = seen.values
-        for call, seen in self.reads:
-            seen.fits = longest.get(hashable(call.key), [])[: len(seen.values)] == seen.values
+            if len(read_list.values) > len(longest.get(key, ())):
+                longest[key] = read_list.values
+        for call, read_list in self.reads:
+            read_list.is_prefix = (
+                longest.get(hashable(call.key), [])[: len(read_list.values)] == read_list.values
+            )
 
-    def check_order(self, call: Call, seen: _ReadList) -> None:
+    def check_order(self, call: Call, read_list: _ReadList) -> None:
         """Check that each element of a list follows the elements that must precede it."""
         key = hashable(call.key)
-        unexpected = [value for value in seen.values if (key, value) not in self._before]
+        unexpected = [value for value in read_list.values if (key, value) not in self._must_precede]
         if unexpected:
-            self._note(UNEXPECTED, call, f"contains {some(unexpected)}, which no client appended", None)
+            self._note(
+                UNEXPECTED, call, f"contains {format_values(unexpected)}, which no client appended", None
+            )
         positions: dict[Any, int] = {}
-        for n, value in enumerate(seen.values):
+        for n, value in enumerate(read_list.values):
             positions.setdefault(value, n)
         for value, n in positions.items():
-            previous_append, before = self._before.get((key, value), (None, _ReadList()))
+            previous_append, read_before = self._must_precede.get((key, value), (None, _ReadList()))
             if previous_append is not None and positions.get(previous_append, n) >= n:
                 self._note_missing("monotonic-writes", call, value, [previous_append], "appended")
-            if seen.fits and before.fits and len(before.values) <= n:
-                continue  # both are prefixes of the longest list, so `before` is a prefix of `seen`
-            missing = [element for element in before.values if positions.get(element, n) >= n]
+            if read_list.is_prefix and read_before.is_prefix and len(read_before.values) <= n:
+                continue  # both are prefixes of the longest list, so the earlier read is a prefix of this one
+            missing = [element for element in read_before.values if positions.get(element, n) >= n]
             if missing:
                 self._note_missing("writes-follow-reads", call, value, missing, "read")
 
     def _note_missing(self, name: str, call: Call, value: Any, missing: Sequence[Any], verb: str) -> None:
-        later, earlier = some([value]), some(missing)
+        later, earlier = format_values([value]), format_values(missing)
         cause = f"the process that appended {later} had {verb} {earlier} first"
         self._note(
             name,
@@ -170,9 +179,9 @@ class _Sessions:
         )
 
     def _note(self, name: str, call: Call, what: str, value: Any) -> None:
-        message = f"the read {call.span} of key {some([hashable(call.key)])} by process {call.process} {what}"
+        message = f"the read {call.span} of key {format_values([hashable(call.key)])} by process {call.process} {what}"
         self.violations.append((name, call, message, value))
 
 
 def _format_tail(values: Sequence[Any]) -> str:
-    return f"[{'... ' if len(values) > 4 else ''}{some(values[-4:])}]"
+    return f"[{'... ' if len(values) > 4 else ''}{format_values(values[-4:])}]"

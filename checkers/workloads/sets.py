@@ -6,11 +6,11 @@ visible, or was lost.
 In `set-full`, an element is *known* once its add was acknowledged or a read returned it. Every read that begins after
 that must contain it. Those later reads classify the element:
 
-    stable       the last one contains it, or there is none and an earlier read did. Its *stable latency* is the time
-                 from becoming known to the start of the last read that lacked it, which is 0 in a linearizable set. A
-                 stable element that some later read lacked is *stale*.
-    lost         the last one lacks it. Its *lost latency* is measured in the same way.
-    never-read   there is none, and no read contains it. This proves nothing.
+    stable       the last such read contains it; or there is no such read, but an earlier read contained it. Its
+                 *stable latency* is the time from becoming known to the start of the last read that lacked it, which
+                 is 0 in a linearizable set. A stable element that one of those reads lacked is *stale*.
+    lost         the last such read lacks it. Its *lost latency* is measured in the same way.
+    never-read   there is no such read, and no other read contains it. This proves nothing.
 
 With ``linearizable`` (the default) stale elements are invalid; otherwise they are only counted. Elements whose add had
 not begun, and duplicates within a read, are always invalid. An indeterminate add may or may not become visible, but
@@ -33,18 +33,19 @@ from splitbrain.checkers.history import History, Op
 from splitbrain.checkers.history.calls import Call, calls_of, hashable, seconds
 from splitbrain.checkers.history.values import same
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, elements_read, report_unwritten, some
+from splitbrain.checkers.workloads.findings import Findings, elements_read, format_values, report_unwritten
 
 SET = "set"
 SET_FULL = "set-full"
 _ADDS = ("add", "broadcast")  # Maelstrom uses the latter
-_NEVER = 1 << 62
+_NEVER = 1 << 62  # a time after all events
 
 
 def check_set(history: History) -> Verdict:
     """Check that each key's final reads contain all acknowledged elements, and only attempted ones.
 
-    The final reads are the last ok read, and the last one that each other node answered after all adds had begun.
+    A key's final reads are its last ok read and, for each other node, the last ok read that this node answered, if it
+    began after all adds had begun.
 
     Raises:
         HistoryError: the history is malformed.
@@ -60,14 +61,18 @@ def check_set(history: History) -> Verdict:
         if not finals:
             unread.append(key)
         for final in finals:
-            _check_final_read(final, key, calls, findings, counts=final is finals[0])
+            _check_final_read(final, key, calls, findings, count_recovered=final is finals[0])
         earlier = (
             call
             for call in calls
             if call.f == "read" and not any(same(call.result, final_read.result) for final_read in finals)
         )
         report_unwritten(earlier, (call for call in calls if call.f in _ADDS), findings)
-    reason = f"the set {some(unread)} was never read" if unread and unread != [None] else "no read succeeded"
+    reason = (
+        f"the set {format_values(unread)} was never read"
+        if unread and unread != [None]
+        else "no read succeeded"
+    )
     cause = f"{reason}: there is nothing to check" if unread or not groups else ""
     return findings.verdict(SET, sum(map(len, groups.values())), len(groups), cause)
 
@@ -87,9 +92,12 @@ def _final_reads(calls: Sequence[Call]) -> list[Call]:
 
 
 def _check_final_read(
-    final: Call, key: Any, calls: Sequence[Call], findings: Findings, *, counts: bool
+    final: Call, key: Any, calls: Sequence[Call], findings: Findings, *, count_recovered: bool
 ) -> None:
-    """Report what a final read lacks or invents; with `counts`, also count the recovered elements."""
+    """Report the elements that a final read lost, invented or duplicated.
+
+    With `count_recovered`, also count those that it contains although their add was not acknowledged.
+    """
     returned = Counter(map(hashable, elements_read(final)))
     adds = [(hashable(call.argument), call) for call in calls if call.f in _ADDS]
     possible = dict.fromkeys(
@@ -101,14 +109,16 @@ def _check_final_read(
     at = final.complete.index
     read = f"the last read {final.span} of process {final.process}"
     missing = f"acknowledged before {read} began, but missing from that read"
-    findings.several("lost", [e for e in acknowledged if e not in returned], key, at, missing, updates=calls)
+    findings.add_elements(
+        "lost", [e for e in acknowledged if e not in returned], key, at, missing, updates=calls
+    )
     unexpected = f"returned by {read}, but not added before that read ended"
-    findings.several(
+    findings.add_elements(
         "unexpected", [e for e in returned if e not in possible], key, at, unexpected, updates=calls
     )
     twice = [e for e, count in returned.items() if count > 1]
-    findings.several("duplicated", twice, key, at, f"returned more than once by {read}")
-    if counts:
+    findings.add_elements("duplicated", twice, key, at, f"returned more than once by {read}")
+    if count_recovered:
         findings.count("recovered", sum(e in returned and e not in acknowledged for e in possible))
 
 
@@ -116,12 +126,12 @@ def _check_final_read(
 class _Element:
     """The history of one element in `set-full`. Times are positions in the order of events, like `Call.call`."""
 
-    status: str
+    status: str  # the best outcome among its adds: ok, else info, else fail
     begun: int = _NEVER  # the start of its first add that did not fail
     known: int | None = None  # the time at which it became known
     known_by: Op | None = None  # the completion that made it known
-    seen: Call | None = None  # the last read, by invocation, that contains it
-    missed: Call | None = None  # the last read, by invocation, that lacks it although it was known
+    last_read_with: Call | None = None  # the last read, by invocation, that contains it
+    last_read_without: Call | None = None  # the last read, by invocation, that lacks it although it was known
 
 
 @dataclass(slots=True)
@@ -206,11 +216,11 @@ def _trace_elements(key: Any, calls: Sequence[Call], findings: Findings) -> _Set
             read = f"the read {call.span} of process {call.process}"
             if len(present) < len(returned):
                 twice = [e for e, n in Counter(returned).items() if n > 1]
-                findings.several("duplicated", twice, key, at, f"returned more than once by {read}")
+                findings.add_elements("duplicated", twice, key, at, f"returned more than once by {read}")
             unexpected = [
                 e for e in returned if e not in state.elements or (call.ret or 0) < state.elements[e].begun
             ]
-            findings.several(
+            findings.add_elements(
                 "unexpected", unexpected, key, at, f"returned by {read}, but not added before that read ended"
             )
     for call, present in sorted(reads, key=lambda read: read[0].ret or 0):
@@ -239,6 +249,7 @@ def _added(calls: Sequence[Call]) -> dict[Any, _Element]:
 
 def _record_last_reads(state: _SetState, reads: Sequence[tuple[Call, set[Any]]]) -> None:
     """Record for each element the last read that contains it, and the last that lacks it after it was known."""
+    # (time, index into `elements`) in the order in which elements become known. The loop moves them into `known`.
     waiting = sorted(
         (record.known, e) for e, record in enumerate(state.elements.values()) if record.known is not None
     )
@@ -252,45 +263,51 @@ def _record_last_reads(state: _SetState, reads: Sequence[tuple[Call, set[Any]]])
             index += 1
         missed = known.keys() - present if len(present) < len(known) or not present >= known.keys() else ()
         for element in missed:
-            known[element].missed = call
+            known[element].last_read_without = call
         for element in present:
             if element in state.elements:
-                state.elements[element].seen = call
+                state.elements[element].last_read_with = call
 
 
 def _classify(key: Any, state: _SetState, findings: Findings, *, linearizable: bool, timed: bool) -> None:
     """Count each element as stable, lost or never read, and report the lost and stale ones."""
     for element, record in state.elements.items():
-        if record.known_by is None or (record.seen is None and record.missed is None):
+        if record.known_by is None or (record.last_read_with is None and record.last_read_without is None):
             findings.count("never-read" if record.status != "fail" else "failed", 1)
             continue
-        missed = record.missed
+        missed = record.last_read_without
         late_ms = (
             max(0.0, (missed.invoke.time_ns - record.known_by.time_ns) / 1e6) if missed is not None else 0.0
         )
-        lost = missed is not None and (record.seen is None or record.seen.call < missed.call)
+        lost = missed is not None and (
+            record.last_read_with is None or record.last_read_with.call < missed.call
+        )
         (state.lost_ms if lost else state.stable_ms).append(late_ms)
         if not lost:
             findings.count("stable", 1)
         if missed is not None:
-            known = f"at {seconds(record.known_by)}" if timed else f"at history index {record.known_by.index}"
-            begun = f"at {seconds(missed.invoke)}" if timed else "later"
+            known_text = (
+                f"at {seconds(record.known_by)}" if timed else f"at history index {record.known_by.index}"
+            )
+            begun_text = f"at {seconds(missed.invoke)}" if timed else "later"
             message = (
-                f"{_describe(element, key)} was present {known}, but is missing from the read {missed.span} of "
-                f"process {missed.process}, which began {begun}"
+                f"{_describe(element, key)} was present {known_text}, but is missing from the read {missed.span} of "
+                f"process {missed.process}, which began {begun_text}"
                 + ("; no later read contains it" if lost else "")
             )
             findings.add(
                 "lost" if lost else "stale",
                 missed.complete.index,
                 message,
-                wrong=lost or linearizable,
+                is_anomaly=lost or linearizable,
                 proof=[record.known_by],
             )
 
 
 def _describe(element: Any, key: Any) -> str:
-    return f"element {some([element])}" + (f" of set {some([key])}" if key is not None else "")
+    return f"element {format_values([element])}" + (
+        f" of set {format_values([key])}" if key is not None else ""
+    )
 
 
 def _quantile(values: Sequence[float], percent: int) -> float:

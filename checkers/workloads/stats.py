@@ -46,16 +46,16 @@ def check_stats(history: History) -> Verdict:
     by_f = counts(history)
     if any(outcomes["info"] < 0 for outcomes in by_f.values()):
         raise HistoryError(f"{history.source or 'history'}: there are more completions than invocations")
-    never = [
+    problems = [
         f"no {f} ever succeeded ({outcomes['ok']} ok, {outcomes['fail']} fail, {outcomes['info']} info)"
         for f, outcomes in by_f.items()
         if outcomes["ok"] == 0
     ]
     if not by_f:
-        never = ["the history has no client operations"]
+        problems = ["the history has no client operations"]
     return Verdict(
-        valid="unknown" if never else "valid",
+        valid="unknown" if problems else "valid",
         checker="outcomes of operations",
         operations=sum(sum(outcomes.values()) for outcomes in by_f.values()),
-        cause="; ".join(never) + "; check the clients' errors, or run for longer" if never else None,
+        cause="; ".join(problems) + "; check the clients' errors, or run for longer" if problems else None,
     )

@@ -5,11 +5,15 @@ Operations
     ``watch``   returns ``{"from": a, "to": b, "events": [[revision, key, value], ...]}``: all changes with a revision
                 in (a, b]. A process resumes where its last watch ended, or from the start if the argument is 0.
 
-All watches cover the same keys. The reference is the union of all delivered events and acknowledged writes, by
-revision. A response is wrong if it lacks an event of its range (gap), if its revisions do not rise (order) or lie
-outside its range (out-of-range), if one revision has two values (diverged), or if a value was never written to its key
-(unexpected). A process must resume where its last watch ended (not-resumed), unless a watch failed with the error
-"compacted". A node may lag, but must be complete for the range that it reports.
+All watches cover the same keys. Each response is compared with the *known changes*: all delivered events and
+acknowledged writes, by revision. A node may lag, but must be complete for the range that it reports. The anomalies are:
+
+    gap            a response lacks a known change within its range
+    order          the revisions in a response do not increase
+    out-of-range   a response has a revision outside its range
+    diverged       one key has two values at one revision
+    unexpected     a delivered value was never written to its key
+    not-resumed    a process did not resume where its last watch ended, and no watch had failed as "compacted"
 """
 
 from __future__ import annotations
@@ -23,7 +27,7 @@ from typing import Any, NamedTuple
 from splitbrain.checkers.history import History
 from splitbrain.checkers.history.calls import Call, calls_of, hashable, unknown_form
 from splitbrain.checkers.verdict import Verdict
-from splitbrain.checkers.workloads.findings import Findings, some
+from splitbrain.checkers.workloads.findings import Findings, format_values
 
 NAME = "watch"
 COMPACTED = "compacted"  # the requested revisions are no longer available
@@ -36,7 +40,7 @@ class _Event(NamedTuple):
 
 
 class _Watch(NamedTuple):
-    """A successful watch, with the changes that it delivered for the revisions ``(first, last]``."""
+    """A successful watch, with the changes that it delivered for the revisions above `first`, up to `last`."""
 
     call: Call
     first: int
@@ -93,15 +97,19 @@ def _known_changes(
     """Return the known changes, as revision -> key -> value, and report conflicting ones."""
     by_revision: dict[int, dict[Any, tuple[Any, Call]]] = {}
     acknowledged = ((call, event) for call in calls for event in _written(call))
-    seen = ((watch.call, event) for watch in watches for event in watch.events)
-    for call, event in sorted([*acknowledged, *seen], key=lambda pair: pair[0].call):
-        known, source = by_revision.setdefault(event.revision, {}).setdefault(event.key, (event.value, call))
-        if known != event.value:
-            both = (
-                f"{some([known])} according to operation {source.span}, but {some([event.value])} according to "
-                f"operation {call.span}"
+    delivered = ((watch.call, event) for watch in watches for event in watch.events)
+    for call, event in sorted([*acknowledged, *delivered], key=lambda pair: pair[0].call):
+        known_value, source = by_revision.setdefault(event.revision, {}).setdefault(
+            event.key, (event.value, call)
+        )
+        if known_value != event.value:
+            both_values = (
+                f"{format_values([known_value])} according to operation {source.span}, but "
+                f"{format_values([event.value])} according to operation {call.span}"
             )
-            message = f"at revision {event.revision}, key {some([event.key])} has the value {both}"
+            message = (
+                f"at revision {event.revision}, key {format_values([event.key])} has the value {both_values}"
+            )
             findings.add(
                 "diverged", max(source.complete.index, call.complete.index), message, proof=[source, call]
             )
@@ -124,10 +132,11 @@ def _written(call: Call) -> Iterator[_Event]:
 class _Changes:
     """All known changes, indexed for ranges of revisions."""
 
-    def __init__(self, happened: Mapping[int, Mapping[Any, Any]]) -> None:
-        self.revisions = sorted(happened)
-        self.keys = happened
-        self._changes = [0, *accumulate(len(happened[revision]) for revision in self.revisions)]
+    def __init__(self, by_revision: Mapping[int, Mapping[Any, Any]]) -> None:
+        self.revisions = sorted(by_revision)
+        self.by_revision = by_revision
+        # Prefix sums: entry n is the number of changes in the first n revisions.
+        self._change_counts = [0, *accumulate(len(by_revision[revision]) for revision in self.revisions)]
 
     def missing(self, watch: _Watch) -> tuple[list[int], int]:
         """Return the first few revisions of its range that a watch did not fully deliver, and their total number.
@@ -140,64 +149,74 @@ class _Changes:
             for event in watch.events
             if watch.first < event.revision <= watch.last
         }
-        if len(delivered) >= self._changes[max(start, end)] - self._changes[start]:
+        if len(delivered) >= self._change_counts[max(start, end)] - self._change_counts[start]:
             return [], 0
         counts = Counter(revision for revision, _ in delivered)
-        complete = {revision for revision, count in counts.items() if count == len(self.keys[revision])}
-        first: list[int] = []
+        complete = {
+            revision for revision, count in counts.items() if count == len(self.by_revision[revision])
+        }
+        examples: list[int] = []
         for index in range(start, end):
             if self.revisions[index] not in complete:
-                first.append(self.revisions[index])
-                if len(first) == _MISSING_SHOWN:
+                examples.append(self.revisions[index])
+                if len(examples) == _MISSING_SHOWN:
                     break
-        return first, end - start - len(complete)
+        return examples, end - start - len(complete)
 
 
-_MISSING_SHOWN = 8
+_MISSING_SHOWN = 8  # missing revisions that a message lists
 
 
 def _check_delivery(watch: _Watch, changes: _Changes, findings: Findings) -> None:
     """Check one watch for order, range and gaps."""
     at = watch.call.complete.index
     revisions = [event.revision for event in watch.events]
-    names = {(event.revision, event.key) for event in watch.events}
-    if revisions != sorted(revisions) or len(names) != len(watch.events):
+    distinct_events = {(event.revision, event.key) for event in watch.events}
+    if revisions != sorted(revisions) or len(distinct_events) != len(watch.events):
         findings.add(
-            "order", at, f"{watch} delivered revisions out of order or more than once: {some(revisions)}"
+            "order",
+            at,
+            f"{watch} delivered revisions out of order or more than once: {format_values(revisions)}",
         )
-    span = f"{watch}, which covers revisions {watch.first + 1} to {watch.last},"
+    watch_text = f"{watch}, which covers revisions {watch.first + 1} to {watch.last},"
     outside = [revision for revision in revisions if not watch.first < revision <= watch.last]
     if outside:
-        findings.add("out-of-range", at, f"{span} delivered revisions outside that range: {some(outside)}")
+        findings.add(
+            "out-of-range",
+            at,
+            f"{watch_text} delivered revisions outside that range: {format_values(outside)}",
+        )
     missing, count = changes.missing(watch)
     if missing:
         more = f" and {count - len(missing)} more" if count > len(missing) else ""
-        findings.add("gap", at, f"{span} missed revisions that other clients saw: {some(missing)}{more}")
+        findings.add(
+            "gap", at, f"{watch_text} missed revisions that other clients saw: {format_values(missing)}{more}"
+        )
 
 
 def _check_resumption(calls: Sequence[Call], watches: Sequence[_Watch], findings: Findings) -> None:
     """Report watches that do not begin where the previous watch of their process ended."""
-    answers = {watch.call.call: watch for watch in watches}
-    ended: dict[int, int] = {}
+    watch_by_call_time = {watch.call.call: watch for watch in watches}
+    last_revision_of_process: dict[int, int] = {}
     for call in calls:
         if call.f != "watch":
             continue
         if call.status == "fail":
             if call.complete.error == COMPACTED:
-                ended.pop(call.process, None)
+                last_revision_of_process.pop(call.process, None)
             continue
-        watch = answers.get(call.call)
+        watch = watch_by_call_time.get(call.call)
         if watch is None:  # it may have ended anywhere
-            ended.pop(call.process, None)
+            last_revision_of_process.pop(call.process, None)
             continue
-        before = ended.get(call.process)
-        if call.argument is None and before is not None and before != watch.first:
+        previous_end = last_revision_of_process.get(call.process)
+        if call.argument is None and previous_end is not None and previous_end != watch.first:
             message = (
                 f"{watch} begins after revision {watch.first}, but the previous watch of that process "
-                f"ended at revision {before}"
+                f"ended at revision {previous_end}"
             )
             findings.add("not-resumed", call.complete.index, message)
-        ended[call.process] = watch.last
+        last_revision_of_process[call.process] = watch.last
 
 
 def _check_values(calls: Sequence[Call], watches: Sequence[_Watch], findings: Findings) -> None:
@@ -209,7 +228,7 @@ def _check_values(calls: Sequence[Call], watches: Sequence[_Watch], findings: Fi
     }
     for watch in watches:
         unwritten = [e.value for e in watch.events if e.value is not None and (e.key, e.value) not in written]
-        findings.several(
+        findings.add_elements(
             "unexpected",
             unwritten,
             None,

@@ -1,12 +1,15 @@
 """Kafka-style logs: each sent message gets an offset, and every consumer polls messages in the order of offsets.
 
 Theory of operation
-    A history is valid if the following model could have produced it. Each key is a log of messages at increasing
-    offsets, with gaps for transaction markers. An operation appends its sends one by one, and other operations may
-    interleave: writes are not isolated. Its messages can be polled only after it commits, and a poll never passes a
-    message that is still uncommitted. A process continues each log where its last successful operation ended, and skips
-    nothing. A new consumer may start anywhere, but together the polls see every message up to the highest polled
-    offset. Polls may be stale: there is no real-time order, and only messages order processes.
+    A history is valid if the following model could have produced it.
+
+    Each key is a log of messages at increasing offsets, with gaps for transaction markers. An operation appends its
+    sends one by one, and other operations may interleave: writes are not isolated. Its messages can be polled only
+    after it commits, and a poll never passes a message that is still uncommitted.
+
+    A process continues each log where its last successful operation ended, and skips nothing. A new consumer may start
+    anywhere, but together the polls see every message up to the highest polled offset. Polls may be stale: real time
+    imposes no order, so operations of different processes are ordered only by the messages that they exchange.
 
     inconsistent-offsets   two messages at one offset
     duplicate              one message at two offsets
@@ -49,7 +52,7 @@ from splitbrain.checkers.history import History
 from splitbrain.checkers.history.calls import Call
 from splitbrain.checkers.verdict import Verdict
 from splitbrain.checkers.verdict.words import counted
-from splitbrain.checkers.workloads.findings import Findings, some
+from splitbrain.checkers.workloads.findings import Findings, format_values
 from splitbrain.checkers.workloads.logs.cycles import find_cycle
 from splitbrain.checkers.workloads.logs.messages import MessageIndex
 from splitbrain.checkers.workloads.logs.operations import OPERATIONS, LogOperation, parse_operations
@@ -78,18 +81,18 @@ def check_log(history: History, *, whole: bool = False) -> Verdict:
     _check_messages(log_index, findings)
     _check_offsets(log_index, findings)
     follow_polls(log_index, findings)
-    between = follow_sends(log_index, findings)
-    _check_lost_writes(log_index, between, findings)
+    offset_bounds = follow_sends(log_index, findings)
+    _check_lost_writes(log_index, offset_bounds, findings)
     _check_commits(log_index, findings)
-    unread = _check_final_polls(log_index, findings) if whole else ""
-    if not findings.wrong and (cycle := find_cycle(log_index, between)) is not None:
+    unread_logs_message = _check_final_polls(log_index, findings) if whole else ""
+    if not findings.examples and (cycle := find_cycle(log_index, offset_bounds)) is not None:
         name, calls, message = cycle
         findings.add(name, max(call.complete.index for call in calls), message, proof=calls)
     cause = (
         ""
         if log_index.has_evidence
         else "no message was polled, and no send returned an offset: there is nothing to check"
-    ) or unread
+    ) or unread_logs_message
     polled_early = (
         f"for {counted(log_index.polled_early, 'message')}, the poll has an earlier time than the send; check for "
         "clock skew between clients"
@@ -103,7 +106,7 @@ def _check_messages(log_index: MessageIndex, findings: Findings) -> None:
     for op in log_index.ops:
         for key, _, message in op.polls:
             sender = log_index.senders.get((key, message))
-            what = f"{op} polled message {some([message])} from key {key}"
+            what = f"{op} polled message {format_values([message])} from key {key}"
             at = op.call.complete.index
             if sender is None:
                 findings.add("unexpected", at, f"{what}, but no client sent that message")
@@ -125,12 +128,12 @@ def _check_messages(log_index: MessageIndex, findings: Findings) -> None:
 def _check_offsets(log_index: MessageIndex, findings: Findings) -> None:
     """Report offsets with several messages, and messages with several offsets."""
     for key, log in log_index.logs.items():
-        first: dict[object, int] = {}
+        first_offsets: dict[object, int] = {}
         for offset in log_index.offsets[key]:
             messages = log[offset]
             if len(messages) > 1:
                 described = " and ".join(
-                    f"message {some([message])} ({sighting})"
+                    f"message {format_values([message])} ({sighting})"
                     for message, sighting in list(messages.items())[:3]
                 )
                 at = max(sighting.op.call.complete.index for sighting in messages.values())
@@ -141,51 +144,57 @@ def _check_offsets(log_index: MessageIndex, findings: Findings) -> None:
                     proof=(sighting.op.call for sighting in messages.values()),
                 )
             for message, sighting in messages.items():
-                before = first.setdefault(message, offset)
-                if before != offset:
-                    at = max(sighting.op.call.complete.index, log[before][message].op.call.complete.index)
-                    where = f"{log[before][message]} at offset {before}, and {sighting} at offset {offset}"
+                first_offset = first_offsets.setdefault(message, offset)
+                if first_offset != offset:
+                    at = max(
+                        sighting.op.call.complete.index, log[first_offset][message].op.call.complete.index
+                    )
+                    where = f"{log[first_offset][message]} at offset {first_offset}, and {sighting} at offset {offset}"
                     findings.add(
                         "duplicate",
                         at,
-                        f"message {some([message])} of key {key} was {where}",
-                        proof=[log[before][message].op.call, sighting.op.call],
+                        f"message {format_values([message])} of key {key} was {where}",
+                        proof=[log[first_offset][message].op.call, sighting.op.call],
                     )
 
 
 def _check_lost_writes(
-    log_index: MessageIndex, between: Mapping[tuple[str, object], OffsetBounds], findings: Findings
+    log_index: MessageIndex, offset_bounds: Mapping[tuple[str, object], OffsetBounds], findings: Findings
 ) -> None:
     """Report committed messages that every poll skipped.
 
     Args:
         log_index: the index of all messages.
-        between: the bounds on the offsets that are unknown.
+        offset_bounds: for each (key, message) whose offset is unknown, the bounds on that offset.
         findings: receives the anomalies.
     """
     unseen = 0
     for (key, message), sender in log_index.senders.items():
-        if (key, message) in log_index.polled or not log_index.happened(sender):
+        if (key, message) in log_index.polled or not log_index.took_effect(sender):
             continue
         offset = log_index.offset_of(key, message)
-        before = between[key, message].high if offset is None else None
-        highest = offset if offset is not None else before - 1 if before is not None else None
+        upper_bound = offset_bounds[key, message].high if offset is None else None
+        highest_possible = (
+            offset if offset is not None else upper_bound - 1 if upper_bound is not None else None
+        )
         end = log_index.ends.get(key)
-        if end is None or highest is None or highest > end[0]:
+        # A message that may lie beyond the highest polled offset is not lost, only not yet seen.
+        if end is None or highest_possible is None or highest_possible > end[0]:
             unseen += 1
             continue
-        where = f"offset {offset}" if offset is not None else f"an unknown offset below {before}"
+        polled_offset, poller = end
+        where = f"offset {offset}" if offset is not None else f"an unknown offset below {upper_bound}"
         sentence = (
-            f"operation {sender.call.span} sent message {some([message])} to key {key} at {where}, but no "
-            f"poll returned it. Polls reached at least that far: {end[1]} polled offset {end[0]}"
+            f"operation {sender.call.span} sent message {format_values([message])} to key {key} at {where}, but no "
+            f"poll returned it. Polls reached at least that far: {poller} polled offset {polled_offset}"
         )
         if sender.call.status != "ok":
             sentence += (
                 ". The sender's outcome is unknown, but its transaction committed, because another of "
                 "its messages was polled"
             )
-        at = max(sender.call.complete.index, end[1].call.complete.index)
-        findings.add("lost-write", at, sentence, proof=[sender.call, end[1].call])
+        at = max(sender.call.complete.index, poller.call.complete.index)
+        findings.add("lost-write", at, sentence, proof=[sender.call, poller.call])
     findings.count("unseen", unseen)
 
 
@@ -203,7 +212,7 @@ def _check_commits(log_index: MessageIndex, findings: Findings) -> None:
                 if _is_unread(log_index, key, message, op)
             ]
             what = f"never polled, but skipped by the committed offset ({op} saw committed offset {end})"
-            findings.several(
+            findings.add_elements(
                 "commit-ahead",
                 skipped,
                 key,
@@ -223,9 +232,8 @@ def _is_unread(log_index: MessageIndex, key: str, message: object, assignment: L
 
 def _check_final_polls(log_index: MessageIndex, findings: Findings) -> str:
     """Check the final polls (rule 4). Return the cause of an unknown verdict if a log has none, else ""."""
-    known: dict[
-        str, list[tuple[object, int]]
-    ] = {}  # for each key, its messages and the time from which each must be in the log
+    # For each key, its messages, each with the time from which it must be in the log.
+    required: dict[str, list[tuple[object, int]]] = {}
     for (key, message), sender in log_index.senders.items():
         reader = log_index.polled.get((key, message))
         since = [
@@ -234,24 +242,25 @@ def _check_final_polls(log_index: MessageIndex, findings: Findings) -> str:
             if op is not None and op.call.ret is not None
         ]
         if since and sender.call.status != "fail":
-            known.setdefault(key, []).append((message, min(since)))
-    at_beginning: dict[object, frozenset[str]] = {}
-    read: set[str] = set()
+            required.setdefault(key, []).append((message, min(since)))
+    # For each process, the logs that it has just rewound, so that its next poll is a final read of them.
+    rewound_keys: dict[object, frozenset[str]] = {}
+    fully_read_keys: set[str] = set()
     for op in log_index.ops:
         process = op.call.process
         if op.keys is not None:
-            at_beginning[process] = op.keys if op.from_start and op.call.status == "ok" else frozenset()
+            rewound_keys[process] = op.keys if op.from_start and op.call.status == "ok" else frozenset()
         elif op.has_polls and op.call.status == "ok":
             seen = {(key, message) for key, _, message in op.polls}
-            for key in sorted(at_beginning.pop(process, frozenset())):
-                read.add(key)
+            for key in sorted(rewound_keys.pop(process, frozenset())):
+                fully_read_keys.add(key)
                 missing = [
                     message
-                    for message, since in known.get(key, ())
+                    for message, since in required.get(key, ())
                     if since < op.call.call and (key, message) not in seen
                 ]
                 what = f"acknowledged, but missing when {op} polled the whole log"
-                findings.several(
+                findings.add_elements(
                     "unseen",
                     missing,
                     key,
@@ -259,11 +268,11 @@ def _check_final_polls(log_index: MessageIndex, findings: Findings) -> str:
                     what,
                     proof=_senders(log_index, key, missing),
                 )
-    unread = sorted(known.keys() - read)
+    unread = sorted(required.keys() - fully_read_keys)
     return (
         (
             "no client polled the whole log of these keys, so lost messages cannot be detected there: "
-            f"{some(unread)}"
+            f"{format_values(unread)}"
         )
         if unread
         else ""

@@ -8,8 +8,11 @@ The nodes of the graph are polls, sends, and the ends of operations. Its edges o
 - the ends of all operations that sent to a log up to an offset, before a poll that reaches that offset
 
 There are no other edges: an operation's sends to several logs may be concurrent, so interleaved sends alone never form
-a cycle. Each log has a chain of auxiliary *marks*, one for each offset, which keeps the number of edges for the last
-rule linear.
+a cycle.
+
+The last rule would need a quadratic number of edges. So each log has a chain of auxiliary nodes, called *marks*, one
+for each offset. A mark follows the previous mark and the end of the operation that sent to its offset, and it precedes
+the polls that reach that offset.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ from splitbrain.checkers.workloads.logs.operations import LogOperation, Polled
 from splitbrain.checkers.workloads.logs.positions import OffsetBounds
 
 _STARTS = 32  # the number of nodes of a cycle from which to search for a shorter one
-_STEPS_SHOWN = 6
+_STEPS_SHOWN = 6  # edges of a cycle that a message explains
 
 
 class _Event(NamedTuple):
@@ -39,22 +42,27 @@ class _Event(NamedTuple):
 
 
 class _Graph:
-    """The dependency graph: `events` holds its nodes, and `before` the predecessors of each."""
+    """The dependency graph. A node is an index into `events`, and `predecessors` lists the sources of its edges.
 
-    def __init__(self, log_index: MessageIndex, between: Mapping[tuple[str, object], OffsetBounds]) -> None:
+    `offset_bounds` has the bounds for each (key, message) whose offset is unknown.
+    """
+
+    def __init__(
+        self, log_index: MessageIndex, offset_bounds: Mapping[tuple[str, object], OffsetBounds]
+    ) -> None:
         self.events: list[_Event] = []
-        self.before: list[list[int]] = []
-        self._book = log_index
-        self._between = between
-        self._marks: dict[tuple[str, int], int] = {}
-        self._sends: dict[tuple[str, int], int] = {}
+        self.predecessors: list[list[int]] = []
+        self._log_index = log_index
+        self._offset_bounds = offset_bounds
+        self._marks: dict[tuple[str, int], int] = {}  # the node of each mark, by key and offset
+        self._sends: dict[tuple[str, int], int] = {}  # and of each send
         self._unplaced: list[tuple[int, OffsetBounds]] = []  # sends with unknown offsets
         for key, offsets in log_index.offsets.items():
             for offset in offsets:
                 self._marks[key, offset] = self._add(_Event(None, "mark", key, offset))
         last_polls: dict[int, int] = {}
         for op in log_index.ops:
-            self._add_turn(op, last_polls)
+            self._add_operation(op, last_polls)
         for key, offsets in log_index.offsets.items():
             sends = [self._sends[key, offset] for offset in offsets if (key, offset) in self._sends]
             self._chain(sends)
@@ -63,49 +71,52 @@ class _Graph:
             key = self.events[node].key
             # Unless it was lost, a message with an unknown offset follows everything that was polled.
             end = log_index.ends.get(key, (None,))[0]
-            self.before[node] += [self._sends[key, offset] for offset in (low, end) if offset is not None]
+            self.predecessors[node] += [
+                self._sends[key, offset] for offset in (low, end) if offset is not None
+            ]
             if high is not None:
-                self.before[self._sends[key, high]].append(node)
+                self.predecessors[self._sends[key, high]].append(node)
 
-    def _add(self, event: _Event, *before: int) -> int:
+    def _add(self, event: _Event, *predecessors: int) -> int:
         self.events.append(event)
-        self.before.append(list(before))
+        self.predecessors.append(list(predecessors))
         return len(self.events) - 1
 
     def _chain(self, nodes: Sequence[int]) -> None:
         for first, second in itertools.pairwise(nodes):
-            self.before[second].append(first)
+            self.predecessors[second].append(first)
 
-    def _add_turn(self, op: LogOperation, last_polls: dict[int, int]) -> None:
+    def _add_operation(self, op: LogOperation, last_polls: dict[int, int]) -> None:
+        """Add the nodes of one operation. `last_polls` holds the node of each process's latest poll, and is updated."""
         process = op.call.process
-        happened = self._book.happened(op)
+        took_effect = self._log_index.took_effect(op)
         nodes: list[int] = []
         sent: list[int] = []  # marks that wait for the end of the operation
         for step in op.steps:
-            before = [last_polls[process]] if process in last_polls else []
+            predecessors = [last_polls[process]] if process in last_polls else []
             if isinstance(step, Polled):
-                ends = [self._end(key, messages) for key, messages in step.logs]
-                node = self._add(_Event(op, "poll"), *before, *(end for end in ends if end is not None))
+                ends = [self._highest_mark(key, messages) for key, messages in step.logs]
+                node = self._add(_Event(op, "poll"), *predecessors, *(end for end in ends if end is not None))
                 last_polls[process] = node
                 nodes.append(node)
-            elif happened:
-                offset = self._book.offset_of(step.key, step.value)
-                node = self._add(_Event(op, "send", step.key, offset), *before)
+            elif took_effect:
+                offset = self._log_index.offset_of(step.key, step.value)
+                node = self._add(_Event(op, "send", step.key, offset), *predecessors)
                 nodes.append(node)
                 if offset is not None:
                     self._sends[step.key, offset] = node
                     sent.append(self._marks[step.key, offset])
                 else:
-                    self._unplaced.append((node, self._between[step.key, step.value]))
+                    self._unplaced.append((node, self._offset_bounds[step.key, step.value]))
         if sent:
             end = self._add(_Event(op, "end"), *nodes)
             for mark in sent:
-                self.before[mark].append(end)
+                self.predecessors[mark].append(end)
 
-    def _end(self, key: str, messages: Sequence[tuple[int | None, object]]) -> int | None:
+    def _highest_mark(self, key: str, messages: Sequence[tuple[int | None, object]]) -> int | None:
         """Return the mark of the highest offset that a poll returned."""
         offsets = (
-            reported if reported is not None else self._book.offset_of(key, value)
+            reported if reported is not None else self._log_index.offset_of(key, value)
             for reported, value in messages
         )
         known = [offset for offset in offsets if offset is not None]
@@ -113,34 +124,38 @@ class _Graph:
 
 
 def find_cycle(
-    log_index: MessageIndex, between: Mapping[tuple[str, object], OffsetBounds]
+    log_index: MessageIndex, offset_bounds: Mapping[tuple[str, object], OffsetBounds]
 ) -> tuple[str, list[Call], str] | None:
     """Return the anomaly's name, the operations of the cycle, and a message; None if there is no cycle."""
-    order = _Graph(log_index, between)
+    graph = _Graph(log_index, offset_bounds)
     try:
-        graphlib.TopologicalSorter(dict(enumerate(order.before))).prepare()
+        graphlib.TopologicalSorter(dict(enumerate(graph.predecessors))).prepare()
     except graphlib.CycleError as error:
-        events = [order.events[node] for node in _shortest(order.before, error.args[1][1:])]
+        cycle = error.args[1][1:]  # graphlib repeats the first node at the end
+        events = [graph.events[node] for node in _shortest(graph.predecessors, cycle)]
         calls = [event.op.call for event in events if event.op is not None]
+        # A send with an unknown offset was ordered on the assumption that it was not lost, which the cycle refutes.
         lost = any(event.kind == "send" and event.offset is None for event in events)
         return "lost-write" if lost else "G1c", calls, _explain(events)
     return None
 
 
-def _shortest(before: Sequence[Sequence[int]], cycle: Sequence[int]) -> list[int]:
+def _shortest(predecessors: Sequence[Sequence[int]], cycle: Sequence[int]) -> list[int]:
     """Return a shortest cycle through one of the first nodes of `cycle`, in the direction of the edges."""
     from splitbrain.checkers.verdict import digraphs  # noqa: PLC0415 - imports networkx
 
-    graph = digraphs.from_successors(dict(enumerate(before))).reverse(copy=True)
+    graph = digraphs.from_successors(dict(enumerate(predecessors))).reverse(copy=True)
     return digraphs.shortest_cycle(graph, cycle[:_STARTS])
 
 
 def _explain(events: Sequence[_Event]) -> str:
     """Explain why each operation of a cycle precedes the next."""
-    # Every cycle has an end, since it has a poll that follows one.
+    # Start at the end of an operation. Every cycle has one, because it has a poll that depends on a committed send.
     start = next(n for n, event in enumerate(events) if event.kind == "end")
     events = [*events[start:], *events[:start], events[start]]
-    steps: list[tuple[_Event, _Event, _Event | None]] = []
+    steps: list[
+        tuple[_Event, _Event, _Event | None]
+    ] = []  # two events, and the mark between them if there is one
     last = events[0]
     mark = None
     for event, following in zip(events[1:], [*events[2:], events[0]], strict=True):
@@ -155,7 +170,7 @@ def _explain(events: Sequence[_Event]) -> str:
             steps.append((last, event, mark))
         last, mark = event, None
     names: dict[str, str] = {}  # by the span of the operation
-    links = [_link(*step, names) for step in steps[:_STEPS_SHOWN]]
+    links = [_explain_edge(*step, names) for step in steps[:_STEPS_SHOWN]]
     more = (
         f". The cycle has {counted(len(steps) - _STEPS_SHOWN, 'more step')}"
         if len(steps) > _STEPS_SHOWN
@@ -165,21 +180,19 @@ def _explain(events: Sequence[_Event]) -> str:
     return f"these operations form a dependency cycle: {legend}. {'. '.join(links)}{more}"
 
 
-def _link(first: _Event, second: _Event, mark: _Event | None, names: dict[str, str]) -> str:
+def _explain_edge(first: _Event, second: _Event, mark: _Event | None, names: dict[str, str]) -> str:
     """Explain why the operation of one event precedes that of the next, adding new operations to `names`."""
     assert first.op is not None
     assert second.op is not None
-    one, other = (names.setdefault(op.call.span, f"T{len(names) + 1}") for op in (first.op, second.op))
+    earlier, later = (names.setdefault(op.call.span, f"T{len(names) + 1}") for op in (first.op, second.op))
     if mark is not None:
-        reason = f"{one} sent a message to key {mark.key}, and {other} polled that message or a later one"
+        reason = f"{earlier} sent a message to key {mark.key}, and {later} polled that message or a later one"
     elif not first.kind == second.kind == "send":
         reason = f"process {second.op.call.process} ran them in this order"
     elif second.offset is None:
-        reason = f"both sent to key {second.key}, and the message of {other} was never polled"
+        reason = f"both sent to key {second.key}, and the message of {later} was never polled"
     elif first.offset is None:
-        reason = f"{one} sent to key {second.key} before {other} sent to offset {second.offset}"
+        reason = f"{earlier} sent to key {second.key} before {later} sent to offset {second.offset}"
     else:
-        reason = (
-            f"{one} wrote offset {first.offset} of key {second.key}, and {other} wrote offset {second.offset}"
-        )
-    return f"{one} precedes {other}: {reason}"
+        reason = f"{earlier} wrote offset {first.offset} of key {second.key}, and {later} wrote offset {second.offset}"
+    return f"{earlier} precedes {later}: {reason}"

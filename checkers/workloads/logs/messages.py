@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 
-from splitbrain.checkers.workloads.findings import some
+from splitbrain.checkers.workloads.findings import format_values
 from splitbrain.checkers.workloads.logs.operations import LogOperation
 
 
@@ -42,32 +42,34 @@ class MessageIndex:
         self.ends: dict[str, tuple[int, LogOperation]] = {}
         self.duplicate_send = ""
         self._offset_of: dict[tuple[str, Any], int] = {}
-        self._seen: set[int] = set()  # the `Call.call` of each operation that has a polled message
+        self._observed_senders: set[int] = (
+            set()
+        )  # the `Call.call` of each operation that has a polled message
         self._note_senders()
         self._note_polls()
         self._note_sends()
         self.offsets = {key: sorted(log) for key, log in self.logs.items()}
         polls = any(op.call.status == "ok" and op.has_polls for op in ops)
         self.has_evidence = any(self.logs.values()) or (
-            polls and any(map(self.happened, self.senders.values()))
+            polls and any(map(self.took_effect, self.senders.values()))
         )
         self.polled_early = sum(
-            op.call.ret is not None and op.call.ret < self.senders[name].call.call
-            for name, op in self.polled.items()
-            if name in self.senders
+            op.call.ret is not None and op.call.ret < self.senders[key_and_message].call.call
+            for key_and_message, op in self.polled.items()
+            if key_and_message in self.senders
         )
 
     def _note_senders(self) -> None:
         for op in self.ops:
             for sent in op.sends:
-                name = (sent.key, sent.value)
-                before = self.senders.get(name)
-                if before is None or before.call.status == "fail":
-                    self.senders[name] = op
+                key_and_message = (sent.key, sent.value)
+                earlier_sender = self.senders.get(key_and_message)
+                if earlier_sender is None or earlier_sender.call.status == "fail":
+                    self.senders[key_and_message] = op
                 elif op.call.status != "fail":
-                    both = f"in {before.call.span} and in {op.call.span}"
+                    both_operations = f"in {earlier_sender.call.span} and in {op.call.span}"
                     self.duplicate_send = (
-                        f"message {some([sent.value])} was sent to key {sent.key} {both}: messages "
+                        f"message {format_values([sent.value])} was sent to key {sent.key} {both_operations}: messages "
                         "must be unique"
                     )
 
@@ -76,7 +78,7 @@ class MessageIndex:
             for key, offset, message in op.polls:
                 self.polled.setdefault((key, message), op)
                 if (key, message) in self.senders:
-                    self._seen.add(self.senders[key, message].call.call)
+                    self._observed_senders.add(self.senders[key, message].call.call)
                 self._note(key, offset, message, Sighting(op, "polled"))
                 if offset is not None and (key not in self.ends or offset > self.ends[key][0]):
                     self.ends[key] = (offset, op)
@@ -84,18 +86,19 @@ class MessageIndex:
     def _note_sends(self) -> None:
         for op in self.ops:
             for sent in op.sends:
-                offset = sent.offset if self.happened(op) else None
+                offset = sent.offset if self.took_effect(op) else None
                 self._note(sent.key, offset, sent.value, Sighting(op, "sent"))
 
     def _note(self, key: str, offset: int | None, message: Any, sighting: Sighting) -> None:
+        """Record that a message is at an offset. If the offset is unknown, record only that the log exists."""
         log = self.logs.setdefault(key, {})
         if offset is not None:
             log.setdefault(offset, {}).setdefault(message, sighting)
             self._offset_of.setdefault((key, message), offset)
 
-    def happened(self, op: LogOperation) -> bool:
+    def took_effect(self, op: LogOperation) -> bool:
         """Whether the operation's sends certainly took effect."""
-        return op.call.status == "ok" or (op.call.status == "info" and op.call.call in self._seen)
+        return op.call.status == "ok" or (op.call.status == "info" and op.call.call in self._observed_senders)
 
     def offset_of(self, key: str, message: Any) -> int | None:
         """Return the first offset that was recorded for a message, or None."""

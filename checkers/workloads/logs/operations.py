@@ -28,9 +28,9 @@ from splitbrain.checkers.history.calls import Call, calls_of, hashable, unknown_
 from splitbrain.checkers.history.values import show
 from splitbrain.checkers.workloads import LOG_OPERATIONS
 
-OPERATIONS = LOG_OPERATIONS  # its released name
+OPERATIONS = LOG_OPERATIONS  # the name under which earlier releases exported it
 _ASSIGN = ("assign", "subscribe")
-_SHOWN = 60
+_VALUE_CHARS = 60  # the length to which an error message abbreviates a value
 
 
 class Sent(NamedTuple):
@@ -98,9 +98,8 @@ def parse_operations(history: History) -> list[LogOperation]:
     malformed = next((c for c in calls if c.f == "txn" and c.argument and not _steps(c, c.argument)), None)
     if malformed is not None:
         raise HistoryError(
-            f"{history.where(malformed.invoke.index)}: txn of {show(hashable(malformed.argument), _SHOWN)} is not a "
-            "list of "
-            '["send", key, value] and ["poll"]: choose another checker'
+            f"{history.where(malformed.invoke.index)}: txn of {show(hashable(malformed.argument), _VALUE_CHARS)} "
+            'is not a list of ["send", key, value] and ["poll"]: choose another checker'
         )
     return [_parse_assignment(call) if call.f in _ASSIGN else _parse_steps(call) for call in calls]
 
@@ -114,37 +113,37 @@ def _parse_assignment(call: Call) -> LogOperation:
     value = call.argument if call.argument is not None else call.result
     if isinstance(value, Mapping):
         return LogOperation(call, keys=frozenset(map(name_of, value.get("keys") or ())), from_start=True)
-    several = isinstance(value, list | tuple | set | frozenset)
-    return LogOperation(call, keys=frozenset(map(name_of, value if several else [value])))
+    is_collection = isinstance(value, list | tuple | set | frozenset)
+    return LogOperation(call, keys=frozenset(map(name_of, value if is_collection else [value])))
 
 
 def _parse_steps(call: Call) -> LogOperation:
+    """Parse a send, poll or txn, matching each step of its invocation with the same step of its completion."""
     requested, returned = _steps(call, call.argument), _steps(call, call.result)
-    from_completion = (
-        not requested or call.argument is None
-    )  # some clients record their steps only in the completion
+    # Some clients record their steps only in the completion.
+    from_completion = not requested or call.argument is None
     if from_completion and call.status == "ok":
         requested = returned
     steps: list[Sent | Polled] = []
-    known = True
+    has_results = True
     for position, step in enumerate(requested):
-        answer = (
+        response = (
             returned[position]
             if position < len(returned) and _step_kind(returned[position]) == _step_kind(step)
             else None
         )
         parsed = (
-            _parse_send(step, answer, from_completion=from_completion)
+            _parse_send(step, response, from_completion=from_completion)
             if _step_kind(step) == "send"
-            else _parse_poll(answer, empty=call.status == "ok")
+            else _parse_poll(response, null_is_empty=call.status == "ok")
         )
         if parsed is not None:
             steps.append(parsed)
         elif call.status == "ok":
             raise unknown_form(call, "the invoked sends and polls, with [offset, message] for each message")
         else:
-            known = False
-    return LogOperation(call, tuple(steps), has_results=known)
+            has_results = False
+    return LogOperation(call, tuple(steps), has_results=has_results)
 
 
 def _steps(call: Call, value: Any) -> Sequence[Any]:
@@ -167,10 +166,13 @@ def _step_kind(step: Any) -> str | None:
     return None
 
 
-def _parse_send(requested: Sequence[Any], answer: Any, *, from_completion: bool) -> Sent | None:
-    """Parse a send; return None if the response names another message."""
+def _parse_send(requested: Sequence[Any], response: Any, *, from_completion: bool) -> Sent | None:
+    """Parse a step ``["send", key, value]`` and its response; return None if the response names another message.
+
+    With `from_completion`, the step was itself taken from the completion, so its value may be ``[offset, message]``.
+    """
     key, value = name_of(requested[1]), hashable(requested[2])
-    returned = value if answer is None else hashable(answer[2])
+    returned = value if response is None else hashable(response[2])
     if returned is None or (returned == value and not from_completion):
         return Sent(key, value, None)
     if (
@@ -179,7 +181,8 @@ def _parse_send(requested: Sequence[Any], answer: Any, *, from_completion: bool)
         and _is_offset(returned[0])
         and (from_completion or returned[1] == value)
     ):
-        return Sent(key, returned[1], None if returned[0] is None or returned[0] < 0 else returned[0])
+        offset, message = returned
+        return Sent(key, message, None if offset is None or offset < 0 else offset)
     return Sent(key, returned, None) if from_completion else None
 
 
@@ -187,13 +190,16 @@ def _is_offset(value: Any) -> bool:
     return value is None or type(value) is int
 
 
-def _parse_poll(answer: Any, *, empty: bool) -> Polled | None:
-    """Parse a poll's result; return None if it is malformed. Null is an empty poll if `empty`, and else unknown."""
-    if answer is None:
+def _parse_poll(response: Any, *, null_is_empty: bool) -> Polled | None:
+    """Parse the response ``["poll", {key: messages}]``; return None if it is missing or malformed.
+
+    A null in place of the map means that nothing was polled if `null_is_empty`, and else that the result is unknown.
+    """
+    if response is None:
         return None
-    logs = answer[1] if len(answer) > 1 else None
+    logs = response[1] if len(response) > 1 else None
     if logs is None:
-        return Polled(()) if empty else None
+        return Polled(()) if null_is_empty else None
     if not isinstance(logs, Mapping):
         return None
     parsed: list[tuple[str, Any]] = []

@@ -18,20 +18,25 @@ class _Position:
     """The position of a process in one log.
 
     Attributes:
-        after: the number of the last message that a successful operation polled.
+        last_polled: the number of the last message that a successful operation polled.
         op: that operation.
-        perhaps: the last numbers polled by later indeterminate operations, after which the process may also continue.
-        beyond: whether one of those has unknown results, so that the process may be anywhere further on.
+        maybe_polled: the number of the last message that each later indeterminate operation polled. The process may
+            also continue after any of these.
+        may_be_further: whether the results of such an operation are unknown, so that it may have polled anything.
     """
 
-    after: int
+    last_polled: int
     op: LogOperation
-    perhaps: set[int] = field(default_factory=set)
-    beyond: bool = False
+    maybe_polled: set[int] = field(default_factory=set)
+    may_be_further: bool = False
 
     def continues(self, number: int) -> bool:
         """Whether the next poll may start with the message of this number."""
-        return number - 1 == self.after or number - 1 in self.perhaps or (self.beyond and number > self.after)
+        return (
+            number - 1 == self.last_polled
+            or number - 1 in self.maybe_polled
+            or (self.may_be_further and number > self.last_polled)
+        )
 
 
 def follow_polls(log_index: MessageIndex, findings: Findings) -> None:
@@ -40,28 +45,39 @@ def follow_polls(log_index: MessageIndex, findings: Findings) -> None:
         key: {offset: number for number, offset in enumerate(offsets)}
         for key, offsets in log_index.offsets.items()
     }
-    processes: dict[int, dict[str, _Position]] = {}
+    positions_by_process: dict[int, dict[str, _Position]] = {}
     subscribers = {
         op.call.process for op in log_index.ops if op.call.f == "subscribe" and _may_have_happened(op)
     }
     rebalanced: set[int] = set()  # processes whose logs may be rebalanced at any time
     for op in log_index.ops:
         process = op.call.process
-        positions = processes.setdefault(process, {})
-        if op.keys is not None:
+        positions = positions_by_process.setdefault(process, {})
+        if op.keys is not None:  # an assign or subscribe
             if _may_have_happened(op):
-                (rebalanced.add if op.call.f == "subscribe" and len(subscribers) > 1 else rebalanced.discard)(
-                    process
-                )
-                processes[process] = {
-                    k: p for k, p in positions.items() if k in op.keys and not op.from_start
+                if op.call.f == "subscribe" and len(subscribers) > 1:
+                    rebalanced.add(process)
+                else:
+                    rebalanced.discard(process)
+                # The process keeps its position only in the logs that it names again, and does not rewind.
+                positions_by_process[process] = {
+                    key: position
+                    for key, position in positions.items()
+                    if key in op.keys and not op.from_start
                 }
             continue
         current: dict[str, int] = {}
         for step in op.steps:
             if isinstance(step, Polled):
                 _follow_poll(
-                    log_index, op, step, positions, current, numbers, findings, free=process in rebalanced
+                    log_index,
+                    op,
+                    step,
+                    positions,
+                    current,
+                    numbers,
+                    findings,
+                    may_be_rebalanced=process in rebalanced,
                 )
         _advance(positions, op, current)
 
@@ -79,11 +95,12 @@ def _follow_poll(
     numbers: dict[str, dict[int, int]],
     findings: Findings,
     *,
-    free: bool,
+    may_be_rebalanced: bool,
 ) -> None:
-    """Check one poll, and update `current`, the operation's last message in each log.
+    """Check one poll, and update `current`, the number of the operation's last polled message in each log.
 
-    With `free`, the log may have been rebalanced, so a jump between two polls is only counted.
+    `positions` are those of the process before the operation, and `numbers` maps each log's offsets to message numbers.
+    If the log `may_be_rebalanced` among consumers, a jump between two polls is only counted.
     """
     for key, messages in poll.logs:
         is_first = True  # whether this is the poll's first message from the log
@@ -93,36 +110,38 @@ def _follow_poll(
                 continue
             number = numbers[key][offset]
             position = positions.get(key)
-            if key in current:
-                before, since, is_next, prefix = current[key], "", number == current[key] + 1, "int-"
+            if key in current:  # a jump within one operation is an "internal" anomaly
+                previous_number, previous_poll_text, prefix = current[key], "", "int-"
+                is_next = number == previous_number + 1
             elif position is not None:
-                before, since, is_next, prefix = (
-                    position.after,
+                previous_number, previous_poll_text, prefix = (
+                    position.last_polled,
                     f" (polled in operation {position.op.call.span})",
-                    position.continues(number),
                     "",
                 )
+                is_next = position.continues(number)
             else:
                 is_next = True
             if not is_next:
                 offsets = log_index.offsets[key]
-                name = "nonmonotonic-poll" if number <= before else "poll-skip"
+                name = "nonmonotonic-poll" if number <= previous_number else "poll-skip"
                 description = (
-                    f"{op} polled offset {offset} of key {key} right after offset {offsets[before]}{since}, "
-                    f"{_jump(offsets, before, number)}"
+                    f"{op} polled offset {offset} of key {key} right after offset "
+                    f"{offsets[previous_number]}{previous_poll_text}, "
+                    f"{_describe_jump(offsets, previous_number, number)}"
                 )
                 findings.add(
                     prefix + name,
                     op.call.complete.index,
                     description,
-                    wrong=not (free and is_first),
+                    is_anomaly=not (may_be_rebalanced and is_first),
                     proof=[position.op.call] if position is not None and not prefix else (),
                 )
             current[key] = number
             is_first = False
 
 
-def _jump(offsets: list[int], previous: int, current: int) -> str:
+def _describe_jump(offsets: list[int], previous: int, current: int) -> str:
     """Describe a poll's move between two positions in `offsets` that are not consecutive."""
     if current <= previous:
         return "so it polled the same offset twice" if current == previous else "so it went backwards"
@@ -139,9 +158,9 @@ def _advance(positions: dict[str, _Position], op: LogOperation, current: dict[st
             positions[key] = _Position(number, op)
     elif op.call.status == "info":
         for key, position in positions.items():
-            position.beyond |= not op.has_results
+            position.may_be_further |= not op.has_results
             if key in current:
-                position.perhaps.add(current[key])
+                position.maybe_polled.add(current[key])
 
 
 class OffsetBounds(NamedTuple):
@@ -158,24 +177,27 @@ def follow_sends(log_index: MessageIndex, findings: Findings) -> dict[tuple[str,
         The bounds for each (key, message) whose offset is unknown.
     """
     bounds: dict[tuple[str, Any], OffsetBounds] = {}
-    processes: dict[int, dict[str, tuple[int, LogOperation]]] = {}
-    waiting: dict[int, dict[str, list[Any]]] = {}
+    # By process and key: the offset and operation of the last send, and the later messages whose offsets are unknown.
+    last_sends_by_process: dict[int, dict[str, tuple[int, LogOperation]]] = {}
+    unplaced_by_process: dict[int, dict[str, list[Any]]] = {}
     for op in log_index.ops:
         process = op.call.process
         if op.keys is not None and _may_have_happened(op):
-            processes[process] = {
-                k: last_send for k, last_send in processes.get(process, {}).items() if k in op.keys
+            last_sends_by_process[process] = {
+                k: last_send
+                for k, last_send in last_sends_by_process.get(process, {}).items()
+                if k in op.keys
             }
-            waiting[process] = {
-                k: messages for k, messages in waiting.get(process, {}).items() if k in op.keys
+            unplaced_by_process[process] = {
+                k: messages for k, messages in unplaced_by_process.get(process, {}).items() if k in op.keys
             }
-        if not log_index.happened(op):
+        if not log_index.took_effect(op):
             continue
-        last_sends = processes.setdefault(process, {})
-        if op.call.status == "info":  # it may have taken effect after the later operations of its process
-            last_sends = dict(last_sends)
-        unplaced = waiting.setdefault(process, {})
+        last_sends = last_sends_by_process.setdefault(process, {})
+        unplaced = unplaced_by_process.setdefault(process, {})
         if op.call.status == "info":
+            # It may have taken effect after the later operations of its process, so it must not constrain them.
+            last_sends = dict(last_sends)
             unplaced = {key: list(messages) for key, messages in unplaced.items()}
         for sent in op.sends:
             key = sent.key
@@ -189,15 +211,15 @@ def follow_sends(log_index: MessageIndex, findings: Findings) -> dict[tuple[str,
             for message in unplaced.pop(key, ()):
                 low, high = bounds[key, message]
                 bounds[key, message] = OffsetBounds(low, offset if high is None else min(offset, high))
-            before = last_sends.get(key)
-            if before is not None and offset <= before[0]:
-                is_same_op = before[1] is op
-                since = "in the same operation" if is_same_op else f"in operation {before[1].call.span}"
+            if key in last_sends and offset <= last_sends[key][0]:
+                previous_offset, previous_op = last_sends[key]
+                is_same_op = previous_op is op
+                since = "in the same operation" if is_same_op else f"in operation {previous_op.call.span}"
                 description = (
                     f"{op} sent a message to key {key} at offset {offset}, after it had sent one at "
-                    f"offset {before[0]} {since}; offsets must increase"
+                    f"offset {previous_offset} {since}; offsets must increase"
                 )
                 name = "int-nonmonotonic-send" if is_same_op else "nonmonotonic-send"
-                findings.add(name, op.call.complete.index, description, proof=[before[1].call])
+                findings.add(name, op.call.complete.index, description, proof=[previous_op.call])
             last_sends[key] = (offset, op)
     return bounds
