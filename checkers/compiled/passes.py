@@ -218,9 +218,8 @@ def resolve_register_reads(
     versions = len(writer_of)
     owner: Ints = full(keys, -1)  # for each key, the transaction that the next two columns describe
     wrote: Ints = full(keys, ABSENT)  # the version that this transaction last wrote
-    expected: Ints = full(
-        keys, ABSENT
-    )  # the version that it last read or wrote, which its next read must return
+    # The version that it last read or wrote, which its next read must return.
+    expected: Ints = full(keys, ABSENT)
     count = 0
     for t in range(len(status)):
         for op in range(op_start[t], op_start[t + 1]):
@@ -464,9 +463,8 @@ def search_serial_order(
     links[next_call + call_tail] = links[next_end + end_tail] = txns
     links[previous_call + txns] = call_tail
     links[previous_end + txns] = end_tail
-    state = length_so_far = visited_count = (
-        0  # the hash of the current order, its length, and the entries in `visited`
-    )
+    # The hash of the current order, its length, and the entries in `visited`.
+    state = length_so_far = visited_count = 0
     floor = 0  # the length of the order up to the last forced transaction; backtracking stops there
     backtracks = stuck = 0  # backtracking steps: in total, and since the longest order so far
     longest = common_length = 0  # the length of that order, and of its common prefix with the current one
@@ -535,9 +533,8 @@ def search_serial_order(
                     if fits:
                         chosen, chosen_rank = t, own_rank
                         if write_start[t] == write_start[t + 1]:
-                            chosen_rank = (
-                                txns  # a read-only transaction blocks nothing: skip the alternatives
-                            )
+                            # A read-only transaction blocks nothing: skip the alternatives.
+                            chosen_rank = txns
                             break
                 t = links[next_call + t]
         if (

@@ -135,9 +135,8 @@ class TransactionColumns:
             if value & 3 not in (INTEGER, TEXT) or (kind != STEP_APPEND and value == self._initial):
                 return False
             value = self.versions.number(key, value)
-            if (
-                value < self.writer_of.size
-            ):  # `value` is now a version number; an old one means a repeated value
+            # `value` is now a version number; an old one means a repeated value.
+            if value < self.writer_of.size:
                 return False
             self.writer_of.append(t)
             self.is_last_write.append(1)

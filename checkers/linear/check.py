@@ -556,7 +556,7 @@ class Check:
 
     def _explain_blocked(self, key: Hashable) -> Explanation:
         """Explain a verdict of the graph checker: by a minimal counterexample, else by the completion that fails."""
-        from splitbrain.checkers.linear.explain import explain, explain_told, failed_search  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.explain import explain, explain_with_reason, failed_search  # noqa: PLC0415  (rule 2)
 
         operations, blocked = self.operations(key), self.blocked[key]
         outcome = failed_search(operations, self.model)
@@ -566,7 +566,7 @@ class Check:
             f"no order of the operations up to index {blocked.complete_index} explains the result of "
             f"operation [{blocked.invoke_index}]"
         )
-        return explain_told([blocked], self.model, key, len(operations), [why], summary=why)
+        return explain_with_reason([blocked], self.model, key, len(operations), [why], summary=why)
 
     def _explain_clash(self, key: Hashable) -> Explanation:
         """Explain a clash of zones. For a long key, only the clashing operations are decoded."""
@@ -583,12 +583,12 @@ class Check:
         """Explain a read that the interval check refuted. A short history is searched, for more detail."""
         from splitbrain.checkers.linear.explain import (  # noqa: PLC0415  (rule 2)
             explain,
-            explain_told,
+            explain_with_reason,
             failed_search,
             seen_value,
             stale_arrows,
+            stale_lines,
             stale_summary,
-            stale_words,
         )
 
         stale, columns = self.stale[key], self.columns
@@ -605,23 +605,23 @@ class Check:
         assert stale_read is not None, "it is what was found"
         if writer is None and seen_value(stale_read) != self.model.initial():
             part, intervening = [stale_read], None  # the value was never written
-        why = stale_words(stale_read, writer, intervening)
+        why = stale_lines(stale_read, writer, intervening)
         summary, arrows = (
             stale_summary(stale_read, intervening),
             stale_arrows(stale_read, writer, intervening),
         )
-        explanation = explain_told(part, self.model, key, count, why, summary=summary, arrows=arrows)
+        explanation = explain_with_reason(part, self.model, key, count, why, summary=summary, arrows=arrows)
         return replace(explanation, failing_index=stale_read.invoke_index)
 
     def _explain_container(self, key: Hashable) -> Explanation:
         """Explain a violation that `checkers.linear.containers` found."""
         from splitbrain.checkers.linear import containers  # noqa: PLC0415  (rule 2)
-        from splitbrain.checkers.linear.explain import explain_part, explain_told, failed_search  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.explain import explain_part, explain_with_reason, failed_search  # noqa: PLC0415  (rule 2)
 
         operations = self.operations(key)
         if self.container_results[key].lacks_takes:
             part, summary = containers.shortage(operations, self.model, self.container_results[key])
-            return explain_told(part, self.model, key, len(operations), [summary], summary=summary)
+            return explain_with_reason(part, self.model, key, len(operations), [summary], summary=summary)
         part, values = containers.smallest(operations, self.model, self.container_results[key])
         # Indeterminate takes belong to the proof, but with many of them the search may not finish.
         with_takes = containers.with_open_takes(operations, part)
@@ -631,10 +631,10 @@ class Check:
         return explain_part(part, self.model, key, len(operations), values=shown_values, recorded=operations)
 
     def _explain_revisions(self, key: Hashable) -> Explanation:
-        from splitbrain.checkers.linear.explain import explain_told  # noqa: PLC0415  (rule 2)
+        from splitbrain.checkers.linear.explain import explain_with_reason  # noqa: PLC0415  (rule 2)
 
         result = self.misordered[key]
-        return explain_told(
+        return explain_with_reason(
             result.clash, self.model, key, len(self.operations(key)), [result.why], summary=result.why
         )
 

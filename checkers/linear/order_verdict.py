@@ -2,7 +2,7 @@
 
 That search looks for one order of all keys' operations that the model allows and that keeps each process's operations
 in sequence. If there is none, the counterexample starts as all operations of the conflicting keys. It is shrunk by
-*weakening* operations (`give_up`): their results are discarded, so they constrain the order less. If the weakened
+*weakening* operations (`weaken_selected`): their results are discarded, so they constrain the order less. If the weakened
 history still has no order, those results were not needed to show the violation.
 """
 
@@ -16,8 +16,8 @@ import msgspec
 from splitbrain.checkers.budget import OVERTIME_S, Budget, OverBudget, guarded, now_s
 from splitbrain.checkers.history import Operation
 from splitbrain.checkers.history.values import KEY_CHARS, show
-from splitbrain.checkers.linear.explain import explain_told
-from splitbrain.checkers.linear.explain.weakening import give_up
+from splitbrain.checkers.linear.explain import explain_with_reason
+from splitbrain.checkers.linear.explain.weakening import weaken_selected
 from splitbrain.checkers.linear.problem import Exhausted, Meter
 from splitbrain.checkers.linear.process_order import OrderSearch
 from splitbrain.checkers.models import Model, effect_of
@@ -97,7 +97,7 @@ class OrderCheck:
             ", even if different processes are concurrent at equal times" if self._real_time else ""
         )
         key = None if len(counterexample) > 1 else self._conflicting_keys[0]
-        explanation = explain_told(shown, self._model, key, verdict.operations, [why], summary=why)
+        explanation = explain_with_reason(shown, self._model, key, verdict.operations, [why], summary=why)
         return replace(verdict, evidence=explanation.lines, figure=explanation.figure)
 
     def _shrink(self, counterexample: Groups, deadline_s: float) -> Groups:
@@ -112,7 +112,8 @@ class OrderCheck:
                     return counterexample
                 chunk = {op.invoke_index for op in completed[start : start + chunk_size]}
                 candidate = {
-                    key: give_up(operations, chunk, self._model) for key, operations in counterexample.items()
+                    key: weaken_selected(operations, chunk, self._model)
+                    for key, operations in counterexample.items()
                 }
                 count = sum(map(len, candidate.values()))
                 meter = Meter(_CANDIDATE_STEPS + 4 * count, Budget().bytes_max, deadline_s)
@@ -131,7 +132,8 @@ class OrderCheck:
         for process in processes[:attempts_max]:
             others = {op.invoke_index for op in all_operations if op.process != process}
             candidate = {
-                key: give_up(operations, others, self._model) for key, operations in counterexample.items()
+                key: weaken_selected(operations, others, self._model)
+                for key, operations in counterexample.items()
             }
             if self._has_no_order(candidate, Meter(_CANDIDATE_STEPS, Budget().bytes_max, deadline_s)):
                 return candidate

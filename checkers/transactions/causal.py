@@ -160,9 +160,8 @@ class _CausalOrder:
                 for cause in self._last_writers(key, clock):
                     if cause in writers:
                         continue
-                    if (
-                        not writers or self.has_lists
-                    ):  # it read the initial value, or a list without that append
+                    # It read the initial value, or a list without that append.
+                    if not writers or self.has_lists:
                         return [cause, node], [self._reason(node, key, value, cause)]
                     constraints.setdefault((cause, writers[0]), (node, key))
         for first, second in constraints:

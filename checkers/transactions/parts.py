@@ -39,9 +39,7 @@ class CycleKind(IntEnum):
 
     UNCOMMITTED = 0  # read uncommitted: cycles of ww edges
     COMMITTED = 1  # read committed: cycles of ww and wr edges
-    MONOTONIC = (
-        2  # monotonic atomic view: T observed U (by a read, or by time order), and later missed a write of U
-    )
+    MONOTONIC = 2  # monotonic atomic view: T observed U, and later missed a write of U
     ATOMIC = 3  # read atomic: T observed U and missed a write of U, in either order
     CURSOR = 4  # cursor stability: one rw and one ww edge on the same key, a lost update
     VIEW = 5  # consistent view: cycles with exactly one rw edge
@@ -218,9 +216,8 @@ class _State:
         self.part = part
         self.kind = kind
         self.meter = meter
-        self.open_choices: dict[Pair, None] = dict.fromkeys(
-            part.choices
-        )  # the open choices, as an ordered set
+        # The open choices, as an ordered set.
+        self.open_choices: dict[Pair, None] = dict.fromkeys(part.choices)
         self.edges: list[Edge] = []
         self.refuted: list[_RefutedChoice] = []
         self.fixed = frozenset(part.edges)  # the edges that depend on no choice

@@ -202,7 +202,7 @@ class Versions:
             for t in members:
                 predecessors = (
                     {n for member, n in member_index.items() if self.precedes(member, t, time_order)}
-                    if time_order
+                    if time_order != NO_TIME_ORDER
                     else set()
                 )
                 self._add_reads(part, t, written, member_index, predecessors, transitive=transitive)
@@ -247,8 +247,8 @@ class Versions:
         for version in row if transitive else row[-1:]:
             row_writer = member_index[self.writer_of[version]]
             part.edges += [Edge(row_writer, writer, WW, key) for writer in writers if writer != row_writer]
-        for earlier, later in combinations(writers, 2):
-            part.choices.setdefault((min(earlier, later), max(earlier, later)), []).append(key)
+        for first, second in combinations(writers, 2):
+            part.choices.setdefault((min(first, second), max(first, second)), []).append(key)
 
     def _add_reads(
         self,

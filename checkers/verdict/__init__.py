@@ -238,9 +238,8 @@ class Verdict:
         if self.parts:
             return subject
         operations = counted(self.operations, "operation")
-        checked_suffix = " checked" * (
-            self.valid == "invalid"
-        )  # a bare count reads as the number of violations
+        # Without this word, the count in an invalid verdict could be misread as the number of violations.
+        checked_suffix = " checked" * (self.valid == "invalid")
         if not self.model:
             if self.valid == "valid":
                 subject += " check passed"

@@ -207,9 +207,8 @@ class _Picture:
         self.labels: list[str] = []  # one for each row
         self.shapes: dict[int, _Shape] = {}  # by `Box.index`
         self._assign_rows()
-        self.left = 2 * _MARGIN + _CHAR_WIDTH * max(
-            map(len, self.labels), default=0
-        )  # where the timeline begins
+        # Where the timeline begins.
+        self.left = 2 * _MARGIN + _CHAR_WIDTH * max(map(len, self.labels), default=0)
         self._assign_columns()
         self.routes = [self._route(arrow) for arrow in figure.arrows]
         self._assign_ports()

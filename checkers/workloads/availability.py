@@ -25,9 +25,8 @@ def check_answered(history: History, *, share: float = 1.0) -> Verdict:
     # A `Call` without a completion has its invocation in that place too.
     pending = sum(call.complete is call.invoke for call in calls)
     unsuccessful = [call for call in calls if call.status != "ok" and call.complete is not call.invoke]
-    best_share = (
-        1 - len(unsuccessful) / len(calls) if calls else 0.0
-    )  # if all pending operations were to succeed
+    # If all pending operations were to succeed.
+    best_share = 1 - len(unsuccessful) / len(calls) if calls else 0.0
     if calls and best_share < share:
         first = unsuccessful[0]
         findings.add(

@@ -77,9 +77,8 @@ def _check_key(calls: Sequence[Call], findings: Findings, ttl_ns: int) -> int:
                 if read.result is None:
                     _report_early_expiry(findings, hold, read, until_ns)
         dropped = drops.get(hashable(read.result)) if read.result is not None else None
-        if (
-            dropped is not None and dropped.rets[0] <= read.call
-        ):  # its first drop returned before the read began
+        # Its first drop returned before the read began.
+        if dropped is not None and dropped.rets[0] <= read.call:
             lease = format_values([hashable(read.result)])
             drop_span = dropped.calls[0].span
             message = (
@@ -96,9 +95,8 @@ class _Holds:
     def __init__(self, calls: Sequence[Call], ttl_ns: int) -> None:
         self._calls = [call for call in calls if call.f in ("hold", "drop") and call.status != "fail"]
         self._begun = [call.call for call in self._calls]
-        self._certain: list[
-            bool
-        ] = []  # for each of `_calls`, whether it is a hold that certainly owned the key
+        # For each of `_calls`, whether it is a hold that certainly owned the key.
+        self._certain: list[bool] = []
         # Until when an earlier hold may take effect: a position in real-time order (like `Call.ret`) for completed
         # holds, and a timestamp for indeterminate ones.
         last_hold_ret, indeterminate_until_ns = -1, -_NEVER_NS

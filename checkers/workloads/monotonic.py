@@ -34,10 +34,11 @@ from splitbrain.checkers.workloads.findings import Findings
 NAME = "monotonic"
 ORDERS = ("realtime", "process", "none")
 _TIMESTAMP, _VALUE = "the timestamp", "the value"  # names of observed values, as they appear in messages
+# The field names for a row's timestamp, and its value.
 _ROW_FIELDS = (
     ("sts", "ts", "timestamp"),
     ("val", "value"),
-)  # the field names for a row's timestamp, and its value
+)
 _STEPS_SHOWN = 6  # edges of a cycle that a message explains
 
 

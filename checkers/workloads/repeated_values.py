@@ -112,9 +112,8 @@ class _LabelledHistory:
         self.has_lists = any(
             f == "append" for transaction in self._transactions for f, _, _ in transaction.ops
         )
-        self._initial = (
-            () if self.has_lists else (None, hashable(history.initial))
-        )  # values that need no write
+        # Values that need no write.
+        self._initial = () if self.has_lists else (None, hashable(history.initial))
         self._writes: dict[Hashable, list[tuple[int, int]]] = {}  # the writes of each (key, value)
         self._labels: dict[tuple[int, int], str] = {}  # the label of each write
         for t, transaction in enumerate(self._transactions):

@@ -65,9 +65,8 @@ def check_revisions(history: History, *, reads: str = "key") -> Verdict:
                 f"{_describe(call)} created revision {revision}, and so did {_describe(created_by[revision])}"
             )
             findings.add("repeated", call.complete.index, message, proof=[created_by[revision]])
-        elif (
-            predecessor and revision < _revision(predecessor) + is_change
-        ):  # a change must be higher by at least 1
+        # A change must be higher by at least 1.
+        elif predecessor and revision < _revision(predecessor) + is_change:
             verb = "created" if is_change else "saw"
             predecessor_text = (
                 f"{_describe(predecessor)} had already returned revision {_revision(predecessor)}"
@@ -85,12 +84,10 @@ def _with_highest_predecessor(calls: list[Call], *, by_key: bool) -> Iterator[tu
         calls: successful operations, in order of invocation.
         by_key: whether a read is compared only with operations on its own key.
     """
-    pending: list[
-        tuple[int, int]
-    ] = []  # a heap of (completion time, index) of the calls not yet counted in `highest`
-    highest: dict[
-        Hashable, Call
-    ] = {}  # for each key and for `ALL`, the completed call with the highest revision
+    # A heap of (completion time, index) of the calls not yet counted in `highest`.
+    pending: list[tuple[int, int]] = []
+    # For each key and for `ALL`, the completed call with the highest revision.
+    highest: dict[Hashable, Call] = {}
     for index, call in enumerate(calls):
         while pending and pending[0][0] < call.call:
             completed = calls[heappop(pending)[1]]

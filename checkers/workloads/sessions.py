@@ -85,9 +85,8 @@ class _Sessions:
         self.reads: list[tuple[Call, _ReadList]] = []
         self._appended: dict[_SessionKey, list[Any]] = {}  # the acknowledged appends
         self._latest_read: dict[_SessionKey, _ReadList] = {}  # the latest read
-        self._ever_read: dict[
-            _SessionKey, _ReadList
-        ] = {}  # all elements read so far; usually the latest read itself
+        # All elements read so far; usually the latest read itself.
+        self._ever_read: dict[_SessionKey, _ReadList] = {}
         # (key, value) -> the session's previous append, and the elements that it had read.
         self._must_precede: dict[tuple[Any, Any], tuple[Any, _ReadList]] = {}
 
@@ -127,9 +126,8 @@ class _Sessions:
                 f"(previous read: {_format_tail(previous_read.values)}; now: {_format_tail(values)})"
             )
             self._note("monotonic-reads", call, what, next(iter(vanished), None))
-        elif (
-            ever_read is previous_read
-        ):  # all reads so far were monotonic, so this one has every element read
+        # All reads so far were monotonic, so this one has every element read.
+        elif ever_read is previous_read:
             ever_read = read_list
         if ever_read is not read_list:  # keep the elements that earlier reads had and this one lacks
             ever_read = _ReadList([*values, *(value for value in ever_read.values if value not in present)])

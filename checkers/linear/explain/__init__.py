@@ -33,7 +33,7 @@ from splitbrain.checkers.budget import now_s
 from splitbrain.checkers.history import READS, Operation
 from splitbrain.checkers.history.values import TRUE, Words, show
 from splitbrain.checkers.linear.explain.clashing_writes import clashing
-from splitbrain.checkers.linear.explain.weakening import between, first_impossible, give_up
+from splitbrain.checkers.linear.explain.weakening import between, first_impossible, weaken_selected
 from splitbrain.checkers.linear.problem import (
     CONFIG_BYTES,
     Exhausted,
@@ -63,9 +63,8 @@ _SEARCHED_MAX = 4_000  # `explain_clash` cuts a history of more operations down 
 _STATES_MAX = 6  # a window may have at most this many start states
 #: If the search fails before this level, the window is the whole history up to the failure.
 _SHORT_LEVELS = 12
-_LOCKS = frozenset(
-    {"acquire", "release", "lock", "unlock"}
-)  # these have no result, so "-> null" is not printed
+# These have no result, so "-> null" is not printed.
+_LOCKS = frozenset({"acquire", "release", "lock", "unlock"})
 #: The window sizes to try, in completions.
 _WINDOW_SIZES = (1, 2, 3, 4, 6, 8, 12, 16, 24, 32, 48, 64, 96, 128, 192, 255)
 #: The table of operations is cut to the first number of rows, or down to the second if the reasons need the room.
@@ -191,9 +190,8 @@ def explain(
     """
     problem = compile_problem(operations, model)
     levels = Levels(problem)
-    if (
-        problem.grows is not None
-    ):  # an append-only object, whose search looks ahead and may have failed too early
+    # An append-only object, whose search looks ahead and may have failed too early.
+    if problem.grows is not None:
         outcome = first_impossible(problem, levels, outcome, model)
     failing = problem.operations[levels.rets[outcome.level]]
     is_impossible = _ImpossibilityCheck(model)
@@ -286,7 +284,7 @@ def _value_after(operation: Operation) -> str:
 def stale_arrows(
     reader: Operation, writer: Operation | None, intervening: Operation | None
 ) -> tuple[Arrow, ...]:
-    """Return the arrows for the figure of a stale read; `stale_words` describes the three operations."""
+    """Return the arrows for the figure of a stale read; `stale_lines` describes the three operations."""
     arrows = []
     if writer is not None:
         text = f"[{reader.invoke_index}] saw what [{writer.invoke_index}] wrote"
@@ -373,7 +371,7 @@ def explain_part(
     return Explanation((headline, *body), figure, explanation.failing_index, explanation.core)
 
 
-def explain_told(
+def explain_with_reason(
     part: Sequence[Operation],
     model: Model,
     key: Hashable,
@@ -397,7 +395,7 @@ def explain_told(
     return Explanation((headline, *_table(shown), *why), figure)
 
 
-def stale_words(reader: Operation, writer: Operation | None, intervening: Operation | None) -> list[str]:
+def stale_lines(reader: Operation, writer: Operation | None, intervening: Operation | None) -> list[str]:
     """Explain why the register cannot have held the value that `reader` observed; see `checkers.linear.intervals`.
 
     Args:
@@ -475,7 +473,7 @@ def _minimal(window: _Window, model: Model, is_impossible: _ImpossibilityCheck) 
         offset = 0
         while offset < len(completed):
             chunk = set(completed[offset : offset + chunk_size])
-            candidate = give_up(current, chunk, model)
+            candidate = weaken_selected(current, chunk, model)
             if is_impossible(candidate, window.starts):
                 current = candidate
                 del completed[offset : offset + chunk_size]
@@ -650,9 +648,8 @@ def _dead_ends(
     Also list the concurrent operations in `shown` (invocation indexes) that cannot help, being illegal in all those
     states. The result is empty if the search runs out of budget.
     """
-    paths: dict[
-        str, list[Operation]
-    ] = {}  # for each reason for a rejection, the operations that lead to the state
+    # For each reason for a rejection, the operations that lead to the state.
+    paths: dict[str, list[Operation]] = {}
     illegal_by_end: list[dict[str, str]] = []  # for each dead end, the result of `_illegal_pending`
     failing_text = ""
     for start in starts:

@@ -30,9 +30,8 @@ from splitbrain.checkers.verdict.drawing import START, Arrow
 
 #: The node of the initial value; operations are named by `Operation.invoke_index`.
 INITIAL = START
-_INITIAL_NAME = (
-    "<initial>"  # a placeholder in the texts of edges, later replaced by the caller's `initial_name`
-)
+# A placeholder in the texts of edges, later replaced by the caller's `initial_name`.
+_INITIAL_NAME = "<initial>"
 _NODES_MAX = 40  # a counterexample with more operations is not explained by a graph
 _LINES_MAX = 9  # of constraints in the explanation
 

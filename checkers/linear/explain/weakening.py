@@ -53,7 +53,7 @@ def weaken(operation: Operation, model: Model) -> Operation:
     return msgspec.structs.replace(operation, ret=None)  # a user-defined model may read its times
 
 
-def give_up(current: Sequence[Operation], chunk: set[int], model: Model) -> list[Operation]:
+def weaken_selected(current: Sequence[Operation], chunk: set[int], model: Model) -> list[Operation]:
     """Return the operations, with those whose invocation index is in `chunk` weakened or, if pure, removed."""
     kept: list[Operation] = []
     for operation in current:

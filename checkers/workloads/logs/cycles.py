@@ -153,9 +153,8 @@ def _explain(events: Sequence[_Event]) -> str:
     # Start at the end of an operation. Every cycle has one, because it has a poll that depends on a committed send.
     start = next(n for n, event in enumerate(events) if event.kind == "end")
     events = [*events[start:], *events[:start], events[start]]
-    steps: list[
-        tuple[_Event, _Event, _Event | None]
-    ] = []  # two events, and the mark between them if there is one
+    # Two events, and the mark between them if there is one.
+    steps: list[tuple[_Event, _Event, _Event | None]] = []
     last = events[0]
     mark = None
     for event, following in zip(events[1:], [*events[2:], events[0]], strict=True):

@@ -42,9 +42,8 @@ class MessageIndex:
         self.ends: dict[str, tuple[int, LogOperation]] = {}
         self.duplicate_send = ""
         self._offset_of: dict[tuple[str, Any], int] = {}
-        self._observed_senders: set[int] = (
-            set()
-        )  # the `Call.call` of each operation that has a polled message
+        # The `Call.call` of each operation that has a polled message.
+        self._observed_senders: set[int] = set()
         self._note_senders()
         self._note_polls()
         self._note_sends()
