@@ -2,8 +2,8 @@
 
 That search looks for one order of all keys' operations that the model allows and that keeps each process's operations
 in sequence. If there is none, the counterexample starts as all operations of the conflicting keys. It is shrunk by
-*weakening* operations (`weaken_selected`): their results are discarded, so they constrain the order less. If the weakened
-history still has no order, those results were not needed to show the violation.
+*weakening* operations (`weaken_selected`): their results are discarded, so they constrain the order less. If the
+weakened history still has no order, those results were not needed to show the violation.
 """
 
 from __future__ import annotations
