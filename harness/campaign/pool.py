@@ -222,10 +222,7 @@ class _Pool(Generic[T, R]):
     def step(self) -> list[R] | None:
         """Submit tasks up to the limit, wait briefly, and return the new results; None when all tasks are done."""
         is_isolating = bool(self._suspects) or self._isolated_suspect is not None
-        try:
-            self._submit(is_isolating=is_isolating)
-        except BrokenExecutor:
-            return self._recover()
+        self._submit(is_isolating=is_isolating)
         if not self._in_flight:
             return None
         with postponed():  # an interrupt could leave the futures' locks held
@@ -255,7 +252,12 @@ class _Pool(Generic[T, R]):
 
     def _submit_one(self, task: T) -> None:
         with postponed():  # the first task starts the workers, and an interrupt could leave one untracked
-            self._in_flight[self._executor.submit(self._work, task)] = task
+            try:
+                future = self._executor.submit(self._work, task)
+            except BrokenExecutor as error:  # the task is then retried like those that were running
+                future = Future()
+                future.set_exception(error)
+            self._in_flight[future] = task
 
     def _recover(self) -> list[R]:
         """Replace the broken executor. Queue the lost tasks as suspects, but fail one that was running alone."""

@@ -101,6 +101,20 @@ def swept(work, count=8, jobs=2, todo=None):
     )
 
 
+def test_a_seed_that_a_broken_executor_rejects_is_run_by_the_next_one():
+    class BreaksOnce(concurrent.futures.ThreadPoolExecutor):
+        def submit(self, work, task):
+            if task.seed == 2 and not rejected:
+                rejected.append(task)
+                raise concurrent.futures.BrokenExecutor
+            return super().submit(work, task)
+
+    rejected = []
+    done = pool.results(tasks(5), 1, BreaksOnce, work=succeed, failed=error_result, idle=nothing)
+    assert sorted((result.seed, result.valid) for result in done) == [(seed, "valid") for seed in range(5)]
+    assert rejected
+
+
 def test_every_seed_gives_one_result():
     assert sorted(r.seed for r in swept(succeed, 20)) == list(range(20))
 
