@@ -53,7 +53,8 @@ class _Subscription:
         self.client = client
         self.sid = sid
         self.group = group
-        self.remaining: int | None = None  # messages until it is unsubscribed automatically
+        self.delivered = 0
+        self.messages_max: int | None = None  # after so many messages in total, it ends by itself
         self._words = subject.split(b".")
 
     def matches(self, subject: bytes) -> bool:
@@ -112,11 +113,11 @@ class _Client:
         if self._options.get("verbose"):
             self._writer.write(b"+OK\r\n")
 
-    def _unsubscribe(self, sid: bytes, after: bytes = b"0") -> None:
-        """End a subscription now, or after `after` more messages."""
+    def _unsubscribe(self, sid: bytes, total: bytes = b"0") -> None:
+        """End a subscription once it has received `total` messages, which may be at once."""
         subscription = self.subscriptions.get(sid)
-        if subscription is not None and int(after):
-            subscription.remaining = int(after)
+        if subscription is not None and int(total) > subscription.delivered:
+            subscription.messages_max = int(total)
         else:
             self.subscriptions.pop(sid, None)
 
@@ -153,8 +154,8 @@ class _Client:
         self, to: _Subscription, subject: bytes, reply: bytes | None, data: bytes, header_size: int
     ) -> None:
         """Send a message to this client. The first `header_size` bytes of `data` are its headers."""
-        to.remaining = to.remaining - 1 if to.remaining is not None else None
-        if to.remaining == 0:
+        to.delivered += 1
+        if to.delivered == to.messages_max:
             del self.subscriptions[to.sid]
         head = [b"HMSG" if header_size else b"MSG", subject, to.sid, *([reply] if reply else [])]
         head += [b"%d" % header_size] if header_size else []

@@ -128,6 +128,21 @@ def test_nats_py_finds_a_nats():
     passes(test)
 
 
+def test_the_limit_of_a_nats_subscription_counts_its_earlier_messages():
+    async def test(sim):
+        sim.node("queue", services.nats())
+        await asyncio.sleep(0.1)
+        reader, writer = await asyncio.open_connection("queue", 4222)
+        publish = b"PUB a 1\r\nx\r\n"
+        writer.write(
+            b"CONNECT {}\r\nSUB a 1\r\n" + publish * 2 + b"UNSUB 1 3\r\n" + publish * 3 + b"PING\r\n"
+        )
+        assert (await reader.readuntil(b"PONG")).count(b"MSG a 1") == 3
+        writer.close()
+
+    passes(test)
+
+
 def test_http_clients_find_an_http_service():
     async def charge(request):
         return 201, {"got": request.json(), "query": dict(request.query)}
