@@ -35,7 +35,7 @@ def short(execution: Execution, failure: Failure, lines_max: int = LINES_MAX) ->
     """Return what is wrong, the events from cause to symptom, and the first line of a few other checks."""
     deciding = next(check for check in execution.checks if check.name == failure.check)
     lines = report.check_lines(deciding)
-    head = [lines[0], f"  {failure.reason}"] if failure.operations and lines else lines[:CHECK_LINES_MAX]
+    head = [lines[0], f"  {failure.reason}"] if failure.operations and lines else _first_and_last(lines)
     facts = execution.results.facts
     repeatability = [
         *report.exactness(facts)[:EXACTNESS_LINES_MAX],
@@ -49,6 +49,12 @@ def short(execution: Execution, failure: Failure, lines_max: int = LINES_MAX) ->
         disarmed(truncate(one_line(part), LINE_CHARS))
         for part in (*head, *([] if is_empty else table.lines()), *remarks, *repeatability)
     ]
+
+
+def _first_and_last(lines: list[str]) -> list[str]:
+    """Shorten the lines of a check. A panic has its message at the start, and a traceback or a trace at the end."""
+    half = CHECK_LINES_MAX // 2
+    return lines if len(lines) <= CHECK_LINES_MAX else [*lines[:half], "  ...", *lines[-half:]]
 
 
 def _remarks(execution: Execution, deciding: Check) -> list[str]:

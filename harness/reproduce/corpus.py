@@ -169,7 +169,7 @@ def read(directory: Path) -> Saved:
         if not (directory / PLAN).exists():
             raise ConfigError(
                 f"{directory}: a nightly run found this failure but could not save it, as on a full disk; rerun it "
-                "with the command in that night's output, and then remove the folder"
+                "with the command in that nightly run's output, and then remove the folder"
             ) from None
         raise ConfigError(
             f"{file} is missing beside {PLAN}; write it as in docs/nightly.md, or remove the folder"

@@ -84,15 +84,14 @@ __attribute__((constructor)) static void begin(void) {
   if (synced_path != NULL) synced_log = open(synced_path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0644);
   int file = open(path, O_RDWR | O_CLOEXEC);
   /* If the file is read-only, effects are not counted. */
-  int sharing = file >= 0 ? MAP_SHARED : MAP_PRIVATE;
+  int rights = PROT_READ | (file >= 0 ? PROT_WRITE : 0);
   if (file < 0) file = open(path, O_RDONLY | O_CLOEXEC);
   if (file < 0) return;
-  int rights = PROT_READ | (sharing == MAP_SHARED ? PROT_WRITE : 0);
   void *map = mmap(NULL, sizeof(struct rule), rights, MAP_SHARED, file, 0);
   close(file);
   if (map == MAP_FAILED) return;
   rule = map;
-  is_writable = sharing == MAP_SHARED;
+  is_writable = (rights & PROT_WRITE) != 0;
 }
 
 static void count(int what) {

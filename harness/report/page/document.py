@@ -21,6 +21,7 @@ from splitbrain.checkers.judge.catalogue import CHECKERS
 from splitbrain.checkers.verdict import drawing
 from splitbrain.checkers.verdict.text import printable, shell_command
 from splitbrain.checkers.verdict.words import counted
+from splitbrain.harness.config.own_code import short
 from splitbrain.harness.record import files
 from splitbrain.harness.record.events import Kind
 from splitbrain.harness.record.failure import Failure
@@ -180,7 +181,7 @@ def _leaders(run: Source) -> str:
 
 
 def _title_of(name: str) -> str:
-    return CHECKS.get(name) or (f"The {name} check" if name in CHECKERS else name)
+    return CHECKS.get(name) or (f"The {name} check" if name in CHECKERS else short(name))
 
 
 def _moment(run: Source, at_s: float) -> str:

@@ -26,7 +26,7 @@ from splitbrain.harness.report.timeline.text import HEADER, row
 ROWS_MAX = 10
 CONTEXT_ROWS_MIN = 3  # for faults and leaders, however many operations there are
 VALUE_CHARS = 60
-#: A fault that ended this long before the cause is still shown, since the nodes may not have recovered from it.
+#: If no fault begins in the interval, one that ended this long before is shown: the nodes may still be recovering.
 RECENT_NS = 250_000_000
 STARTUP_S = 0.05  # by then, the first poll has seen the first leader
 _RANK_ACTIVE_FAULT, _RANK_OTHER, _RANK_HEAL = range(3)
@@ -157,9 +157,11 @@ def _faults(failure: Failure, ops: Sequence[Op], proof_ns: Sequence[int]) -> Ite
             text = journal.add(op.f, op.value)
             if text:
                 by_fault.setdefault(event_id(op.value), []).append(Event(op.time_ns, NEMESIS, text))
+    has_new_fault = any(events[0].time_ns >= failure.start_ns for events in by_fault.values())
+    earliest_ns = failure.start_ns - (0 if has_new_fault else RECENT_NS)
     for injection, *heals in by_fault.values():
         stop_ns = heals[0].time_ns if heals else failure.time_ns
-        if stop_ns >= failure.start_ns - RECENT_NS:
+        if stop_ns >= earliest_ns:
             is_active = any(injection.time_ns <= time_ns <= stop_ns for time_ns in proof_ns)
             yield _Ranked(_RANK_ACTIVE_FAULT if is_active else _RANK_OTHER, injection)
             yield from (_Ranked(_RANK_HEAL, heal) for heal in heals)
