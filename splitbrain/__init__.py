@@ -97,11 +97,12 @@ __all__ = [
 ]
 
 if not os.path.isdir(os.path.join(__path__[0], "raft")):  # noqa: PTH112, PTH118 - pathlib takes longer than the rest
-    # In a checkout without symbolic links, the four packages are found beside this folder.
+    # `checkers`, `harness`, `nemesis` and `raft` are symbolic links to folders beside this one. In a checkout that has
+    # no symbolic links, look for them there directly.
     __path__.append(os.path.dirname(__path__[0]))  # noqa: PTH120 - likewise
 
-#: The module of each name, followed by its name there if that differs. The imports above repeat this for type checkers;
-#: a test compares the two.
+#: For each public name: "MODULE" if it has the same name there, or "MODULE:NAME". The imports above repeat this for
+#: type checkers; a test compares the two.
 _PLACES = {
     "AnyOf": "checkers.models.effects",
     "Budget": "checkers.linear",
@@ -143,7 +144,7 @@ _PLACES = {
     "sometimes": "harness.sim.properties",
     "write_history": "checkers.interpret.files",
 }
-#: Submodules, which are also imported on first use as attributes.
+#: Submodules, which are also imported on first use as attributes. "MODULE:" stands for the module itself.
 _MODULES = {
     name: f"{name}:"
     for name in (

@@ -1,8 +1,8 @@
 """Where this copy of splitbrain came from: its commit, and the source from which pip can install it again.
 
 splitbrain is not on PyPI, and a stranger could register the name. So nothing that splitbrain prints or generates
-installs it by name alone. A checkout is asked with git; a wheel carries the answer in `STAMP`, which `hatch_build.py`
-writes. That hook runs this file, so it imports only the standard library.
+installs it by name alone. In a checkout, git supplies the origin. A wheel carries it in the file `STAMP`, which the
+build hook `hatch_build.py` writes. That hook runs this file, so this file imports only the standard library.
 """
 
 from __future__ import annotations
@@ -95,7 +95,8 @@ def _without_credentials(url: str) -> str:
     user, _, host = parts.netloc.rpartition("@")
     if not user:
         return url
-    account = f"{user.partition(':')[0]}@" if "ssh" in parts.scheme else ""  # elsewhere it can be a token
+    # SSH needs the account name. With other schemes the user part can be an access token, so all of it is dropped.
+    account = f"{user.partition(':')[0]}@" if "ssh" in parts.scheme else ""
     return urlunsplit(parts._replace(netloc=account + host))
 
 

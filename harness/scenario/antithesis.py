@@ -1,8 +1,12 @@
 """Redirects the assertions of the Antithesis SDK (`antithesis.assertions`) to `harness.sim.properties`.
 
-Programs import these functions by name, some before the run, so the code object of each function is replaced for the
-length of the run. No private part of the SDK is used. The SDK is slow to import, so it is patched only once a program
-imports it. The handlers below have the signatures of the SDK's functions, including parameters that they ignore.
+Antithesis is a deterministic testing service. A program that has its assertions, such as `always` and `sometimes`, thus
+gets them checked in our simulator without a change.
+
+Programs import these functions by name, some before the run, so assigning to the module would miss them. Instead, the
+code object of each function is replaced for the length of the run. No private part of the SDK is used. The SDK is slow
+to import, so it is patched only once a program imports it. The handlers below have the signatures of the SDK's
+functions, including parameters that they ignore.
 """
 
 from __future__ import annotations
@@ -19,9 +23,8 @@ from typing import Any
 from splitbrain.harness.sim import properties
 
 MODULE = "antithesis.assertions"
-HANDLERS_NAME = (
-    "_splitbrain_heard"  # a global added to that module, through which the patched code finds `_HANDLERS`
-)
+# The name of a global that is added to that module, through which the patched code finds `_HANDLERS`.
+HANDLERS_NAME = "_splitbrain_heard"
 _RELATIONS: Mapping[str, Callable[[Any, Any], bool]] = {
     "greater_than": operator.gt, "greater_than_or_equal_to": operator.ge,
     "less_than": operator.lt, "less_than_or_equal_to": operator.le,

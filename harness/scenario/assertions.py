@@ -1,4 +1,9 @@
-"""Collects the assertions of a run's programs: `harness.sim.properties` and those of the Antithesis SDK."""
+"""Collects the assertions of a run's programs: `harness.sim.properties` and those of the Antithesis SDK.
+
+A simulated program calls `always(condition)`, which must hold each time; `sometimes(condition)`, which must hold at
+least once in some run; and `buggify(name)`, which asks whether to take a rare code path. The base class `Outcomes`
+stores the results and handles `sometimes`. This module adds source locations, events for the timeline, and `buggify`.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +41,7 @@ class Assertions(properties.Outcomes):
         details: Mapping[str, Any],
         location: Location | None = None,
     ) -> None:
-        """Record the first failure of an assertion; the default location is the line that is running."""
+        """Record the first failure of the assertion named `what`; the default location is the line that is running."""
         if holds or not self.is_new_failure(what):
             return
         if self.location is None:

@@ -36,28 +36,34 @@ class BlindAssertion(NamedTuple):
 
 def find(memory: Memory, test: Callable[..., Any] | None, conditions: Sequence[Any]) -> list[BlindAssertion]:
     """Return the blind assertions among the test's `assert` statements and the conditions passed to `Sim.always`."""
-    changed = memory.changed_by_nodes_only()
-    if not changed:
+    changed_keys = memory.changed_by_nodes_only()
+    if not changed_keys:
         return []
-    paths: list[tuple[Any, tuple[str, ...]]]
-    paths = [(condition, (name,)) for condition in conditions for name in condition.__code__.co_names]
+    # Each a function, and a global name that it reads: ("LEADERS",), or ("app", "LEADERS") for `app.LEADERS`.
+    references: list[tuple[Any, tuple[str, ...]]]
+    references = [(condition, (name,)) for condition in conditions for name in condition.__code__.co_names]
     if isinstance(test, types.FunctionType):
-        paths += [(test, path) for path in _asserted_globals(test.__code__)]
+        references += [(test, path) for path in _asserted_globals(test.__code__)]
     blind_by_message = {}
-    for function, (name, *attributes) in paths:
-        variables, module = function.__globals__, function.__globals__.get("__name__")
+    for function, (name, *attributes) in references:
+        variables, function_module = function.__globals__, function.__globals__.get("__name__")
         if attributes and isinstance(owner := variables.get(name), types.ModuleType):
             variables, name = vars(owner), attributes[0]  # noqa: PLW2901 - the variable of an imported module
-        if variables.get("__name__") in user_modules and not changed.isdisjoint(_keys_of(variables, name)):
+        if variables.get("__name__") in user_modules and not changed_keys.isdisjoint(
+            _keys_of(variables, name)
+        ):
             message = (
                 f"the test asserts on {variables['__name__']}.{name}, which only nodes changed, but {REMEDY}"
             )
-            blind_by_message[message] = BlindAssertion(message, variables["__name__"] == module)
+            blind_by_message[message] = BlindAssertion(message, variables["__name__"] == function_module)
     return [*blind_by_message.values()]
 
 
 def _keys_of(variables: dict[str, Any], name: str) -> Iterator[tuple[int, Any]]:
-    """Yield the keys under which `Memory` tracks a variable, its items and its attributes."""
+    """Yield the keys under which `Memory` tracks a variable, its items and its attributes.
+
+    A key is the `id` of a container, and a name in it or None for the whole container.
+    """
     if name in variables:
         yield id(variables), name
         yield id(variables[name]), None
@@ -70,7 +76,7 @@ def _asserted_globals(code: types.CodeType) -> list[tuple[str, ...]]:
     """Return the global names, each with its first attribute, in the function's own `assert` statements."""
     try:
         lines = inspect.getblock(linecache.getlines(code.co_filename)[code.co_firstlineno - 1 :])
-        tree = ast.parse("if True:\n" + "".join(f" {line}" for line in lines))
+        tree = ast.parse("if True:\n" + "".join(f" {line}" for line in lines))  # parses at any indentation
     except (SyntaxError, ValueError):
         return []
     function = next((node for node in ast.walk(tree) if isinstance(node, ast.AsyncFunctionDef)), None)

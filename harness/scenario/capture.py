@@ -1,8 +1,11 @@
 """The standard streams and the log records of a run's processes.
 
-What a node prints or logs reaches the test's streams and the handlers of the test's root logger, as it would if both
-ran in one process. So `capsys` and `caplog` see it. If the run is observed, it is also recorded as events, and nothing
-reaches the terminal.
+Each simulated process has its own `sys.stdout`, `sys.stderr` and root log handlers. The test is such a process too, on
+the host named `TEST`. What a node prints or logs is forwarded to the test's streams and handlers, so that pytest's
+`capsys` and `caplog` see it.
+
+If the run has an observer, which records the events for the timeline of a failure, each line also becomes an event, and
+nothing reaches the terminal.
 """
 
 from __future__ import annotations
@@ -38,7 +41,7 @@ class Capture:
         logging.Logger.callHandlers = self._intercepting(call_handlers)  # type: ignore[method-assign]
         logging.root.handlers = [*handlers]
         if self._observer is not None:
-            logging.root.handlers = [handler for handler in handlers if not _is_shown(handler)]
+            logging.root.handlers = [handler for handler in handlers if not _writes_to_terminal(handler)]
             sys.stdout, sys.stderr = self._output(1), self._output(2)
         try:
             yield
@@ -62,7 +65,9 @@ class Capture:
             source = self._world.current().host.name
             if source != TEST:
                 stream = self._world.test_environment.streams[fd]
-                if not isinstance(getattr(stream, "buffer", None), _Output):
+                # If the test's stream is one of ours, writing to it would record the text a second time.
+                is_captured = isinstance(getattr(stream, "buffer", None), _Output)
+                if not is_captured:
                     stream.write(text)
             if self._observer is not None and not _is_logging.get():
                 *lines, rest = (partial_line + text).split("\n")
@@ -78,7 +83,8 @@ class Capture:
         def call(logger: logging.Logger, record: logging.LogRecord) -> None:
             host = self._world.current().host
             error = record.exc_info[1] if isinstance(record.exc_info, tuple) else None
-            if isinstance(error, AssertionError):  # a framework has caught it in a request handler
+            # A web framework may catch and log a failed assertion; the test must still fail.
+            if isinstance(error, AssertionError):
                 self._world.record_crash(host, error, is_fatal=False)
             if not _reaches_root(logger):
                 real(logger, record)
@@ -91,6 +97,7 @@ class Capture:
                 for handler in test_handlers:
                     if record.levelno >= handler.level:
                         handler.handle(record)
+                # Without any handler, `logging` prints to stderr as a last resort. Skip that if the test has one.
                 if not test_handlers or logger.hasHandlers():
                     real(logger, record)
             finally:
@@ -132,7 +139,7 @@ def _text_stream(buffer: Any, mode: str) -> io.TextIOWrapper[Any]:
     return stream
 
 
-def _is_shown(handler: logging.Handler) -> bool:
+def _writes_to_terminal(handler: logging.Handler) -> bool:
     """Whether a handler writes to the terminal, or to pytest's report."""
     terminal = (sys.stdout, sys.stderr, sys.__stdout__, sys.__stderr__)
     is_from_pytest = type(handler).__module__.startswith("_pytest")

@@ -1,8 +1,10 @@
-"""The checks that only a scenario has.
+"""The checks that only a scenario (a user's asyncio program and its test, run in the simulator) has.
 
-test           the test returned: it neither raised an exception nor hung
-nodes          no node raised an exception that is unexpected (`harness.scenario.crashes`)
-property       every `splitbrain.always` held
+A `Check` is one named part of a run's verdict: valid, invalid or unknown, with its reasons.
+
+    test       the test returned: it neither raised an exception nor hung
+    nodes      no node raised an unexpected exception (`harness.scenario.crashes`)
+    property   every `splitbrain.always` held
 
 The checks `harness`, `faults` and, with `Sim.model`, `linearizable` and `stats` are those of `harness.verdict`.
 """
@@ -29,7 +31,7 @@ def check_test(error: BaseException | None) -> Check:
     if is_pytest_outcome(error):
         return Check("test", "unknown", (f"the test did not run to its end: {summary_of(error)}",))
     if isinstance(error, InternalError) and not isinstance(error, SimDeadlock):
-        return Check("test", "unknown", (f"the run was aborted{_detail(error)}",))
+        return Check("test", "unknown", (f"the run was aborted{_message_suffix(error)}",))
     return Check(
         "test", "invalid", (f"the test failed: {summary_of(error)}",), {"anomaly": anomaly_of(error)}
     )
@@ -37,16 +39,19 @@ def check_test(error: BaseException | None) -> Check:
 
 def summary_of(error: BaseException) -> str:
     """Return the class and the message of an exception."""
-    return f"{type(error).__name__}{_detail(error)}"
+    return f"{type(error).__name__}{_message_suffix(error)}"
 
 
 def anomaly_of(error: BaseException) -> str:
     """Return an exception's part of the failure signature: its class, normalized message and the user's source line.
 
-    It stays the same when values change or lines move. An assertion's message is left out, because pytest rewrites it.
+    The signature tells whether two failures are the same bug, so it must not change when values change or lines move.
+    An assertion's message is left out, because pytest rewrites it.
     """
     name, source = type(error).__name__, _source_line(error)
-    anomaly = name if isinstance(error, AssertionError) and source else f"{name}{normalize(_detail(error))}"
+    anomaly = (
+        name if isinstance(error, AssertionError) and source else f"{name}{normalize(_message_suffix(error))}"
+    )
     return anomaly + (f" at `{source}`" if source else "")
 
 
@@ -56,7 +61,7 @@ def _source_line(error: BaseException) -> str:
     return mask(frames[-1].line or "") if frames else ""
 
 
-def _detail(error: BaseException) -> str:
+def _message_suffix(error: BaseException) -> str:
     """Return ": " and the exception's message, or the source line of a bare assertion; else an empty string."""
     message = mask(str(error)) or (_source_line(error) if isinstance(error, AssertionError) else "")
     return f": {message}" if message else ""
@@ -69,7 +74,7 @@ def is_pytest_outcome(error: BaseException | None) -> bool:
 
 
 def check_recorded(ops: Sequence[Op]) -> Check:
-    """Run the check `stats`. If no operation completed, explain how a test records operations."""
+    """Run the check `stats`, which requires completed operations. If there is none, explain how to record them."""
     check = check_operations(ops)
     if any(op.type in ("ok", "fail") for op in ops):
         return check

@@ -1,4 +1,8 @@
-"""`Sim`, the argument of a scenario: it adds hosts, controls the network and records operations."""
+"""`Sim`, the argument of a scenario: it adds hosts, controls the network and records operations.
+
+A scenario is a user's function that adds nodes to a simulation and returns the test, an async function. `Sim` is the
+user's interface to the `World`, which holds the simulated hosts, the network and the virtual clock.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +58,7 @@ class Sim:
         arg: the value of `--arg`, or None.
         model: the name of the model that recorded operations are checked against; None checks only the test itself.
         ops: the history so far.
-        claims: the results of the assertions.
+        claims: the results of the assertions `always` and `sometimes`.
         capture: the router for the printed and logged output of the processes.
         expected_crashes, conditions: the arguments passed to `expect_crash` and to `always`.
         programs: the programs that were passed to `node` as strings.
@@ -70,7 +74,9 @@ class Sim:
         self.expected_crashes: list[ExpectedCrash] = []
         self.conditions: list[Callable[[], Any]] = []
         self.programs: set[str] = set()
-        self._idle_processes: list[int] = []  # a heap of the history's process numbers that can be reused
+        # A heap of the history's process numbers that can be reused. As in Jepsen, a process whose operation had an
+        # unknown outcome is never reused.
+        self._idle_processes: list[int] = []
         self._process_count = 0
 
     def node(
@@ -107,7 +113,8 @@ class Sim:
             self.capture.open_streams()
             if isinstance(program, str):
                 return run_program(self.world, program, args)
-            self.world.prepare_process()
+            self.world.prepare_process()  # repeats the import-time statements that depend on the process
+            # If `isolate` named the program's package, call this process's own copy of the function.
             return self._switch.own_version(program)(host)
 
         host = self.world.host(name, start)
@@ -142,6 +149,7 @@ class Sim:
 
     @property
     def _switch(self) -> Switch:
+        """The swapper of the modules of which each process imports its own copy."""
         assert self.world.switch is not None, "set before the factory is called"
         return self.world.switch
 
@@ -226,6 +234,7 @@ class Sim:
                 details = {**inspect.getclosurevars(condition).nonlocals, **details}
                 self.claims.always(False, what, details, location_of_function(condition))
 
+        # The world calls these after each step; a failed one removes itself.
         world.checks = (*world.checks, check)
 
     async def eventually(self, condition: Callable[[], Any], *, within: float, every: float = 0.01) -> Any:
@@ -245,6 +254,8 @@ class Sim:
     def operation(self, f: str, key: Any = None, value: Any = None) -> Iterator[Operation]:
         """Record an operation in the history, with the block as its body.
 
+        As in Jepsen, `f` names the operation, such as ``"read"``, and `value` is its argument.
+
         The outcome is `ok` or `fail` if the block calls `Operation.done`, and otherwise `info` (indeterminate). An
         `OSError` or `IncompleteReadError` from the block is suppressed.
         """
@@ -261,15 +272,14 @@ class Sim:
         except asyncio.IncompleteReadError as raised:
             error = type(raised).__name__
         finally:
-            outcome = operation.outcome
-            if outcome is not None:
-                _check_json(f, outcome[1])
-            if outcome is None:
+            if operation.outcome is None:
                 self._record(process, "info", f, key=key, value=value, error=error or "unknown")
             else:
+                outcome_type, result, node = operation.outcome
+                _check_json(f, result)
                 heapq.heappush(self._idle_processes, process)
-                result = _recorded_value(value, outcome[1]) if outcome[0] == "ok" else value
-                self._record(process, outcome[0], f, key=key, value=result, node=outcome[2])
+                recorded = _recorded_value(value, result) if outcome_type == "ok" else value
+                self._record(process, outcome_type, f, key=key, value=recorded, node=node)
 
     def _new_process(self) -> int:
         self._process_count += 1

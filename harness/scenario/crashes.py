@@ -1,5 +1,8 @@
 """Classifies the exceptions that nodes did not handle; `nemesis.node_exits` then decides whether a fault excuses them.
 
+A crash is excused, and does not fail the test, if an injected fault explains it (a network error during a partition,
+say) or if the test has declared it with `Sim.expect_crash`. `NodeExit.excuse` is None for any other crash.
+
 The cause is a programming mistake, a disk error, a network error or any other exception. An exception is a network
 error if it, or one in its chain of causes, is one of these:
 
@@ -8,7 +11,7 @@ error if it, or one in its chain of causes, is one of these:
    start to exit) has ended or failed.
 3. An `EOFError`, or a connection error of the user's own class, raised at the very moment when a connection ended.
 
-So the name of a class is never enough.
+So a class that is merely named like a connection error does not count: a connection must really have ended.
 """
 
 from __future__ import annotations
@@ -53,6 +56,7 @@ def exits_of(
         )
         errors = [crash.error] if isinstance(crash.error, declared) else _leaves(crash.error)
         exits = ((_exit_of(error, crash, is_declared=isinstance(error, declared)), error) for error in errors)
+        # False sorts before True, so this picks the first exit without an excuse, if there is one.
         yield min(exits, key=lambda pair: pair[0].excuse is not None)
 
 
@@ -78,6 +82,7 @@ def _leaves(error: BaseException) -> Iterator[BaseException]:
 
 def _exit_of(error: BaseException, crash: Crash, *, is_declared: bool) -> NodeExit:
     """Describe a crash as a `NodeExit`, with its cause and the faults that might excuse it."""
+    # Besides the faults that the node was exposed to, `NodeExit` takes other possible excuses in the same list.
     faults = [*crash.faults]
     if is_declared:
         faults.append("declared")
@@ -121,6 +126,7 @@ def _causes(error: BaseException | None) -> Iterator[BaseException]:
 
 def _is_connection_error(error: BaseException, crash: Crash) -> bool:
     """Whether rule 2 or 3 of the module docstring applies."""
+    # When a peer last closed a connection of this process, and when one last failed; None if that never happened.
     hung_up_us, broken_us = crash.incarnation.hung_up_us, crash.incarnation.broken_us
     if (hung_up_us is None and broken_us is None) or _is_timeout(error):
         return False
@@ -135,13 +141,13 @@ def _is_connection_error(error: BaseException, crash: Crash) -> bool:
 
 def _is_raised_by_user(error: BaseException) -> bool:
     """Whether an exception comes from a `raise` statement in the user's own code."""
-    entry = error.__traceback__
-    if entry is None:
+    innermost = error.__traceback__
+    if innermost is None:
         return False
-    while entry.tb_next is not None:
-        entry = entry.tb_next
-    code = entry.tb_frame.f_code
-    return is_user_file(code.co_filename) and dis.opname[code.co_code[entry.tb_lasti]] == "RAISE_VARARGS"
+    while innermost.tb_next is not None:
+        innermost = innermost.tb_next
+    code = innermost.tb_frame.f_code
+    return is_user_file(code.co_filename) and dis.opname[code.co_code[innermost.tb_lasti]] == "RAISE_VARARGS"
 
 
 def _is_timeout(error: BaseException) -> bool:

@@ -1,7 +1,8 @@
 """Find where runs of a scenario diverge.
 
 `difference` compares two runs of one seed, to detect nondeterminism. `first_divergence` compares the variable changes
-of a failing run with those of passing runs, to show where the failure began.
+of a failing run with those of passing runs, to show where the failure began. A variable change is a new value of a
+variable that the failing line uses or that the user watches (`harness.scenario.variables`).
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ NONDETERMINISTIC = (
 )
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+")  # in the messages of exceptions; it does not affect the run
 
+#: Runs the scenario again, with this seed, these faults and this observer.
 Rerun = Callable[[int, FaultPlan, ScenarioObserver], ScenarioResult]
 
 
@@ -57,8 +59,18 @@ def first_divergence(
 ) -> Divergence | None:
     """Return the first variable change in which a failing run differs from passing runs, or None.
 
-    The reference is the same seed without its delayed events (run by `on_time`) or without its faults. If it has no
-    faults, or also fails without them, other seeds are used, up to the point at which they disagree with each other.
+    The passing runs are chosen in this order:
+
+    1. If the failure needed delayed events, the same seed without these delays.
+    2. The same seed without its faults, if it has some and then passes.
+    3. Several other seeds. They are compared only up to the point at which they disagree with each other.
+
+    Args:
+        changes: the variable changes of the failing run.
+        failed: the result of that run; `failed.events` are its faults.
+        watched: the variables to record.
+        rerun: runs the scenario again.
+        on_time: like `rerun`, but without delaying events; None if the failing run delayed none.
     """
 
     def changes_if_passing(run: Rerun, seed: int, faults: FaultPlan) -> list[Sequence[Change]]:
@@ -91,9 +103,9 @@ def _compare(
     """Find the first change that differs from the references while they still agree; `name` describes them."""
     for index, (change, *others) in enumerate(itertools.zip_longest(changes, *references)):
         expected = {(other.text, other.location) if other is not None else None for other in others}
-        if len(expected) != 1:
+        if len(expected) != 1:  # the passing runs disagree
             return None
-        (reference,) = expected
+        (reference,) = expected  # the text and location of their change; None if they have ended
         if change is None or (change.text, change.location) != reference:
             note = (
                 f"continues differently, with {reference[0]}"

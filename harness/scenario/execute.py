@@ -1,7 +1,11 @@
 """Runs one seed of a scenario, and judges it with `harness.scenario.checks`.
 
-A scenario is a user's function that adds nodes to a simulated world and returns the test. All nodes run in this
-interpreter. If a run reveals global state that they share, it is repeated with that state isolated.
+A scenario is a user's function that adds nodes to a `World` (simulated hosts, network and time) and returns the test.
+
+All nodes run in this interpreter, so their global variables must be swapped whenever another node runs. The world's
+`memory` learns which variables need that by seeing them change. So one seed can take several attempts: an attempt is
+discarded if it reveals state that the nodes shared, or if it was only a trial of the user's import-time statements
+(`harness.scenario.setup`).
 
 If a program used something that is not simulated, it would have behaved differently on a real machine, so its failure
 is unknown rather than invalid.
@@ -72,7 +76,8 @@ class ScenarioResult:
     """The verdict, history and injected faults of one seed.
 
     Attributes:
-        lines: the reasons why the verdict is not `valid`.
+        valid: the verdict: "valid", "invalid" or "unknown".
+        lines: the reasons why the verdict is not "valid".
         ops: the recorded history.
         faults: the number of injected faults.
         notes: abnormal exits of programs, uncaught exceptions of their tasks, and warnings.
@@ -86,8 +91,8 @@ class ScenarioResult:
         checks: the checks from which `valid` and `lines` are derived.
         nodes: the names of the nodes.
         injections: the faults that were injected.
-        late: the sequence numbers of the events that were delayed.
-        orders: the number of schedules that a search ran, including this one.
+        late: the sequence numbers of the simulator's events that a search delayed (`harness.scenario.runner`).
+        orders: the number of schedules (orders of events) that this search ran, including this one.
         record: the faults and the exits of nodes, as a run on a cluster has them.
     """
 
@@ -155,7 +160,7 @@ def run(  # noqa: PLR0913 - a released signature
     check_kinds(kinds)
     length_s = length(scenario, arg) if kinds and limit_s is None else None
 
-    def choose(world: World) -> FaultPlan:
+    def choose_faults(world: World) -> FaultPlan:
         if events is not None:
             return events
         return (
@@ -171,7 +176,7 @@ def run(  # noqa: PLR0913 - a released signature
         if lateness is not None:
             world.loop.use_delays(lateness)
         faults = ScenarioFaults(
-            world, functools.partial(choose, world), watcher.emit if watcher is not None else None
+            world, functools.partial(choose_faults, world), watcher.emit if watcher is not None else None
         )
         result = _run_isolated(scenario, Sim(world, arg), faults, timeout_s, watcher)
         if result is not None:
@@ -180,7 +185,8 @@ def run(  # noqa: PLR0913 - a released signature
                 if kinds
                 else result
             )
-        if watcher is None and TRIAL not in world.hosts:  # its output was shown
+        was_trial = TRIAL in world.hosts
+        if watcher is None and not was_trial:  # the user saw this attempt's output, and will see it again
             sys.stderr.write(
                 "note: hosts shared global state of a module; rerunning the seed with that state isolated\n"
             )
@@ -198,22 +204,22 @@ def _with_faults(
 ) -> ScenarioResult:
     """Add the check `faults`: whether the requested kinds of fault were injected and had an effect."""
     injected = {kind_of(injection.event) for injection in result.injections}
-    named = kinds_in(map(parse, kinds))
-    missing = without_effect(named, result.record.faults, None, is_test_driven=True)
+    requested = kinds_in(map(parse, kinds))
+    ineffective = without_effect(requested, result.record.faults, None, is_test_driven=True)
     if result.record.facts["messages_sent"] and not require_each:
         # As on a cluster, a link can be broken although its nodes talk only to clients.
-        for name in [name for name in missing if name in injected and kind(name).category == "network"]:
-            del missing[name]
+        for name in [name for name in ineffective if name in injected and kind(name).category == "network"]:
+            del ineffective[name]
             result = replace(result, notes=(*result.notes, f"fault {name} met no message"))
-    is_required = (require_effect and injected <= missing.keys()) or (
-        require_each and not injected.isdisjoint(missing)
-    )
+    none_had_effect = injected <= ineffective.keys()
+    some_had_no_effect = not injected.isdisjoint(ineffective)
+    is_required = (require_effect and none_had_effect) or (require_each and some_had_no_effect)
     if not injected:
         result = replace(
             result,
             notes=(f"no fault was injected: the test was over after {result.sim_seconds:g} s", *result.notes),
         )
-    return result.with_checks((*result.checks, check_faults(missing, is_required=is_required)))
+    return result.with_checks((*result.checks, check_faults(ineffective, is_required=is_required)))
 
 
 def _run_isolated(
@@ -244,11 +250,10 @@ def _run_isolated(
     assert world.memory is not None, "made with the modules"
     if result is None or world.memory.needs_rerun:
         return None
-    result = replace(result, notes=(*result.notes, *world.memory.shared))
-    if world.memory.mixed:  # with truly separate processes, the run might have differed
-        result = result.with_checks(
-            [*map(_as_unknown, result.checks), Check("isolation", "unknown", tuple(world.memory.mixed))]
-        )
+    result = replace(result, notes=(*result.notes, *world.memory.sharing_notes))
+    if world.memory.interference:  # with truly separate processes, the run might have differed
+        isolation = Check("isolation", "unknown", tuple(world.memory.interference))
+        result = result.with_checks([*map(_as_unknown, result.checks), isolation])
     return result
 
 
@@ -264,7 +269,9 @@ def _run(
 ) -> ScenarioResult:
     """Build and run the test in the isolated world, then collect its checks, notes and faults."""
     world, assertions = sim.world, sim.claims
-    # Patching takes half the time of a short run. A decorated test, which has `fixtures`, has no factory to run.
+    # A scenario that is a plain function (a factory of the test) runs user code now, so the standard library must be
+    # patched for it. Patching takes half the time of a short run, so it is skipped for an async scenario and for a
+    # `splitbrain.simulate` test (which has `fixtures`): their code runs only later, in the world.
     has_factory = not inspect.iscoroutinefunction(scenario) and not hasattr(scenario, "fixtures")
     with world.patched() if has_factory else contextlib.nullcontext():
         test = _test_of(scenario, sim)
@@ -274,7 +281,7 @@ def _run(
         async with fixtures_of(scenario).around_test():
             await faults.run_test(test)
 
-    failure: BaseException | None = None
+    test_error: BaseException | None = None
     try:
         # Ctrl-C stops the loop between callbacks, since a program could catch a `KeyboardInterrupt`.
         with interruptible(world.loop.interrupt), assertions.listening():
@@ -282,13 +289,16 @@ def _run(
     except (NotSimulated, ConfigError, Interrupted, KeyboardInterrupt):
         raise
     except BaseException as error:  # noqa: BLE001 - whatever the test raises is its verdict, `sys.exit` too
-        failure = _unwrap(error)
+        test_error = _unwrap(error)
     exits = [*exits_of(world.crashes, sim.expected_crashes)]
-    crash = next((pair for pair in exits if pair[0].excuse is None), None)
-    cause = failure if crash is None else crash[1]
+    # The first exit of a node that no fault explains, with its exception, which takes precedence over the test's.
+    unexcused_crash = next(
+        ((node_exit, error) for node_exit, error in exits if node_exit.excuse is None), None
+    )
+    cause = test_error if unexcused_crash is None else unexcused_crash[1]
     if cause is not None and (message := missing_attribute(cause)) is not None:
         raise ConfigError(f"{raised(cause)}: {message}")
-    checks = [check_nodes(crash), check_test(failure), check_properties(assertions.broken)]
+    checks = [check_nodes(unexcused_crash), check_test(test_error), check_properties(assertions.broken)]
     unsupported = [
         f"{host} caught the error of an unsupported call and continued: {call}"
         for host, call in world.unsupported
@@ -296,6 +306,7 @@ def _run(
     if unsupported:
         checks = [_as_unknown(check) for check in checks]
     assert world.memory is not None, "made with the modules"
+    # Assertions on global variables that only nodes changed, which the test cannot see.
     blind = blind_assertions.find(world.memory, setup.test, sim.conditions)
     record = _record_of(world, faults, [node_exit for node_exit, _ in exits])
     record.problems = [
@@ -309,7 +320,7 @@ def _run(
     ]
     checks.append(check_harness(record))
     if sim.model is not None:
-        Tripwire.disarm()  # the checker reads the clock and sets a timer
+        Tripwire.disarm()  # stop watching for accesses to modules: the checker reads the clock and sets a timer
         from splitbrain.harness.verdict.linearizable import check_model  # noqa: PLC0415 - most tests have no model
 
         model = _model_of(sim.model)
@@ -317,7 +328,7 @@ def _run(
         checks.append(check_recorded(sim.ops))
     return ScenarioResult(
         seed=world.streams.seed,
-        valid="unknown",
+        valid="unknown",  # `with_checks` below sets this and `lines`
         lines=(),
         ops=sim.ops,
         faults=len(record.faults),
@@ -326,7 +337,7 @@ def _run(
         trace=world.loop.trace_sha256,
         events=faults.events,
         error=cause,
-        crashed_at_us=None if crash is None else crash[0].at_ns // 1000,
+        crashed_at_us=None if unexcused_crash is None else unexcused_crash[0].at_ns // 1000,
         model=sim.model,
         reached=assertions.reached,
         broken_at=assertions.location,
@@ -415,7 +426,12 @@ def raised(error: BaseException) -> str:
 
 def _notes(world: World) -> tuple[str, ...]:
     """Summarize abnormal exits and uncaught exceptions, with counts."""
-    exits = [f"{host.name} {how}" for host in world.hosts.values() for how in host.exits if how != "killed"]
+    exits = [
+        f"{host.name} {description}"
+        for host in world.hosts.values()
+        for description in host.exits
+        if description != "killed"
+    ]
     uncaught = (f"{name}: {message}" for name, message in world.uncaught)
     counted = Counter([*exits, *uncaught])
     notes = [note if count == 1 else f"{note} ({count} times)" for note, count in counted.items()]

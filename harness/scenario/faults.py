@@ -1,4 +1,8 @@
-"""Draws the faults of a scenario's run, fits them to the test's duration, and injects them while the test runs."""
+"""Draws the faults of a scenario's run, fits them to the test's duration, and injects them while the test runs.
+
+A scenario is a user's asyncio program with its test, run in a `World` (the simulator). A `FaultEvent` is one fault with
+the times of its start and its heal. `kinds` are the user's `--fault` arguments, such as "kill" or "partition".
+"""
 
 from __future__ import annotations
 
@@ -24,9 +28,11 @@ from splitbrain.nemesis.plan.kinds import FaultKind, kind
 from splitbrain.nemesis.plan.schedule import FaultEvent, draw
 
 LIMIT_S = 20.0  # the default period during which faults are injected
+STRETCH_MAX_FLOOR = 4.0  # even for a long test, that period can be up to this many times the test's duration
+FIRST_FAULT_WITHIN = 0.8  # the first fault starts within this fraction of the test's duration
 
 FaultPlan = tuple[FaultEvent, ...]
-Observer = Callable[[str, str], None]
+Observer = Callable[[str, str], None]  # takes the source and the text of an event for the timeline
 
 
 def check_kinds(kinds: Sequence[str]) -> None:
@@ -55,12 +61,12 @@ def fit_faults(world: World, kinds: Sequence[str], length_s: float) -> FaultPlan
     they are shifted so that the first one starts before the test ends.
     """
     rng = world.streams.stream("faults/length")
-    stretch_max = max(4.0, LIMIT_S / length_s)
-    events = draw_faults(world, kinds, length_s * stretch_max ** rng.random())
+    stretch_max = max(STRETCH_MAX_FLOOR, LIMIT_S / length_s)
+    events = draw_faults(world, kinds, length_s * stretch_max ** rng.random())  # a log-uniform period
     if not events:
         return ()
     first_ms = min(event.start_ms for event in events)
-    shift_ms = max(0, first_ms - int(1000 * length_s * 0.8 * rng.random()))
+    shift_ms = max(0, first_ms - int(1000 * length_s * FIRST_FAULT_WITHIN * rng.random()))
     return tuple(
         msgspec.structs.replace(event, start_ms=event.start_ms - shift_ms, stop_ms=event.stop_ms - shift_ms)
         for event in events
@@ -92,12 +98,12 @@ class Injection:
 
 
 class ScenarioFaults:
-    """The runner of a test and of the task that injects faults concurrently with it.
+    """Runs a test, and concurrently a task that injects faults. It also serves as the journal of its `Injector`.
 
     Attributes:
-        events: the planned faults; set once the test has added its nodes and first awaits.
-        injector: injects and heals them, and reports each step to `record`.
-        unanswered_ns: always None; the injector's journal interface requires it.
+        events: the planned faults. `choose` returns them once the test has added its nodes and first awaits.
+        injector: injects and heals them, and reports each step to the method `record`.
+        unanswered_ns: always None; it exists only because the injector reads it from its journal.
     """
 
     def __init__(
@@ -112,14 +118,14 @@ class ScenarioFaults:
         self.injector: Injector | None = None
 
     def record(self, _process: str, _type: str, f: str, /, *, value: Any) -> None:
-        """Pass a completed injection or heal to the observer."""
+        """Take a history event of the nemesis; if it completes an injection or a heal, describe it to the observer."""
         if self._observer is not None and (text := self._journal.add(f, value)):
             self._observer(NEMESIS, text)
 
     async def run_test(self, test: Test) -> None:
         """Run the test to completion, then stop injecting faults."""
         injection = asyncio.ensure_future(self._inject())
-        self._world.loop.hide(injection)
+        self._world.loop.hide(injection)  # from the test's `asyncio.all_tasks()`
         awaitable = test()
         try:
             if not inspect.isawaitable(awaitable):

@@ -1,7 +1,7 @@
 """Records the events of a scenario's run: faults, starts and exits, broken connections, output and logs.
 
-Output and logs are captured instead of shown. With a watch list, the values of its variables and all messages between
-hosts are recorded too.
+The events make up the timeline that explains a failing seed. Output and logs are captured instead of shown. With a
+`WatchList` (names of the program's variables), their values and all messages between hosts are recorded too.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from splitbrain.harness.sim.world import TEST, World
 
 ASSERTION_FAILED = "assertion failed"  # the prefix of the event for a failed `splitbrain.always`
 TEXT_MAX = 300  # characters of an event
-READ_BYTES = 4096  # a longer message is not parsed
+PARSED_BYTES_MAX = 4096  # a longer message is not parsed
 FULL_TEXTS_MAX = 20_000  # entries of `ScenarioObserver.full_texts`
 MESSAGE_MAX = 80  # characters of a network message that its event shows
 
@@ -66,13 +66,13 @@ class ScenarioObserver:
     def arrived(self, src: str, dst: str, message: Any) -> None:
         """Record a delivered message: bytes of a connection, or a datagram as a tuple that ends with its payload."""
         data = mask_bytes(message if isinstance(message, bytes) else message[-1])
-        is_short = len(data) <= READ_BYTES
-        text = readable(data) if is_short else repr(data[:MESSAGE_MAX])
-        suffix = "" if is_short and len(text) <= MESSAGE_MAX else f"... ({len(data)} bytes)"
+        is_parsed = len(data) <= PARSED_BYTES_MAX
+        text = readable(data) if is_parsed else repr(data[:MESSAGE_MAX])
+        suffix = "" if is_parsed and len(text) <= MESSAGE_MAX else f"... ({len(data)} bytes)"
         sender = f'client host "{src}"' if src == TEST else src
         line = f"receives from {sender}: {text[:MESSAGE_MAX]}{suffix}"
         self.emit(dst, line, Kind.REPEATED_MESSAGE if (dst, line) in self._seen_messages else Kind.MESSAGE)
-        if suffix and is_short and self.events and len(self.full_texts) < FULL_TEXTS_MAX:
+        if suffix and is_parsed and self.events and len(self.full_texts) < FULL_TEXTS_MAX:
             self.full_texts[self.events[-1]] = text
         if len(self._seen_messages) < EVENTS_MAX:
             self._seen_messages.add((dst, line))
@@ -83,7 +83,7 @@ class ScenarioObserver:
         self._world = world
         world.observer = self.emit
         if self._records_messages:
-            world.network.wire = self
+            world.network.wire = self  # the network then calls `sent` and `arrived`
         try:
             with self.recorder or contextlib.nullcontext():
                 yield

@@ -1,4 +1,7 @@
-"""Formats the bytes of a message: Redis commands as words, anything else as a bytes literal."""
+"""Formats the bytes of a network message for the timeline: Redis commands as words, anything else as a bytes literal.
+
+In RESP, the wire protocol of Redis, a command is an array (`*COUNT`) of bulk strings (`$LENGTH`, then the bytes).
+"""
 
 from __future__ import annotations
 
@@ -29,17 +32,17 @@ def _parse_value(data: bytes, offset: int) -> tuple[str, int] | None:
     header = _LENGTH.match(data, offset)
     if header is None:
         return None
-    offset, count = header.end(), int(header[2])
-    if header[1] == b"$":
+    type_byte, offset, count = header[1], header.end(), int(header[2])
+    if type_byte == b"$":
         text, end = data[offset : offset + count], offset + count + 2
         if data[end - 2 : end] != b"\r\n":
             return None
-        return text.decode() if WORD.fullmatch(text) else repr(text)[1:], end
+        return text.decode() if WORD.fullmatch(text) else repr(text).removeprefix("b"), end
     words = []
     for _ in range(count):
         item = _parse_value(data, offset) if data[offset : offset + 1] == b"$" else None
         if item is None:
             return None
-        words.append(item[0])
-        offset = item[1]
+        word, offset = item
+        words.append(word)
     return " ".join(words), offset

@@ -4,7 +4,8 @@
     "package.module"          python -m package.module
     "folder/script.py"        python folder/script.py
 
-The program runs in a thread that is the main thread of its process, so it may block, and run event loops of its own.
+Such a string is called a spec. The program runs in a thread that is the main thread of its simulated process, so it may
+block, and run event loops of its own.
 """
 
 from __future__ import annotations
@@ -50,15 +51,15 @@ async def run_program(world: World, spec: str, args: Sequence[str]) -> None:
     If its function returns an awaitable, that is awaited here. The program's exception is raised here.
     """
     loop, process = asyncio.get_running_loop(), world.current()
-    ended = loop.create_future()
+    ended = loop.create_future()  # of the pair (result, exception)
 
     def main() -> None:
         cpython.register_main_thread()
         try:
             result = _start(world, spec, args)
             if not inspect.isawaitable(result):
-                threads.join_others(process)
-        except (Crashed, threads.Ended):
+                threads.join_others(process)  # as Python waits for non-daemon threads before it exits
+        except (Crashed, threads.Ended):  # the simulator has ended the process, and unwinds this thread
             raise
         except BaseException as error:  # noqa: BLE001 - raised again below, in the program's task
             loop.call_soon_threadsafe(ended.set_result, (None, error))
@@ -68,7 +69,7 @@ async def run_program(world: World, spec: str, args: Sequence[str]) -> None:
     world.threads.start_now(main)
     result, error = await ended
     if isinstance(error, KeyboardInterrupt):  # it is the program's, and must not interrupt the simulator
-        raise SystemExit(130) from error
+        raise SystemExit(130) from error  # the exit code after SIGINT
     if error is not None:
         raise error
     if inspect.isawaitable(result):
@@ -78,7 +79,7 @@ async def run_program(world: World, spec: str, args: Sequence[str]) -> None:
 def _start(world: World, spec: str, args: Sequence[str]) -> Any:
     """Call the function, or run the module or script, and return its result."""
     if ":" in spec:
-        world.prepare_process()
+        world.prepare_process()  # repeats the import-time statements that depend on the process
         return pkgutil.resolve_name(spec)()
     command = Command([sys.executable, *([spec] if spec.endswith(".py") else ["-m", spec]), *args])
     environment = world.current().environment

@@ -2,7 +2,11 @@
 
 The search is delay-bounded (`harness.sim.kernel.delay_bounding`). It first runs the schedule without delayed ("late")
 events, then every schedule with one, with two, and so on, so the first failure has the fewest delays. An event is
-delayed only if that changes the order in which some host sees events.
+delayed only if that changes the order in which some host sees events. A `DelaySchedule` takes the sequence numbers of
+the events to delay; after the run, its `choices()` are the events that could be delayed in addition.
+
+Stored results call a schedule an "order". The parameter `events` is something else: faults to inject instead of random
+ones.
 """
 
 from __future__ import annotations
@@ -55,6 +59,7 @@ class ScenarioRunner:
             from splitbrain.harness.plan.documents import read_faults  # noqa: PLC0415 - slow to load
 
             events = read_faults(Path(settings.fault_plan))
+        # Lets consecutive runs of one scenario reuse their snapshot of global state.
         expect_scenario(self.function)
         result = run(
             self.function,
@@ -77,36 +82,38 @@ class ScenarioRunner:
 
         The verdict is unknown if CPU time runs out first. `on_order` is called with the number of schedules run so far.
         """
-        late_max, seconds = self.settings.search or 0, self.settings.search_time_s
-        deadline_s = time.process_time() + seconds
+        delays_max, budget_s = self.settings.search or 0, self.settings.search_time_s
+        deadline_s = time.process_time() + budget_s
         delays = DelaySchedule()
         undelayed = self.run(seed, events, ScenarioObserver(), delays)
         if undelayed.valid != "valid":
             return undelayed
-        orders, reached = 1, dict(undelayed.reached)
+        schedules_run = 1
+        reached = dict(undelayed.reached)  # for each `sometimes` assertion, whether it held in any schedule
         # Breadth-first: the delayed events of a schedule that passed, and the events that could be delayed next.
         pending: deque[tuple[tuple[int, ...], Sequence[int]]] = deque(
-            [((), delays.choices())] * bool(late_max)
+            [((), delays.choices())] * bool(delays_max)
         )
         while pending:
             prefix, choices = pending.popleft()
             for choice in choices:
                 if time.process_time() > deadline_s:
                     reason = (
-                        f"not covered: {counted(orders, 'order')} with at most {counted(late_max, 'late event')} "
-                        f"took {seconds:g} s, and there are more; shorten the test, search less, or raise --search-time"
+                        f"not covered: {counted(schedules_run, 'order')} with at most "
+                        f"{counted(delays_max, 'late event')} took {budget_s:g} s, and there are more; "
+                        "shorten the test, search less, or raise --search-time"
                     )
-                    return replace(undelayed, orders=orders).with_checks(
+                    return replace(undelayed, orders=schedules_run).with_checks(
                         (*undelayed.checks, Check("search", "unknown", (reason,)))
                     )
                 late = (*prefix, choice)
                 delays = DelaySchedule(late)
                 result = self.run(seed, events, ScenarioObserver(), delays)
-                orders += 1
-                on_order(orders)
+                schedules_run += 1
+                on_order(schedules_run)
                 if result.valid != "valid":
-                    return replace(result, late=late, orders=orders)
+                    return replace(result, late=late, orders=schedules_run)
                 reached |= {name: held or reached.get(name, False) for name, held in result.reached.items()}
-                if len(late) < late_max:
+                if len(late) < delays_max:
                     pending.append((late, delays.choices()))
-        return replace(undelayed, orders=orders, reached=reached)
+        return replace(undelayed, orders=schedules_run, reached=reached)

@@ -1,7 +1,12 @@
 """Prepares the simulated processes of a run: the user's modules, the test's fixtures, and the test's monkeypatches.
 
-All processes share the user's imported modules. Top-level statements that depend on the process, such as one that reads
-an environment variable, are found in a trial run and repeated in each process (`harness.sim.isolation.import_effects`).
+The test and the nodes' programs are simulated processes that take turns in one interpreter. They share the user's
+imported modules, but the world's `Memory` gives each its own copy of the modules' variables. Two things follow:
+
+- Top-level statements that depend on the process, such as one that reads an environment variable, must be repeated in
+  each process. A trial run finds them (`harness.sim.isolation.import_effects`).
+- A monkeypatch by the test would change only the test's copy, so it is applied to all processes. The patched object is
+  called its target. If a patch cannot reach the nodes, the user gets an error.
 """
 
 from __future__ import annotations
@@ -70,15 +75,16 @@ def run_trials(world: World) -> None:
     def recording() -> Iterator[list[str]]:
         """Collect the names of the simulated features that the block uses."""
         uses: list[str] = []
-        sockets, handlers = len(world.sockets), len(logging.root.handlers)
-        Active.on_call = uses.append
+        socket_count, handler_count = len(world.sockets), len(logging.root.handlers)
+        Active.on_call = uses.append  # each patched function of the standard library reports its name
         try:
             yield uses
         finally:
             Active.on_call = None
-            uses += ["socket"] * (len(world.sockets) != sockets) + ["log"] * (
-                len(logging.root.handlers) != handlers
-            )
+            if len(world.sockets) != socket_count:
+                uses.append("socket")
+            if len(logging.root.handlers) != handler_count:
+                uses.append("log")
 
     async def program() -> None:
         import_effects.run_trials(_memory_of(world).user_modules(), recording)
@@ -86,7 +92,7 @@ def run_trials(world: World) -> None:
     world.host(TRIAL, program)
     world.observer = None
     with silenced(), contextlib.suppress(ConfigError):
-        world.run(lambda: sleep(0.001))
+        world.run(lambda: sleep(0.001))  # a test that only gives the host time to start
 
 
 class Setup:
@@ -99,7 +105,7 @@ class Setup:
         self.test: Callable[..., Any] | None = None  # the user's function
         self._has_started_nodes = False
         self._early_targets: list[Any] = []  # patched before the first node started
-        self._late_targets: list[Any] = []
+        self._late_targets: list[Any] = []  # patched after that
 
     @contextlib.contextmanager
     def done(self) -> Iterator[None]:
@@ -147,7 +153,7 @@ class Setup:
                     f"the test has patched {name}, but a node runs another copy of it as __main__; give the program as "
                     f"{name}:FUNCTION"
                 )
-            if self._world.switch.is_own(str(name)):
+            if self._world.switch.is_per_process(str(name)):
                 raise ConfigError(
                     f"the test has patched {name}, but each node imports its own copy, without the patch; remove "
                     "sim.isolate, or patch it in the node's program"

@@ -3,9 +3,12 @@
 `sys.settrace` calls the recorder for each line of the user's files that names a watched variable. This cannot change
 the run: time is virtual, and no user code is called except `__repr__`.
 
-A variable is matched by its last name: `balance` matches a local `balance` and `self.balance`. A bare local name of the
-failing line, such as `result`, is watched only in that function and wherever it refers to the same list or dict. Unless
-the user asked for it, each of its values is recorded once per call, so that a polling loop adds nothing.
+The watched variables are those that the user names, and those on the line where the seed failed. A variable is matched
+by its last name: `balance` matches a local `balance` and `self.balance`.
+
+A bare local name of the failing line, such as `result`, is too common to watch everywhere. It is watched only in that
+function, and wherever else it refers to the same list or dict. Each of its distinct values is recorded only once per
+call, so that a polling loop adds nothing.
 """
 
 from __future__ import annotations
@@ -38,6 +41,7 @@ VALUE_MAX = 120  # characters of a formatted value
 ITEMS_MAX = 30  # items of a formatted container
 TEST_TASK = "ScenarioFaults.run_test"  # the coroutine whose task gets no label
 NOTHING = object()  # the value of a variable or attribute that cannot be read
+_NO_FRAME = 0  # in place of a frame's `id`, for a variable that is not local
 _ADDRESS = re.compile(r" at 0x[0-9a-f]+")
 _IMMUTABLE = (int, float, complex, str, bytes, bool, type(None), tuple, frozenset)
 
@@ -63,7 +67,12 @@ class WatchList(NamedTuple):
 
 
 class Change(NamedTuple):
-    """A new value of a variable; `after` is the number of observed events before it."""
+    """A new value of a variable.
+
+    Attributes:
+        text, location: such as "self.balance = 3" and "bank.py:12".
+        after: the number of other events of the timeline that came before it.
+    """
 
     time_us: int
     host: str
@@ -87,6 +96,8 @@ class _Label:
 class VariableRecorder:
     """A context manager that records the changes of the watched variables.
 
+    `now` returns the virtual time in microseconds, the running host, and the number of events in the timeline so far.
+
     Attributes:
         changes: in order, at most `CHANGES_MAX`.
         is_complete: no limit was reached.
@@ -101,7 +112,7 @@ class VariableRecorder:
         self._calls = 0
         # By `id` of a code object: the object, which keeps the id unique, and the result of `_watched_lines`.
         self._lines_by_code: dict[int, tuple[types.CodeType, Mapping[int, list[Names]] | None]] = {}
-        # A slot identifies a variable: (frame id, name) for a local, and (0, owner, name) for any other.
+        # A slot identifies a variable: (frame id, name) for a local, and (`_NO_FRAME`, owner, name) for any other.
         self._last_values: dict[Any, tuple[int, str]] = {}  # by slot: the id and text of its last value
         self._seen_texts: dict[Any, set[str]] = {}  # by slot: the texts of all its values
         self._object_texts: dict[int, str] = {}  # by `id` of a mutable object: its last text
@@ -138,20 +149,20 @@ class VariableRecorder:
             sys.settrace(None)
             return None
         last_line = frame.f_lineno
-        if last_line == code.co_firstlineno:
+        if last_line == code.co_firstlineno:  # the function starts, rather than resumes
             for slot in [slot for slot in self._last_values if slot[0] == id(frame)]:
                 del self._last_values[slot]  # left by an earlier frame with the same id
                 self._seen_texts.pop(slot, None)
 
-        def line(frame: types.FrameType, _event: str, _arg: Any) -> Any:
+        def trace_line(frame: types.FrameType, _event: str, _arg: Any) -> Any:
             """Inspect the variables of the line that has just finished."""
             nonlocal last_line
             for names in lines.get(last_line, ()):
                 self._inspect(frame, names, last_line)
             last_line = frame.f_lineno
-            return line
+            return trace_line
 
-        return line
+        return trace_line
 
     def _watched_lines(self, code: types.CodeType) -> Mapping[int, list[Names]] | None:
         """Return the watched expressions on each line of a function, or None if it has none."""
@@ -181,19 +192,23 @@ class VariableRecorder:
         ):
             return
         code = frame.f_code
-        if len(names) > 1:
-            slot: Any = (0, id(owner), names[-1])
-        elif names[0] in code.co_freevars or names[0] in code.co_cellvars:
-            slot = (0, code.co_filename, names[0])
+        if len(names) > 1:  # an attribute
+            slot: Any = (_NO_FRAME, id(owner), names[-1])
+        elif names[0] in code.co_freevars or names[0] in code.co_cellvars:  # shared with a closure
+            slot = (_NO_FRAME, code.co_filename, names[0])
+        elif names[0] in frame.f_locals:
+            slot = (id(frame), names[0])
         else:
-            slot = (id(frame), names[0]) if names[0] in frame.f_locals else (0, id(frame.f_globals), names[0])
+            slot = (_NO_FRAME, id(frame.f_globals), names[0])
         if not self._is_watched(names[-1], code, value):
             return
         text = shown(value)
         can_change = not isinstance(value, _IMMUTABLE)
-        object_before, text_before = self._last_values.get(slot, (0, None))
-        is_same = object_before == id(value) or text_before is None
-        previous_text = self._object_texts.get(id(value)) if can_change and is_same else text_before
+        id_before, text_before = self._last_values.get(slot, (0, None))
+        # A mutable object can have several names. Unless this variable was rebound, compare with the object's last text
+        # under any name, so that one mutation is recorded once.
+        is_rebound = text_before is not None and id_before != id(value)
+        previous_text = self._object_texts.get(id(value)) if can_change and not is_rebound else text_before
         self._last_values[slot] = id(value), text
         if can_change:
             self._object_texts[id(value)] = text
@@ -255,6 +270,7 @@ def _names_in_line(path: str, line: int) -> Sequence[Names]:
     """Return the dotted expressions in the statement at a source line; `a.b.c` gives `a.b.c`, `a.b` and `a`."""
     expressions: dict[Names, None] = {}
     for statement in _statements_around(_parse_file(path), line):
+        # The statement without its nested blocks: of an `if`, only the condition.
         header = [
             child
             for child in ast.iter_child_nodes(statement)

@@ -1,10 +1,13 @@
 """Set up a test's function-scoped pytest fixtures again for each run of the simulator.
 
-pytest itself sets up only the fixtures of wider scopes. A plain fixture runs before the world does, with simulated
-clocks and randomness but the real disk and network. An async fixture, and any that needs it, runs in the world on the
-test's host: pytest gets a placeholder for it, which is resolved before the test starts.
+pytest calls a `splitbrain.simulate` test once, but the test then runs once per seed, and each run needs fresh fixtures.
+So pytest's own setup phase is limited to the fixtures of wider scopes, and `PytestFixtures` repeats the rest.
 
-pytest has no public interface for this. The private names are those that plugins for reruns use.
+A synchronous fixture runs before the simulation starts, with simulated clocks and randomness but the real disk and
+network. An async fixture, and any that needs it, must run inside the simulation, on the test's host. pytest gets a
+placeholder for it, which is resolved before the test starts.
+
+pytest has no public interface for this. The private names used here are those that plugins for rerunning tests use.
 """
 
 # ruff: noqa: SLF001
@@ -64,11 +67,12 @@ class PytestFixtures(Fixtures):
     def set_up_wider_scopes(self) -> None:
         """Replace the item's `setup`: set up the fixtures of wider scopes, and pass None for the others."""
         item = self._item
-        if self.is_setting_up:
+        if self.is_setting_up:  # called through `set_up` below: do what pytest's own `setup` does
             item._request._fillfixtures()
             return
         wider = [name for name in item.fixturenames if name not in self._function_scoped]
         item.funcargs.update((name, item._request.getfixturevalue(name)) for name in wider)
+        # All simulated processes share these values. Variables of the user's modules are left out, and stay isolated.
         self.shared = not_from_imports(item.funcargs[name] for name in wider)
         item.funcargs.update(dict.fromkeys(self._function_scoped))
 
@@ -141,8 +145,9 @@ async def _set_up(pending: _Pending, stack: contextlib.AsyncExitStack[Any]) -> N
     result = pending.function(**{name: _resolved(value) for name, value in pending.arguments.items()})
     is_async = inspect.isasyncgenfunction(pending.function)
 
-    async def finish(kind: Any, *_error: Any) -> None:
-        if kind is not GeneratorExit:  # `GeneratorExit` means that the world has ended
+    async def finish(exception_type: Any, *_error: Any) -> None:
+        """Run the part of a generator fixture after its `yield`."""
+        if exception_type is not GeneratorExit:  # `GeneratorExit` means that the simulation has already ended
             _ = await anext(result, None) if is_async else next(result, None)
 
     if is_async or inspect.isgeneratorfunction(pending.function):

@@ -3,6 +3,9 @@
 It adds the command-line options, sets up fixtures for each run, saves failing seeds in a file so that they run first
 next time, and adds the timeline of a failure to pytest's report.
 
+The decorator marks a simulated test with two attributes: `scenario`, the original async function, and `declaration`,
+the decorator's arguments. The plugin and the decorator exchange options and results through a `Session`.
+
 Rules of this module
     1. pytest loads it wherever splitbrain is installed. So it imports almost nothing until a simulated test runs, and
        uses no hook that an old pytest lacks.
@@ -59,6 +62,7 @@ def pytest_configure(config: Any) -> None:
 def pytest_runtest_setup(item: Any) -> None:
     """Defer the function-scoped fixtures of a simulated test, so that each run sets them up again."""
     declaration: Any = getattr(getattr(item, "function", None), "declaration", None)
+    # A test with a `system` runs against a cluster, and keeps pytest's normal fixtures.
     is_simulated = (
         type(declaration).__module__.startswith("splitbrain.") and "system" not in declaration.settings
     )
@@ -87,7 +91,7 @@ def pytest_runtest_call(item: Any) -> Iterator[None]:
     test_session = Session(
         seed=item.config.getoption("--splitbrain-seed"),
         seeds=item.config.getoption("--splitbrain-seeds"),
-        first=_load_seeds(item),
+        saved_seeds=_load_seeds(item),
         fixtures=getattr(item, "splitbrain_fixtures", None),
         store=Path(str(item.config.rootdir)) / "store",
         on_progress=_Progress(item).show,
@@ -99,8 +103,8 @@ def pytest_runtest_call(item: Any) -> Iterator[None]:
         yield
     finally:
         session.reset(token)
-    if test_session.failed is not None:
-        _report(item, test_session, test_session.failed)
+    if test_session.failed_seed is not None:
+        _report(item, test_session, test_session.failed_seed)
 
 
 class _Progress:
@@ -127,10 +131,10 @@ def _report(item: Any, test_session: Session, seed: int) -> None:
     """Add the failing seed and its timeline to pytest's report, and save the seed if it is new."""
     item.user_properties.append(("splitbrain_seed", seed))
     rerun_hint = f"to rerun this seed: pytest '{item.nodeid}' --splitbrain-seed={seed}"
-    item.add_report_section(
-        "call", "splitbrain", disarmed("\n".join([f"seed {seed}", *(test_session.story or ()), rerun_hint]))
-    )
-    if seed not in test_session.first and test_session.seed is None:
+    text = "\n".join([f"seed {seed}", *(test_session.report_lines or ()), rerun_hint])
+    # `disarmed` keeps a CI service from taking a line of the program's output for one of its commands.
+    item.add_report_section("call", "splitbrain", disarmed(text))
+    if seed not in test_session.saved_seeds and test_session.seed is None:
         _save_seed(item, seed)
 
 

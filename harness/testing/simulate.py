@@ -1,8 +1,11 @@
 """`splitbrain.simulate`: a decorator that runs an async test once for each seed.
 
 The decorated test is a plain function, so pytest needs no event loop and no other plugin for it. It runs a campaign (a
-loop over seeds with one verdict), and turns a failure into an exception. That is the test's own exception from the
-shrunk run if there is one, and it comes with that run's timeline.
+loop over seeds with one verdict), and turns a failure into an exception. The failing run is first shrunk. If the test
+raised an exception in the shrunk run, that exception is raised again, together with the run's timeline.
+
+There are two kinds of test. A scenario adds its own nodes to the simulator. A test with a `system` sends requests to a
+cluster of that system instead. For each kind, a "subject" (`harness.subjects`) runs, shrinks and stores a seed.
 
 `harness.testing.plugin` passes the seeds to run through `session`, and takes the timeline for its report. Without the
 plugin, as under unittest, the timeline is a note of the exception.
@@ -58,24 +61,24 @@ class Session:
     Attributes:
         seed: run this one only, and show what its programs print.
         seeds: how many to run, instead of the decorator's number.
-        first: seeds that failed before.
+        saved_seeds: seeds that failed before, which run first.
         watch: variables whose values the timeline shows.
         store: where a failure of a scenario gets its run directory; None for nowhere.
         fixtures: sets up the test's fixtures for each run; None if they are set up once.
-        failed: the seed that failed.
-        story: the lines to report about it.
+        failed_seed: the seed that failed.
+        report_lines: the timeline of that seed, and notes about it.
         on_progress: called with the number of seeds that have run, and their total.
         make_error: makes the exception for a message that needs no traceback.
     """
 
     seed: int | None = None
     seeds: int | None = None
-    first: Sequence[int] = ()
+    saved_seeds: Sequence[int] = ()
     watch: tuple[str, ...] = ()
     store: Path | None = None
     fixtures: PytestFixtures | None = None
-    failed: int | None = None
-    story: list[str] | None = None
+    failed_seed: int | None = None
+    report_lines: list[str] | None = None
     on_progress: Callable[[int, int], None] = lambda _done, _total: None
     make_error: Callable[[str], BaseException] = SimulationFailed
 
@@ -147,6 +150,7 @@ def _decorate(test: AsyncTest, *, seeds: int, settings: Mapping[str, Any]) -> Ca
     if "sim" not in signature.parameters:
         raise ConfigError(f"splitbrain.simulate: {test.__name__} has no argument `sim`; add it")
     other_parameters = [parameter for name, parameter in signature.parameters.items() if name != "sim"]
+    # Before fixtures patch the user's modules, so that patches can be recognized.
     remember_imports(test.__module__)
 
     @functools.wraps(test)
@@ -187,8 +191,10 @@ def _configure(test: AsyncTest, settings: Mapping[str, Any], *, has_arguments: b
     from splitbrain.harness.subjects.fitting import fitted  # noqa: PLC0415 - slow to load
 
     config = fitted(config, explicit)
+    # Only pytest can call a test that has fixtures, or is in a class or a package. A replay of such a test cannot run
+    # its function, and repeats the recorded operations instead.
     needs_pytest = has_arguments or "." in test.__qualname__ or "." in test.__module__
-    if needs_pytest:  # a replay then repeats the operations that the test made
+    if needs_pytest:
         return replace(config, scenario=None)
     return config
 
@@ -220,10 +226,10 @@ class _TestCall:
 def _run_campaign(config: Config, seeds: int, work: Work) -> Campaign:
     """Run the seeds that failed before, then the others, until one fails."""
     test_session = session.get() or Session()
-    order = (
+    seeds_to_run = (
         [test_session.seed]
         if test_session.seed is not None
-        else [*dict.fromkeys([*test_session.first, *range(test_session.seeds or seeds)])]
+        else [*dict.fromkeys([*test_session.saved_seeds, *range(test_session.seeds or seeds)])]
     )
     campaign = Campaign(
         Task(config, 0, keep=False),
@@ -231,12 +237,12 @@ def _run_campaign(config: Config, seeds: int, work: Work) -> Campaign:
         is_single_run=test_session.seed is not None,
         stops_at_failure=True,
     )
-    for _ in campaign.run(order, work=work):
-        test_session.on_progress(campaign.tally.seeds, len(order))
+    for _ in campaign.run(seeds_to_run, work=work):
+        test_session.on_progress(campaign.tally.seeds, len(seeds_to_run))
     return campaign
 
 
-@Tripwire.sweeping()
+@Tripwire.sweeping()  # for speed, keep watching the unused modules between seeds
 def _run_scenario(scenario: Any, config: Config, seeds: int) -> BaseException | None:
     """Run the seeds in the simulator, and shrink and store the first failure. Return the exception to raise, if any."""
     test_session = session.get() or Session()
@@ -246,17 +252,20 @@ def _run_scenario(scenario: Any, config: Config, seeds: int) -> BaseException | 
     campaign = _run_campaign(config, seeds, subject.run)
     result = subject.last
     if result is None or not campaign.tally.has_failure:
+        # Warn of assertions on global variables that only nodes changed, which the test cannot see.
         for note in result.notes if result is not None else ():
             if note.endswith(blind_assertions.REMEDY):
                 warnings.warn(note, stacklevel=1)
-        return _error_of_gaps(campaign)
+        return _error_if_inconclusive(campaign)
     if is_pytest_outcome(result.error):
         return result.error
     config = campaign.task.config
     failure = subject.explain(config, result, shrink_s=SHRINK_S)
-    lines = [*failure.story, *filter(None, [failure.note]), *failure.ran.notes]
-    if failure.ran.crashed_at_us is not None:  # the traceback does not name the node
-        lines = [*failure.ran.lines, *lines]
+    shrunk = failure.ran  # the result of the shrunk run; `failure.story` is its timeline
+    lines = [*failure.story, *filter(None, [failure.note]), *shrunk.notes]
+    has_node_crashed = shrunk.crashed_at_us is not None
+    if has_node_crashed:  # add the verdict's reasons, because the traceback does not name the node
+        lines = [*shrunk.lines, *lines]
     if test_session.store is not None:
         try:
             lines.append(
@@ -264,11 +273,10 @@ def _run_scenario(scenario: Any, config: Config, seeds: int) -> BaseException | 
             )
         except SetupError as error:
             lines.append(f"the run is not stored: {error}")
-    test_error = failure.ran.error
-    if test_error is None or (
-        failure.ran.crashed_at_us is not None and not isinstance(test_error, Exception)
-    ):
-        test_error = _make_error("\n".join([*failure.ran.lines, *failure.source_lines]))
+    test_error = shrunk.error
+    # A node's `SystemExit` or the like must not be raised in pytest itself.
+    if test_error is None or (has_node_crashed and not isinstance(test_error, Exception)):
+        test_error = _make_error("\n".join([*shrunk.lines, *failure.source_lines]))
     return _attach_report(test_error, result.seed, lines)
 
 
@@ -293,7 +301,7 @@ def _run_on_cluster(scenario: Any, config: Config, seeds: int) -> BaseException 
 
     campaign = _run_campaign(config, seeds, run_stored)
     if not campaign.tally.has_failure:
-        return _error_of_gaps(campaign)
+        return _error_if_inconclusive(campaign)
     if is_pytest_outcome(subject.error):
         return subject.error
     result = campaign.tally.failures()[0].first
@@ -302,8 +310,11 @@ def _run_on_cluster(scenario: Any, config: Config, seeds: int) -> BaseException 
     )
 
 
-def _error_of_gaps(campaign: Campaign) -> BaseException | None:
-    """Return the error for a campaign that has no failing seed but is inconclusive; None if it passed."""
+def _error_if_inconclusive(campaign: Campaign) -> BaseException | None:
+    """Return the error for a campaign without a failing seed that is still inconclusive; None if it passed.
+
+    The gaps are what the seeds left untested, such as a kind of fault that never had an effect.
+    """
     tally = campaign.tally
     if tally.valid == "valid":
         return None
@@ -325,7 +336,7 @@ def _attach_report(error: BaseException, seed: int, lines: list[str]) -> BaseExc
             test_session.make_error(str(error)) if test_session is not None else error.with_traceback(None)
         )
     if test_session is not None:
-        test_session.failed, test_session.story = seed, lines
+        test_session.failed_seed, test_session.report_lines = seed, lines
     else:
         error.add_note("\n".join([f"seed {seed}", *lines]))
     return error

@@ -12,6 +12,9 @@
 >>> check_linearizable(lines, "etcd-register").valid
 'invalid'
 
+A plan is the complete input of one run: its configuration, its operations with their times, and its faults. A variant
+is one concrete fault of a kind, such as one particular partition.
+
 A user's own test, in a few lines (`harness.shrink.attempt` runs a plan in memory):
 
     @given(plans(bug="stale-read"))
@@ -39,7 +42,7 @@ import msgspec
 from hypothesis import strategies as st
 
 from splitbrain.checkers import Op
-from splitbrain.harness import plan as plans_
+from splitbrain.harness import plan as plan_module
 from splitbrain.harness.config import Config, located
 from splitbrain.harness.config.seeds import Streams
 from splitbrain.harness.plan import Plan
@@ -99,7 +102,7 @@ def fault_plans(
     # As in `_operations`, a single choice removes a fault, and the other faults keep their start times.
     longest_ms = max(1, duration_ms // 3)
     choices = st.tuples(
-        st.sampled_from((False, True, True, True)),
+        st.sampled_from((False, True, True, True)),  # whether the fault is kept; this shrinks toward False
         st.integers(0, longest_ms),
         st.integers(1, longest_ms),
         faults(nodes, kinds=possible),
@@ -119,6 +122,7 @@ def fault_plans(
                 id=f"f{number + 1}", start_ms=now_ms, stop_ms=now_ms + length_ms, fault=fault, when=trigger
             )
         )
+    # Moves all faults that destroy synced data to the same few nodes.
     return with_shared_victims(events, nodes)
 
 
@@ -145,13 +149,15 @@ def plans(draw: st.DrawFn, /, **settings: Any) -> Plan:
     )
     if "concurrency" not in settings:
         config = msgspec.structs.replace(config, concurrency=draw(st.integers(1, 6)))
+    # Resolve the paths of the user's files, and fit the settings that were not given to the system; discard the notes.
     config = adapted(located(config), settings, lambda _note: None)
-    base = plans_.draw(config, settings.get("seed", draw(st.integers(0, SEEDS_MAX))))
+    base = plan_module.draw(config, settings.get("seed", draw(st.integers(0, SEEDS_MAX))))
     kinds = [*base.config.faults]
     events = draw(fault_plans(base.nodes, kinds=kinds, duration_ms=round(config.time_limit_s * 1000)))
     # Operations need the most choices, so they come last: removing some then shifts no other choice.
     ops = draw(_operations(base))
     keys = {op.key for op in ops}
+    # The final reads of the remaining keys.
     final = tuple(op for op in base.final if op.key is None or op.key in keys)
     return msgspec.structs.replace(base, ops=ops, faults=events, final=final)
 

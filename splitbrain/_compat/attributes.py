@@ -35,17 +35,17 @@ def link_names(cls: type) -> None:
             for name in (old, new)
             if name in vars(base) and not isinstance(vars(base)[name], _Alias)
         )
-        if (first := next(definitions, None)) is None:
+        if (winner := next(definitions, None)) is None:
             continue
-        base, name = first
-        other = new if name == old else old
-        if isinstance(
-            inspect.getattr_static(cls, name), _Alias
-        ):  # an alias in another base hides the definition
+        base, name = winner
+        alias_name = new if name == old else old
+        is_hidden_by_alias = isinstance(inspect.getattr_static(cls, name), _Alias)  # of an earlier base
+        if is_hidden_by_alias:
             setattr(cls, name, vars(base)[name])
-        alias = inspect.getattr_static(cls, other, None)
+        alias = inspect.getattr_static(cls, alias_name, None)
+        # An inherited alias will do only if it was made for the winning definition, in its class or a subclass.
         if not (isinstance(alias, _Alias) and issubclass(alias.cls, base)):
-            setattr(cls, other, _Alias(cls, other, name))
+            setattr(cls, alias_name, _Alias(cls, alias_name, name))
 
 
 class _Alias:
@@ -57,7 +57,8 @@ class _Alias:
     def __get__(self, instance: object, owner: type) -> Any:
         if inspect.getattr_static(owner, self._name) is self:
             return getattr(owner if instance is None else instance, self._target)
-        # This is `super()` in a property that overrides the alias; the instance's own target leads back there.
+        # A subclass overrides this alias with a property, which has called `super()`. On the instance, the target is
+        # now an alias of that property, and reading it would recurse forever. So read the target as `cls` defines it.
         value = inspect.getattr_static(self.cls, self._target)
         return value.__get__(instance, owner) if hasattr(value, "__get__") else value
 

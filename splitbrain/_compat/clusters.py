@@ -1,4 +1,8 @@
-"""Adapts a cluster that was written for release 0.4.0 or older, which has one method for each observation."""
+"""Adapts a user's cluster class that was written for release 0.4.0 or older.
+
+Today a cluster reports what it saw during a run through one method, `observations`. An old cluster has a separate
+method for each field of `Observations`.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,8 @@ OLD_METHODS = {
 def adapted(cluster: Any) -> Cluster:
     """Return the cluster with today's interface.
 
-    The nemesis must still get the original: it finds a cluster's faults with `isinstance`, which ignores `__getattr__`.
+    Give the nemesis the original cluster, not this wrapper. It finds the faults that a cluster supports by `isinstance`
+    with protocols, and that ignores the methods that `__getattr__` provides.
     """
     return cast("Cluster", cluster if hasattr(cluster, "observations") else _OldCluster(cluster))
 
@@ -46,7 +51,8 @@ class _OldCluster:
         return tuple(self._cluster.nodes)
 
     def exits(self) -> list[NodeExit]:
-        if hasattr(self._cluster, "deaths"):  # up to 0.3.0, only the messages
+        # Up to 0.3.0: only messages, so the other fields are placeholders.
+        if hasattr(self._cluster, "deaths"):
             return [NodeExit("", 1, "status", message) for message in self._cluster.deaths()]
         return list(self._cluster.exits())
 

@@ -1,17 +1,20 @@
-"""Keeps old module names importable: `import checkers`, from before the packages moved below `splitbrain`, and `MOVED`.
+"""Keeps the module names of earlier releases importable.
+
+There are two kinds of old name. `checkers`, `harness`, `nemesis` and `raft` were top-level packages before they moved
+below `splitbrain`. And the modules in `MOVED` have since been renamed within these packages.
 
 Rules
-    1. The old names have no end date.
-    2. Another `raft`, `harness`, `checkers` or `nemesis` always wins, wherever Python finds it. A folder without any
-       Python module, such as a server's data, remains the namespace package that Python makes of it; only the names
-       that it lacks lead to ours.
-    3. An old name leads to the same module object as the new name, never to a second copy, so classes are identical.
-    4. There is one DeprecationWarning per process, at the line of the import.
-    5. A module that moved keeps its old name below `splitbrain` too.
+    1. The old names are supported indefinitely.
+    2. If Python finds an unrelated `raft`, `harness`, `checkers` or `nemesis`, that package is imported, not ours.
+    3. A folder of such a name without any Python module, such as a server's data directory, is imported as the usual
+       namespace package. Attributes and submodules that it lacks are taken from our package.
+    4. An old name leads to the same module object as the new name, never to a second copy, so classes are identical.
+    5. There is one DeprecationWarning per process, at the line of the import.
+    6. The names in `MOVED` work both with and without `splitbrain.` in front.
 
 `_startup/splitbrain-startup.py` loads this module at the first import from one of the four packages. Its finder comes
 before all others, because a checkout of this project has folders with the old names, in which Python would find each
-module a second time. For an old name it consults the other finders, and yields if they find a package that is not ours.
+module a second time. To obey rule 2, it asks the other finders first, and steps aside if they find another package.
 """
 
 from __future__ import annotations
@@ -300,7 +303,7 @@ class OldNames:
 
     def __init__(self) -> None:
         self._warned = False
-        self._is_delegating = False
+        self._is_delegating = False  # True while we ask all finders, including this one, what else they find
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
         """Return the spec for an old name, or None if the name is not ours."""
@@ -309,20 +312,20 @@ class OldNames:
             return None
         if package == "splitbrain":
             return None if new_name(name) == name else self._spec(name)
-        if rest:
+        if rest:  # a submodule is ours if its package is
             return self._spec(name) if _leads_to_ours(sys.modules.get(package)) else None
         other = self._spec_of_others(name, path, target)
         if other is None or _is_checkout(name, other):
             return self._spec(name)
         if other.loader is not None or _has_modules(other.submodule_search_locations or ()):
-            return None
+            return None  # another package of that name
         other.loader = _DataFolderLoader(name, other.submodule_search_locations)
         return other
 
     def create_module(self, spec: ModuleSpec) -> ModuleType:
         """Return the module of the new name."""
         module = self.load(spec.name)
-        spec.loader_state = module.__spec__
+        spec.loader_state = module.__spec__  # saved for `exec_module`
         return module
 
     def load(self, name: str) -> ModuleType:
@@ -339,7 +342,8 @@ class OldNames:
         spec = module.__spec__
         assert spec is not None, "the import system has set it"
         module.__spec__ = spec.loader_state
-        # A finder that was installed ahead of ours, such as pytest's, would load its submodules a second time.
+        # Move our finder to the front. One that was installed ahead of it, such as pytest's, would load the module's
+        # submodules a second time.
         sys.meta_path[:] = sorted(sys.meta_path, key=lambda finder: not hasattr(finder, "finds_old_names"))
         # A package may export a function under the name of a submodule. Importing that submodule by its old name
         # would overwrite the function, unless Python finds it loaded already.
@@ -373,10 +377,10 @@ def new_name(name: str) -> str:
     >>> new_name("checkers.history"), new_name("raft")
     ('splitbrain.checkers.history', 'splitbrain.raft')
     """
-    known = name = name.removeprefix("splitbrain.")
-    while known not in MOVED and "." in known:
-        known = known.rpartition(".")[0]
-    return f"splitbrain.{MOVED.get(known, known)}{name[len(known) :]}"
+    moved_prefix = name = name.removeprefix("splitbrain.")
+    while moved_prefix not in MOVED and "." in moved_prefix:
+        moved_prefix = moved_prefix.rpartition(".")[0]
+    return f"splitbrain.{MOVED.get(moved_prefix, moved_prefix)}{name[len(moved_prefix) :]}"
 
 
 def _leads_to_ours(package: ModuleType | None) -> bool:

@@ -1,7 +1,8 @@
 """The base class of the message-level and the full-stack simulated cluster.
 
 It reports invariant violations and node events, finds the leader, changes the membership, and probes whether faults
-took effect.
+took effect. The violations come from the system's `Watch`: a monitor that sees inside all nodes and checks invariants
+such as "one leader per term". Times are reported on the run's clock, which starts when `open` has waited for a leader.
 
 Invariants
     1. Observing a run never changes it: probes have their own links and random streams, and listeners are passive.
@@ -59,7 +60,8 @@ class MemberProcess(Protocol):
 
 class _Disk(Protocol):
     @property
-    def troubles(self) -> Mapping[str, int]: ...
+    def troubles(self) -> Mapping[str, int]:
+        """How often each kind of disk fault has taken effect."""
 
 
 class _Process(Protocol):
@@ -85,16 +87,19 @@ class _Machine(Protocol):
     def paused(self) -> bool: ...
 
     @property
-    def held(self) -> bool: ...
+    def held(self) -> bool:
+        """Whether the process cannot respond now: it is paused, slowed down or waiting for its disk."""
 
     @property
-    def waited(self) -> int: ...
+    def waited(self) -> int:
+        """The number of events that were delayed because the process was slowed down."""
 
     def wall_us(self) -> int: ...
 
     def wipe(self) -> None: ...
 
-    def guard(self, call: Callable[..., None]) -> None: ...
+    def guard(self, call: Callable[..., None]) -> None:
+        """Run `call` as code of the process, so that an exception kills the process."""
 
 
 M = TypeVar("M", bound=_Machine)
@@ -102,7 +107,8 @@ M = TypeVar("M", bound=_Machine)
 
 def _callbacks_max(config: Config) -> int:
     """Return the number of callbacks after which a run is aborted."""
-    length_s = config.time_limit_s + config.recovery_s + config.liveness_bound_s * config.liveness
+    liveness_s = config.liveness_bound_s * config.liveness  # 0 unless the run checks liveness
+    length_s = config.time_limit_s + config.recovery_s + liveness_s
     return int(length_s * (CALLBACKS_MAX_PER_S + CALLBACKS_MAX_PER_OP * config.rate_hz))
 
 
@@ -119,8 +125,8 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
         self.hosts: Mapping[str, M] = {}
         self._nodes = tuple(plan.nodes)
         self._watch = watch
-        self._reseed = plan.reseed
-        self._opened_us = 0
+        self._reseed = plan.reseed  # a time from which the run draws other random numbers, or None
+        self._opened_us = 0  # the loop's time at which the run's clock starts
 
     @property
     def nodes(self) -> Sequence[str]:
@@ -165,7 +171,7 @@ class SimulatedCluster(OptionalFeatures, Generic[M]):
         raise NotImplementedError
 
     def _exit_counts(self) -> dict[str, int]:
-        excused = count_excused(self.exits())
+        excused = count_excused(self.exits())  # by the injected fault that explains the exit
         return {
             "nodes_stopped_by_their_disk": excused["disk-error"],
             "crash_points_reached": excused["crash-point"],

@@ -43,7 +43,10 @@ class SimCluster(SimulatedCluster[SimHost]):
             plan, system.watch(lambda: loop.now_us), loop, SimNetwork(loop, streams, plan.network)
         )
         self._client_rng = streams.timed_stream("client", self.loop)
-        self._wakeups = streams.timed_stream("wakeups", self.loop) if plan.config.shuffled_wakeups else None
+        # If set, shuffles the events that a paused node handles when it resumes.
+        self._wakeup_rng = (
+            streams.timed_stream("wakeups", self.loop) if plan.config.shuffled_wakeups else None
+        )
         self.hosts = {
             name: SimHost(
                 name,
@@ -56,7 +59,7 @@ class SimCluster(SimulatedCluster[SimHost]):
             for name in self._nodes
         }
         self._streams = streams
-        self._load_s = plan.config.time_limit_s
+        self._time_limit_s = plan.config.time_limit_s
         self._random_clients: list[asyncio.Task[None]] = []
         self._random_driver: RandomCommandDriver | None = None
         if plan.config.random_commands:
@@ -77,7 +80,7 @@ class SimCluster(SimulatedCluster[SimHost]):
             for name in (f"random-{number}" for number in range(RANDOM_CLIENTS)):
                 rng = self._streams.timed_stream(f"random_commands/{name}", self.loop)
                 client = self._random_driver.send_random_commands(
-                    name, self.transport(), self._nodes, rng, self._load_s
+                    name, self.transport(), self._nodes, rng, self._time_limit_s
                 )
                 self._random_clients.append(asyncio.ensure_future(client))
 
@@ -125,7 +128,7 @@ class SimCluster(SimulatedCluster[SimHost]):
 
     async def resume(self, node: str) -> None:
         """Resume a node, like SIGCONT."""
-        self.hosts[node].resume(self._wakeups)
+        self.hosts[node].resume(self._wakeup_rng)
 
     async def set_clock(self, node: str, rule: ClockRule) -> None:
         """Replace the node's clock faults. Its monotonic clock never jumps."""
@@ -158,9 +161,9 @@ class SimTransport:
     def __init__(self, cluster: SimCluster) -> None:
         self._cluster = cluster
         self._exchanges: list[_Exchange] = []  # all pending requests, and some completed ones
-        self._timer_us = (
-            0  # when the timer fires, or 0; it is never cancelled, but set again if it fires early
-        )
+        # When the timer fires, or 0 if none is set. It is never cancelled: if it fires before any request is due, it
+        # is set again.
+        self._timer_us = 0
 
     def request(self, node: str, request: Any, timeout_s: float) -> asyncio.Future[Any]:
         """Send a request and return a future of its response; `harness.systems.transport` defines the errors."""
@@ -219,7 +222,9 @@ class _Exchange:
             self._fail_later(NotSent(f"{host.name} refused the connection"))
             return
         if not self.answer.done():
-            host.exchanges[self] = None
+            host.exchanges[self] = (
+                None  # an ordered set; the host calls `lost` on its members when its process dies
+            )
         host.deliver_request(request, self.reply)
 
     def reply(self, response: Any) -> None:

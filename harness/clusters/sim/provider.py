@@ -1,4 +1,11 @@
-"""The `harness.clusters.registry.Provider` of `--cluster sim`: validates a plan and creates its simulated cluster."""
+"""The `harness.clusters.registry.Provider` of `--cluster sim`: validates a plan and creates its simulated cluster.
+
+There are three simulators:
+
+    Maelstrom       for a system that is given as a `command`: programs that exchange JSON on their standard streams
+    full-stack      with `--depth whole`: the nodes' real programs, on simulated sockets and files
+    message-level   otherwise: nodes exchange Python values
+"""
 
 # ruff: noqa: PLC0415 - a run loads only the simulator that it uses
 
@@ -24,7 +31,7 @@ from splitbrain.nemesis.plan.schedule import kind_of
 
 
 def abilities_for(plan: Plan) -> Collection[str]:
-    """Return what the simulator can inject into the nodes of this plan."""
+    """Return the cluster's abilities: the names of the basic faults that it can inject into the nodes of this plan."""
     if by_name(plan.config.system).command:
         return (*abilities.MAELSTROM, *CLOCK)
     return abilities.WHOLE if plan.config.depth == "whole" else abilities.SIM
@@ -66,10 +73,12 @@ def _check_clock_faults(plan: Plan) -> None:
     """Reject clock faults for Maelstrom nodes that run on real time."""
     from splitbrain.harness.clusters.maelstrom.cluster import tracer_of
 
-    if not isinstance(reason := tracer_of(plan), str):
+    # The tracer puts the nodes on virtual time; a string says why there is none.
+    tracer_or_reason = tracer_of(plan)
+    if not isinstance(tracer_or_reason, str):
         return
     for event in plan.faults:
         if any(need in CLOCK for need in needs(event.fault, plan.nodes)):
             raise ConfigError(
-                f"fault {kind_of(event)!r} needs nodes on virtual time, but {reason}; remove the fault"
+                f"fault {kind_of(event)!r} needs nodes on virtual time, but {tracer_or_reason}; remove the fault"
             )

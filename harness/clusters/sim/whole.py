@@ -33,10 +33,9 @@ from splitbrain.nemesis.target import ClockRule, CrashPoint, Damage, DiskRule, L
 
 T = TypeVar("T")
 
-LIMIT_FACTOR, LIMIT_S = (
-    20.0,
-    600.0,
-)  # a run is stuck after its planned duration times the factor, plus these seconds
+# A run counts as stuck after its planned duration times the factor, plus the margin.
+STUCK_FACTOR = 20.0
+STUCK_MARGIN_S = 600.0
 LOG_LINES_MAX = 20_000  # per node
 UNCAUGHT_SHOWN = 3  # the number of uncaught task exceptions that are reported
 
@@ -48,7 +47,7 @@ class WholeMachine:
         program: the node's program, or None once it has ended.
         joins: whether the disk was wiped, so that the node starts as a new member.
         exits: the exits that were not kills by the nemesis.
-        reached: the function that the program calls at each crash point.
+        reached: the function that the program calls at each crash point, a named step at which a fault can kill it.
     """
 
     def __init__(self, host: Host) -> None:
@@ -90,6 +89,7 @@ class WholeMachine:
     @property
     def is_disk_damaged(self) -> bool:
         """Whether a fault may have changed or removed data that was synced."""
+        # `troubles` counts the disk faults that took effect: here, syncs that did nothing and misdirected writes.
         return self._was_damaged or any(self.files.troubles[name] for name in ("lying_sync", "misdirect"))
 
     def note_damage(self) -> None:
@@ -106,31 +106,32 @@ class WholeMachine:
         self.joins = True
 
     def guard(self, call: Callable[..., None]) -> None:
-        """Ignore the call: a full program is reachable only by connections (`harness.clusters.abilities.WHOLE`)."""
+        """Ignore the call. It serves membership changes, which this cluster does not support."""
 
     def observe(self, event: str, **fields: Any) -> None:
         """Pass an event of the program to the observer."""
         if self.observer is not None:
             self.observer(event, **fields)
 
-    def _on_end(self, how: str) -> None:
-        """Handle the end of a process. `how` is the host's description; anything but a kill is recorded as an exit."""
+    def _on_end(self, description: str) -> None:
+        """Handle the end of a process, given the host's description of it. Record any end but a kill as an exit."""
         self.program = None
-        if how == "killed":
+        if description == "killed":
             self.observe("killed")
-        elif how.startswith("crashed"):
-            self._record_exit("crash-point", how, "crash-point")
+        elif description.startswith("crashed"):
+            self._record_exit("crash-point", description, "crash-point")
             self.observe("crashed")
-        elif how.startswith("raised DiskError"):
-            self._record_exit("disk-error", how, "disk-error")
+        elif description.startswith("raised DiskError"):
+            self._record_exit("disk-error", description, "disk-error")
             self.observe("killed")
         else:
-            self._record_exit("exception", how)
+            self._record_exit("exception", description)
             self.observe("killed")
 
-    def _record_exit(self, cause: Cause, how: str, *faults: Exposure) -> None:
+    def _record_exit(self, cause: Cause, description: str, *faults: Exposure) -> None:
+        """Record an exit; `faults` are the injected faults that may excuse it."""
         number, at_ns = self.host.incarnation.number, self.host.world.loop.now_us * 1000
-        self.exits.append(NodeExit(self.name, number, cause, f"{self.name} {how}", faults, at_ns))
+        self.exits.append(NodeExit(self.name, number, cause, f"{self.name} {description}", faults, at_ns))
 
 
 class WholeCluster(SimulatedCluster[WholeMachine]):
@@ -160,7 +161,7 @@ class WholeCluster(SimulatedCluster[WholeMachine]):
 
     def run(self, main: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Run `main` to completion on virtual time, capturing the nodes' logs."""
-        limit_s = self._plan.config.time_limit_s * LIMIT_FACTOR + LIMIT_S
+        limit_s = self._plan.config.time_limit_s * STUCK_FACTOR + STUCK_MARGIN_S
         with self._logs.capturing(self._system.name):
             return self.world.run(main, limit_s=limit_s)
 
@@ -187,7 +188,7 @@ class WholeCluster(SimulatedCluster[WholeMachine]):
 
     def exits(self) -> list[NodeExit]:
         """Return the programs that ended although the nemesis did not kill them, and their failed tasks."""
-        tasks = [
+        failed_tasks = [
             NodeExit(
                 node,
                 self.world.hosts[node].incarnation.number,
@@ -198,7 +199,7 @@ class WholeCluster(SimulatedCluster[WholeMachine]):
             for node, message in self.world.uncaught
             if node != TEST
         ]
-        return super().exits() + tasks[:UNCAUGHT_SHOWN]
+        return super().exits() + failed_tasks[:UNCAUGHT_SHOWN]
 
     def facts(self) -> dict[str, Any]:
         """Return the run's statistics: counts of segments, disk writes, exits and callbacks, and the trace's digest."""

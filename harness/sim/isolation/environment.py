@@ -1,10 +1,11 @@
 """The interpreter state that each simulated process has to itself, and that is swapped when another process runs.
 
-It consists of the environment variables, the root logger's handlers, the standard streams, `sys.argv`, and the
-process's copy of the global state of packages (`harness.sim.isolation.memory`).
+All simulated processes run in one interpreter, one at a time. The test counts as a process too. An `Environment` holds
+a process's environment variables, the root logger's handlers, the standard streams and `sys.argv`. Through a `Memory`
+(`harness.sim.isolation.memory`), it also holds the process's copy of the global variables of packages.
 
-A process starts with a copy of its parent's variables, and a root logger without handlers. One that is started by a
-command line also has its own `sys.path` and `__main__`.
+A process starts with a copy of its parent's environment variables, and a root logger without handlers. A process that
+is started by a command line, such as ``python -m app``, also has its own `sys.path` and `__main__`.
 """
 
 from __future__ import annotations
@@ -20,18 +21,20 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from splitbrain.harness.sim.isolation.memory import Memory
-from splitbrain.harness.sim.isolation.stdlib_state import LOGGER
+from splitbrain.harness.sim.isolation.stdlib_state import LOGGER_ATTRIBUTES
 from splitbrain.harness.sim.kernel import cpython
 
-STANDARD = ("stdin", "stdout", "stderr")
+STREAM_NAMES = ("stdin", "stdout", "stderr")
 
 
 class Environment:
     """The interpreter state of one process, which `enter` installs and `leave` saves.
 
     Args:
-        parent: the environment to inherit from.
-        argv, standard, env: the command line, standard streams and variables of a child process.
+        parent: the environment to inherit from; None inherits from the real process.
+        argv: the command line, if the process was started by one.
+        standard: the stdin, stdout and stderr that the parent gives to a child process: files or simulated sockets.
+        env: environment variables to use instead of the parent's.
     """
 
     def __init__(
@@ -44,12 +47,15 @@ class Environment:
             self.environ = dict(parent.environ if parent is not None else cpython.environ_data())
         self.log_handlers: list[logging.Handler] = []  # of the root logger
         self._memory: Memory | None = parent._memory if parent is not None else None  # noqa: SLF001 - one per run
-        self._saved_state: list[Any] | None = None  # its global state, while another process runs
-        self._standard = list(standard)
+        # The process's copy of the global state of packages. `Memory.enter` creates it when the process first runs.
+        self._saved_state: list[Any] | None = None
+        self._streams_from_parent = list(standard)
         self.streams: tuple[Any, Any, Any] = parent.streams if parent else (sys.stdin, sys.stdout, sys.stderr)
         self._argv = [*sys.argv]
-        self._sys_variables: dict[str, Any] | None = None  # its attributes of `sys`, if it has a command line
-        self._replaced: dict[str, Any] = {}  # what these and its `__main__` replace while it runs
+        # Only for a process with a command line: its own `sys.path` and standard streams, by their names in `sys`.
+        self._sys_variables: dict[str, Any] | None = None
+        # While such a process runs: the previous values of these attributes, and the previous `__main__` as "main".
+        self._displaced: dict[str, Any] = {}
         if argv is not None:
             self._set_command(argv)
 
@@ -68,7 +74,7 @@ class Environment:
 
     @classmethod
     def outside(cls, memory: Memory) -> Environment:
-        """Create the environment of the test, which uses the real variables and log handlers."""
+        """Create the environment of the test, which uses the real environment variables and log handlers."""
         environment = cls(None)
         environment._memory, environment._saved_state = memory, memory.test_state()
         environment.environ = cpython.environ_data()
@@ -78,7 +84,7 @@ class Environment:
     def open_pipes(self) -> None:
         """Wrap the streams from the parent as `sys.stdin`, `sys.stdout` and `sys.stderr`; call it in the child."""
         assert self._sys_variables is not None, "of a child"
-        for fd, (name, source) in enumerate(zip(STANDARD, self._standard, strict=True)):
+        for fd, (name, source) in enumerate(zip(STREAM_NAMES, self._streams_from_parent, strict=True)):
             file = source
             if hasattr(source, "makefile"):
                 stream = source.makefile("rb" if fd == 0 else "wb")
@@ -89,7 +95,7 @@ class Environment:
 
     def flush(self) -> None:
         """Flush the standard streams, as Python does when it exits."""
-        for name in STANDARD[1:]:
+        for name in STREAM_NAMES[1:]:
             file = (self._sys_variables or {}).get(name)
             if file is not None:
                 with contextlib.suppress(OSError, ValueError):
@@ -103,31 +109,31 @@ class Environment:
         cpython.set_environ_data(self.environ)
         (sys.stdin, sys.stdout, sys.stderr), sys.argv = self.streams, self._argv
         if self._sys_variables is not None:
-            self._replaced = {name: getattr(sys, name) for name in ("path", *STANDARD)}
-            self._replaced["main"] = sys.modules["__main__"]
+            self._displaced = {name: getattr(sys, name) for name in ("path", *STREAM_NAMES)}
+            self._displaced["main"] = sys.modules["__main__"]
             for name, value in self._sys_variables.items():
                 setattr(sys, name, value)
             sys.modules["__main__"] = self._main
 
     def leave(self) -> None:
-        """Save the process's changes, and remove its command line and streams."""
+        """Save the process's changes, and put back the attributes of `sys` that `enter` displaced."""
         if self._memory is not None:
             assert self._saved_state is not None, "entered before"
             self._memory.leave(self._saved_state)
         self.log_handlers = logging.root.handlers
-        if self._sys_variables is not None and self._replaced:
+        if self._sys_variables is not None and self._displaced:
             for name in self._sys_variables:
                 self._sys_variables[name] = getattr(sys, name)
-            sys.modules["__main__"] = self._replaced.pop("main")
-            for name, value in self._replaced.items():
+            sys.modules["__main__"] = self._displaced.pop("main")
+            for name, value in self._displaced.items():
                 setattr(sys, name, value)
-            self._replaced = {}
+            self._displaced = {}
         self.streams, self._argv = (sys.stdin, sys.stdout, sys.stderr), sys.argv
 
 
 @contextlib.contextmanager
 def restoring_loggers() -> Iterator[None]:
-    """Undo the block's changes to the logging configuration. A world with a `Memory` does not need this."""
+    """Undo the block's changes to the logging configuration. A run that has a `Memory` needs no such help."""
     saved = {logger: _configuration(logger) for logger in _loggers()}
     try:
         yield
@@ -143,4 +149,4 @@ def _loggers() -> list[logging.Logger]:
 
 
 def _configuration(logger: logging.Logger) -> dict[str, Any]:
-    return {name: copy.copy(getattr(logger, name)) for name in LOGGER}
+    return {name: copy.copy(getattr(logger, name)) for name in LOGGER_ATTRIBUTES}

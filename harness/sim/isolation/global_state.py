@@ -1,8 +1,12 @@
 """Find and snapshot the mutable global state of packages.
 
 `GlobalState.add` walks from a package's modules through classes, functions, closures, instances and containers, and
-records every location that a program can change. A `Snapshot` is a shallow copy of all locations. It is compared with
-them by identity, in loops that run in C: for SQLAlchemy, with 16,000 objects, that takes less than a millisecond.
+records every location. A location is anything that a program can change in place: a dictionary, a sequence (list, deque
+or set), a slot (of `__slots__`, or a closure cell), or an opaque object, which keeps its state in C.
+
+A `Snapshot` is a shallow copy of all locations. Comparing it with their current contents shows what a simulated process
+has changed, which `harness.sim.isolation.memory` then hides from the other processes. The comparison is by identity, in
+loops that run in C: for SQLAlchemy, with 16,000 objects, it takes less than a millisecond.
 
 >>> module = types.ModuleType("pool")
 >>> module.connections = []
@@ -34,25 +38,30 @@ import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, Literal, NamedTuple
 
-from splitbrain.harness.sim.isolation.c_objects import ITERATORS, content, order_of, progress
-from splitbrain.harness.sim.isolation.modules import unit_of
-from splitbrain.harness.sim.isolation.stdlib_state import StdlibState, is_passive
+from splitbrain.harness.sim.isolation.c_objects import (
+    ITERATORS,
+    content_accessors,
+    iteration_state,
+    order_accessors,
+)
+from splitbrain.harness.sim.isolation.modules import tracking_unit_of
+from splitbrain.harness.sim.isolation.stdlib_state import StdlibState, is_passive_registry
 from splitbrain.harness.sim.kernel import cpython
 
-# This package and test tools, whose state all processes share.
+# splitbrain itself and test tools. Their state is not searched, so all simulated processes share it.
 TOOLS = frozenset((
     "splitbrain", "splitbrain-startup", "editables", "antithesis", "rich", "msgspec", "pygments", "setuptools",
     "_distutils_hack", "pkg_resources", "pytest", "_pytest", "pluggy", "xdist", "execnet", "coverage", "hypothesis",
     "py", "pytest_cov", "pytest_timeout", "pytest_asyncio", "pytest_mock", "pydevd", "debugpy", "IPython", "pdbpp",
     "pudb",
 ))  # fmt: skip
-OBJECTS_MAX = 2_000_000  # where a walk stops
-BATCH = 64  # locations that are read or compared in one step
+OBJECTS_MAX = 2_000_000  # a walk stops after visiting this many objects
+BATCH_SIZE = 64  # locations that are read or compared in one step
 #: The value of an absent key or an empty slot.
 MISSING: Any = type("Missing", (), {"__repr__": lambda _self: "nothing"})()
 
 # Types whose instances neither are nor lead to mutable state.
-PLAIN = frozenset((
+ATOMIC_TYPES = frozenset((
     object, str, int, float, complex, bytes, bool, type(None), type(Ellipsis), type(NotImplemented), range, slice,
     types.CodeType, types.GetSetDescriptorType, types.MemberDescriptorType, types.WrapperDescriptorType,
     types.MethodDescriptorType, types.ClassMethodDescriptorType, types.GenericAlias, types.UnionType, re.Pattern,
@@ -64,7 +73,7 @@ _SKIPPED_MODULES = frozenset((
     "unittest",
 ))  # fmt: skip
 # For types that are no location themselves: a function that returns the objects that an instance refers to.
-_PARTS: dict[type, Callable[[Any], Iterable[Any]]] = {
+_REFERENTS_OF: dict[type, Callable[[Any], Iterable[Any]]] = {
     tuple: iter,
     frozenset: iter,
     staticmethod: lambda obj: (obj.__func__,),
@@ -76,7 +85,8 @@ _PARTS: dict[type, Callable[[Any], Iterable[Any]]] = {
     types.BuiltinFunctionType: lambda obj: (obj.__self__,),  # such as `append` of a list
     types.MethodWrapperType: lambda obj: (obj.__self__,),  # such as `__next__` of a counter
 }
-CODE = (
+# The types of values that count as code rather than data.
+CODE_TYPES = (
     types.FunctionType, types.BuiltinFunctionType, types.ModuleType, type, staticmethod, classmethod, property,
     types.MemberDescriptorType, types.GetSetDescriptorType,
 )  # fmt: skip
@@ -85,9 +95,8 @@ _IMMUTABLE_MODULES = frozenset(
     ("datetime", "decimal", "enum", "fractions", "inspect", "ipaddress", "pathlib", "typing", "uuid")
 )
 _SEQUENCES = (list, collections.deque, set)
-_CELL_CONTENTS: Any = (
-    types.CellType.cell_contents
-)  # the descriptor with which a closure cell is treated like a slot
+# The descriptor with which a closure cell is treated like a slot.
+_CELL_CONTENTS: Any = types.CellType.cell_contents
 
 
 class Counts(NamedTuple):
@@ -100,7 +109,7 @@ class Counts(NamedTuple):
 
 
 class Snapshot:
-    """Shallow copies of all locations, or of those that were added after `since`."""
+    """Shallow copies of all locations. With `since`, an earlier `GlobalState.count()`, only of those added after it."""
 
     def __init__(self, state: GlobalState, since: Counts | None = None) -> None:
         dicts, sequences, slots, opaque = since or Counts()
@@ -109,29 +118,30 @@ class Snapshot:
         self.slots = _read_slots(state.slots[slots:])
         self.opaque = list(map(state_of, state.opaque[opaque:]))
         self._owners = state.owners[dicts:]
-        # For `data_of`: a getter for each dictionary of a module or class, and masks for the two kinds of dictionary.
+        # For `data_of`. A namespace is the dictionary of a module or class, and has a getter for its values that are
+        # not code. The two masks say, for each dictionary, whether it is an ordinary one or a namespace.
         self._getters: list[Callable[[Any], Iterable[Any]]] = []
-        self._is_plain: list[bool] = []
-        self._is_owned: list[bool] = []
+        self._is_ordinary_dict: list[bool] = []
+        self._is_namespace: list[bool] = []
         self._flattened_cache: _Flattened | None = None
         self._data_cache: list[Any] | None = None
 
-    def changed(self) -> None:
+    def invalidate_caches(self) -> None:
         """Drop the derived lists after a copy has been modified."""
         self._flattened_cache = self._data_cache = None
 
     def reorder(self, state: GlobalState) -> None:
-        """Adopt the current order of the names in modules and classes; order is not state there."""
+        """Copy the current order of the names in modules and classes, so that a mere reordering is no change."""
         for index in _differing(state.dicts[: len(self.dicts)], self.dicts, dict.keys):
             contents, before = state.dicts[index], self.dicts[index]
             if state.owners[index] is not None and contents.keys() == before.keys():
                 self.dicts[index] = {name: before[name] for name in contents}
-        self.changed()
+        self.invalidate_caches()
 
     def flattened(self) -> _Flattened:
         """Return all values in one list."""
         if self._flattened_cache is None:
-            flat = _flat(_rows(self.dicts), self.sequences)
+            flat = _flatten(_keys_then_values(self.dicts), self.sequences)
             sizes = _sizes(self.dicts, self.sequences)
             self._flattened_cache = _Flattened(
                 sizes, flat, _mutable_indexes(flat), _mutable_indexes(self.slots)
@@ -139,17 +149,22 @@ class Snapshot:
         return self._flattened_cache
 
     def data_of(self, dicts: list[Any], sequences: list[Any]) -> list[Any]:
-        """Return the current values that are not code, for a quick comparison; few programs replace code."""
+        """Flatten these dictionaries and sequences into one list, without the functions and classes of namespaces.
+
+        Few programs replace code, so comparing only the data is a quick check that finds most changes.
+        """
         for contents, owner in zip(
-            self.dicts[len(self._is_plain) :], self._owners[len(self._is_plain) :], strict=True
+            self.dicts[len(self._is_ordinary_dict) :],
+            self._owners[len(self._is_ordinary_dict) :],
+            strict=True,
         ):
-            self._is_plain.append(owner is None)
-            self._is_owned.append(owner is not None)
+            self._is_ordinary_dict.append(owner is None)
+            self._is_namespace.append(owner is not None)
             if owner is not None:
                 self._getters.append(_data_getter(contents))
-        plain = [*itertools.compress(dicts, self._is_plain)]
-        owned = map(operator.call, self._getters, itertools.compress(dicts, self._is_owned))
-        return _flat(itertools.chain(owned, _rows(plain)), sequences)
+        plain = [*itertools.compress(dicts, self._is_ordinary_dict)]
+        owned = map(operator.call, self._getters, itertools.compress(dicts, self._is_namespace))
+        return _flatten(itertools.chain(owned, _keys_then_values(plain)), sequences)
 
     def data(self) -> list[Any]:
         """Return the copied values that are not code."""
@@ -166,7 +181,7 @@ class Snapshot:
                 yield change
                 continue
             getattr(self, change.kind)[change.position] = alive
-            self.changed()
+            self.invalidate_caches()
             if not _is_identical(change.after, alive):
                 yield change._replace(before=alive)
 
@@ -177,7 +192,7 @@ class Snapshot:
         self.slots += other.slots
         self.opaque += other.opaque
         self._owners += other._owners
-        self.changed()
+        self.invalidate_caches()
 
 
 class _Flattened(NamedTuple):
@@ -197,7 +212,9 @@ class _Flattened(NamedTuple):
 
 def _data_getter(contents: dict[Any, Any]) -> Callable[[Any], Iterable[Any]]:
     """Return a getter for the values of a module or class that are not code."""
-    names = [name for name, value in contents.items() if name[:2] != "__" and not isinstance(value, CODE)]
+    names = [
+        name for name, value in contents.items() if name[:2] != "__" and not isinstance(value, CODE_TYPES)
+    ]
     if len(names) > 1:
         return operator.itemgetter(*names)
     return lambda current: [current[name] for name in names]
@@ -207,8 +224,10 @@ class Change(NamedTuple):
     """A location whose contents differ from the snapshot.
 
     Attributes:
-        kind, position: the list of `GlobalState` and `Snapshot` that has the location, and its index there.
+        kind, position: the name of the list in `GlobalState` and `Snapshot` that has the location, and its index there.
+        location: the container or opaque object itself; for a slot, the pair (holder, descriptor).
         owner: the module or class, if the location is the dictionary of one.
+        before, after: the contents in the snapshot, and now.
     """
 
     kind: Literal["dicts", "sequences", "slots", "opaque"]
@@ -265,7 +284,7 @@ class GlobalState:
         self.slots: list[tuple[Any, Any]] = []
         self.opaque: list[Any] = []
         self.caches: set[int] = set()
-        self._modules: set[int] = set()
+        self._modules: set[int] = set()  # the `id` of each module of the added packages
         self._stdlib = StdlibState()
         self.packages: set[str] = set()
         self.external_refs: dict[int, Any] = {}
@@ -302,16 +321,17 @@ class GlobalState:
         self.slots += slots
         for holder, attribute in slots:
             value, external_refs = read_slot(holder, attribute), self.external_refs
-            if is_passive(holder, attribute.name):
-                self.external_refs = {}
-            if callable(value):  # a hook may be a method of a test runner, which refers to all of its state
+            if is_passive_registry(holder, attribute.name):
+                self.external_refs = {}  # discarded below, so that this value makes no package count as used
+            # A hook is not walked: it may be a method of a test runner, and lead to all of the runner's state.
+            if callable(value):
                 self.external_refs[id(value)] = value
             else:
                 self.walk([value])
             self.external_refs = external_refs
 
-    def leave_out(self, objects: Iterable[Any]) -> None:
-        """Let all processes share these objects."""
+    def exclude(self, objects: Iterable[Any]) -> None:
+        """Exclude these objects from later walks, so that all processes share them."""
         self._seen |= {id(obj): obj for obj in objects}
 
     def has_seen(self, obj: Any) -> bool:
@@ -324,12 +344,15 @@ class GlobalState:
         stack = list(objects)
         while stack and len(seen) < OBJECTS_MAX:
             obj = stack.pop()
-            if type(obj) not in PLAIN and id(obj) not in seen and not self._is_outside(obj, type(obj)):
+            if type(obj) not in ATOMIC_TYPES and id(obj) not in seen and not self._is_outside(obj, type(obj)):
                 seen[id(obj)] = obj
                 stack += self._visit(obj, type(obj))
 
     def _is_outside(self, obj: Any, kind: type) -> bool:
-        """Whether the object is code of a package that was not added; if so, note the reference to it."""
+        """Whether the object is a module, class or function of a package that was not added, so that the walk skips it.
+
+        As a side effect, add the foreign classes and functions that the object depends on to `external_refs`.
+        """
         if issubclass(kind, types.ModuleType):
             return id(obj) not in self._modules
         is_code = kind is types.FunctionType or issubclass(kind, type)
@@ -352,9 +375,9 @@ class GlobalState:
             return self._add_dict(cpython.module_dict(obj), obj)
         if issubclass(kind, type):
             return self._add_dict(cpython.class_dict(obj), obj)
-        if kind in _PARTS:
-            return _PARTS[kind](obj)
-        opaque = obj if kind in ITERATORS or kind is types.GeneratorType else content(obj, kind)
+        if kind in _REFERENTS_OF:
+            return _REFERENTS_OF[kind](obj)
+        opaque = obj if kind in ITERATORS or kind is types.GeneratorType else content_accessors(obj, kind)
         if opaque is not None:
             self.opaque.append(opaque)
         package = str(kind.__module__).partition(".")[0]
@@ -366,7 +389,7 @@ class GlobalState:
 
     def owns(self, obj: Any) -> bool:
         """Whether a class or function belongs to one of the added packages."""
-        return unit_of(str(getattr(obj, "__module__", ""))) in self.packages
+        return tracking_unit_of(str(getattr(obj, "__module__", ""))) in self.packages
 
     def _visit_function(self, obj: Any) -> Iterator[Any]:
         if "mock" in obj.__dict__:  # made by `create_autospec`; the test must see the calls of all processes
@@ -384,7 +407,7 @@ class GlobalState:
     def _visit_instance(self, obj: Any, kind: type) -> Iterator[Any]:
         if issubclass(kind, dict):
             if issubclass(kind, collections.OrderedDict):
-                self.opaque.append(order_of(obj))
+                self.opaque.append(order_accessors(obj))
             yield from self._add_dict(obj)
         elif issubclass(kind, _SEQUENCES):
             self.sequences.append(obj)
@@ -396,8 +419,8 @@ class GlobalState:
         elif kind is itertools.count or (issubclass(kind, random.Random) and kind is not random.SystemRandom):
             self.opaque.append(obj)
         if issubclass(kind, threading.local):
-            is_own_thread = threading.get_ident() == self._thread
-            for attributes in [obj.__dict__] if is_own_thread else cpython.thread_local_dicts(obj):
+            is_creating_thread = threading.get_ident() == self._thread
+            for attributes in [obj.__dict__] if is_creating_thread else cpython.thread_local_dicts(obj):
                 yield from self._add_dict(attributes)
         elif kind.__dictoffset__ and type(attributes := _variables_of(obj)) is dict:
             yield from self._add_dict(attributes)
@@ -406,7 +429,7 @@ class GlobalState:
             yield read_slot(obj, slot)
 
     def _visit_cache(self, obj: Any) -> Iterator[Any]:
-        """Record a cache: an unbounded one has a plain dictionary, a bounded one can only be replaced."""
+        """Record an `lru_cache`. An unbounded one keeps its results in a dictionary; a bounded one is opaque."""
         if obj.cache_parameters()["maxsize"] is not None:
             self.opaque.append(obj)
             yield from _mutable_results(obj)
@@ -430,7 +453,7 @@ class GlobalState:
             if is_quick:
                 return snapshot.data_of(self.dicts, self.sequences) == snapshot.data()
             return (
-                _is_same(_flat(_rows(self.dicts), self.sequences), flat.flat, flat.mutable)
+                _is_same(_flatten(_keys_then_values(self.dicts), self.sequences), flat.flat, flat.mutable)
                 and _is_same(_read_slots(self.slots), snapshot.slots, flat.mutable_slots)
                 and list(map(state_of, self.opaque)) == snapshot.opaque
             )
@@ -470,34 +493,43 @@ def is_cython_function(kind: type) -> bool:
 
 def _mutable_indexes(values: list[Any]) -> list[int]:
     """Return the indexes of mutable values, which must be identical and not only equal."""
-    kinds = {kind for kind in set(map(type, values)) - PLAIN if not issubclass(kind, (*CODE, tuple))}
+    kinds = {
+        kind for kind in set(map(type, values)) - ATOMIC_TYPES if not issubclass(kind, (*CODE_TYPES, tuple))
+    }
     return list(itertools.compress(itertools.count(), map(kinds.__contains__, map(type, values))))
 
 
 def _is_same(after: list[Any], before: list[Any], mutable: list[int]) -> bool:
-    """Compare two lists; `==` is a hundred times faster than a loop while the items are identical."""
+    """Whether two lists are equal, and hold identical objects at the indexes in `mutable`.
+
+    `==` comes first because it is a hundred times faster than a loop with `is` while the items are identical.
+    """
     return after == before and all(
         map(operator.is_, map(after.__getitem__, mutable), map(before.__getitem__, mutable))
     )
 
 
-def _differing(after: list[Any], before: list[Any], *rows: Callable[[Any], Iterable[Any]]) -> Iterator[int]:
-    """Yield the indexes of the containers that differ. Nearly all are the same, so they are compared in batches."""
+def _differing(after: list[Any], before: list[Any], *views: Callable[[Any], Iterable[Any]]) -> Iterator[int]:
+    """Yield each index at which the containers in `after` and `before` differ.
+
+    Each of `views`, such as `dict.keys`, returns items of a container to compare by identity. Nearly all containers are
+    unchanged, so they are compared in batches first.
+    """
 
     def is_same(batch: slice) -> bool:
         new, old = after[batch], before[batch]
         chain = itertools.chain.from_iterable
         return [*map(len, new)] == [*map(len, old)] and all(
-            all(map(operator.is_, chain(map(row, new)), chain(map(row, old)))) for row in rows
+            all(map(operator.is_, chain(map(view, new)), chain(map(view, old)))) for view in views
         )
 
-    for start in range(0, len(before), BATCH):
-        if not is_same(slice(start, start + BATCH)):
-            end = min(start + BATCH, len(before))
-            yield from (at for at in range(start, end) if not is_same(slice(at, at + 1)))
+    for start in range(0, len(before), BATCH_SIZE):
+        if not is_same(slice(start, start + BATCH_SIZE)):
+            end = min(start + BATCH_SIZE, len(before))
+            yield from (index for index in range(start, end) if not is_same(slice(index, index + 1)))
 
 
-def _rows(dicts: list[Any]) -> Iterator[Iterable[Any]]:
+def _keys_then_values(dicts: list[Any]) -> Iterator[Iterable[Any]]:
     """Return the keys of each dictionary, then the values of each."""
     return itertools.chain(map(dict.keys, dicts), map(dict.values, dicts))
 
@@ -506,7 +538,7 @@ def _sizes(dicts: list[Any], sequences: list[Any]) -> list[int]:
     return [*map(len, dicts), *map(len, sequences)]
 
 
-def _flat(values: Iterable[Iterable[Any]], sequences: list[Any]) -> list[Any]:
+def _flatten(values: Iterable[Iterable[Any]], sequences: list[Any]) -> list[Any]:
     chain = itertools.chain.from_iterable
     return [*chain(values), *chain(map(items_of, sequences))]
 
@@ -528,8 +560,8 @@ def base_of(obj: Any) -> Any:
 def _read_slots(slots: list[Any]) -> list[Any]:
     """Read all slots, in batches for speed; an empty one gives `MISSING`."""
     values: list[Any] = []
-    for start in range(0, len(slots), BATCH):
-        batch = slots[start : start + BATCH]
+    for start in range(0, len(slots), BATCH_SIZE):
+        batch = slots[start : start + BATCH_SIZE]
         try:
             values += [descriptor.__get__(holder) for holder, descriptor in batch]
         except (AttributeError, ValueError):  # one of them is empty
@@ -571,7 +603,7 @@ def state_of(opaque: Any) -> Any:
         return repr(opaque)
     if type(opaque) is cpython.LruCache:
         return frozenset(map(id, _mutable_results(opaque))) if opaque.cache_info().currsize else frozenset()
-    return opaque.getstate() if hasattr(opaque, "getstate") else progress(opaque)
+    return opaque.getstate() if hasattr(opaque, "getstate") else iteration_state(opaque)
 
 
 def _mutable_results(cache: Any) -> list[Any]:
@@ -580,7 +612,10 @@ def _mutable_results(cache: Any) -> list[Any]:
 
 
 def is_shareable(obj: Any) -> bool:
-    """Whether processes may share a cached result. None marks a setup step that each process must run itself."""
+    """Whether processes may share the result of a cached function, which they may if it is immutable.
+
+    None is the exception: a cached function that returns None is a run-once setup step, which each process must run.
+    """
     return obj is not None and is_constant(obj)
 
 
@@ -588,6 +623,6 @@ def is_constant(obj: Any, depth: int = 3) -> bool:
     """Whether an object is known to be immutable."""
     if isinstance(obj, (tuple, frozenset)):
         return depth > 0 and all(is_constant(part, depth - 1) for part in obj)
-    if type(obj) in PLAIN or isinstance(obj, (type, types.FunctionType, types.ModuleType)):
+    if type(obj) in ATOMIC_TYPES or isinstance(obj, (type, types.FunctionType, types.ModuleType)):
         return True
     return any(base.__module__ in _IMMUTABLE_MODULES for base in type(obj).__mro__)

@@ -1,21 +1,24 @@
 """Repeat, in each process, those statements of the user's modules whose results depend on the process.
 
 Theory of operation
-    A module is loaded once, outside the simulation. Most of it is the same in every process, but not this:
+    Real processes would each import the user's module. Simulated processes share one interpreter, in which the module
+    is loaded once, before the simulation. Most top-level statements would give every process the same result, but not
+    all:
 
         NODE_ID = secrets.token_hex()   # uses the process: each draws its own, from the seed
         NAME = f"node-{NODE_ID}"        # reads a variable that has changed
         class Refused(Exception): ...   # neither, so it stays the same class everywhere
 
-    `run_trials` executes each statement that has a call once more, in a world that is thrown away. It notes whether the
-    statement calls a simulated function of the standard library or reads the environment. Each process starts by
-    executing the statements that do, and then those that read a variable that has changed as a result.
+    A trial finds these statements: `run_trials` executes each statement that has a call once more, in a simulation that
+    is thrown away. A statement "uses the process" if it calls a simulated function of the standard library, such as a
+    clock. The trial also notes the environment variables that it reads. Each process starts by executing the statements
+    that do either, and then those that read a variable that has changed as a result.
     `harness.sim.isolation.memory` keeps the results of different processes apart.
 
 Rules of this module
     1. A statement that only reads environment variables is repeated only in a process in which they differ.
-    2. A variable that the test has assigned keeps that value, and an object that is made again gets the attributes or
-       items that the test has set on it. A patch that would be lost is reported.
+    2. The test's patches (monkeypatches) survive. A variable that the test has assigned keeps that value, and an object
+       that is made again gets the attributes or items that the test has set on it. `lost_patch` finds the exceptions.
     3. A statement that raises an exception in its trial, as a second registration may, is not repeated.
 """
 
@@ -39,7 +42,7 @@ from splitbrain.harness.sim.isolation.statements import Statement, Variable, sta
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 
 ALL_VARIABLES = "*"  # recorded for a statement that iterates over the environment
-_IGNORED_VARIABLES = ("PYTEST_CURRENT_TEST", "TZ")
+_IGNORED_VARIABLES = ("PYTEST_CURRENT_TEST", "TZ")  # pytest and the simulator change these themselves
 
 
 @dataclass(slots=True)
@@ -101,7 +104,10 @@ def needs_trials(modules: Iterable[types.ModuleType]) -> bool:
 def run_trials(
     modules: Iterable[types.ModuleType], recording: Callable[[], AbstractContextManager[list[str]]]
 ) -> None:
-    """Find the statements that use the process; `recording` yields a list that collects its uses."""
+    """Run the trials of these modules, and store the results in `_analyses`.
+
+    `recording()` is a context manager. It yields a list, to which it adds each simulated feature that its block uses.
+    """
     for module in modules:
         analysis = _analysis_of(module)
         if analysis.is_complete:
@@ -153,22 +159,25 @@ def _recording_environment() -> Iterator[set[str]]:
 
 
 class ImportEffects:
-    """The repeater of statements for the processes of one run. Create it before anything changes the environment."""
+    """The import-time statements that the processes of one run must repeat.
+
+    Create it before anything changes the environment variables, since it compares those of each process with these.
+    """
 
     def __init__(self, modules: Sequence[types.ModuleType]) -> None:
         self._analyses = {module: _analysis_of(module) for module in modules}
         self.uses_process = any(analysis.using_process for analysis in self._analyses.values())
         self._uses_environment = any(analysis.using_environment for analysis in self._analyses.values())
         self._environment = dict(os.environ) if self._uses_environment else {}
-        # By module: its variables without the test's patches.
-        self._variables = {module: _as_imported.get(module) for module in modules}
-        # By `id` of a value of these: the value, and its unpatched attributes or items.
-        self._contents: dict[int, tuple[Any, dict[Any, Any]]] = {}
+        # By module: its variables without the test's patches. A value that differs from these is a patch.
+        self._unpatched_variables = {module: _as_imported.get(module) for module in modules}
+        # By `id` of each class or mutable object in those variables: the object, and its unpatched attributes or items.
+        self._unpatched_contents: dict[int, tuple[Any, dict[Any, Any]]] = {}
         # By `id`: each object that a repeated statement has replaced, with that statement.
         self._replaced: dict[int, tuple[Any, Statement]] = {}
 
     def covers(self, modules: Iterable[types.ModuleType]) -> bool:
-        """Whether no statement was missed in these modules, which the run turned out to use."""
+        """Whether these modules, which the run turned out to use, were all known at its start or need no repetition."""
         others = (_analysis_of(module) for module in modules if module not in self._analyses)
         return all(
             other.is_complete and not (other.using_process or other.using_environment) for other in others
@@ -176,26 +185,31 @@ class ImportEffects:
 
     def apply_to_test(self) -> None:
         """Repeat the statements in the test's process, before its fixtures are set up."""
-        kept = self._apply(self._directly_affected(())) if self.uses_process else {}
+        kept_patches = self._apply(self._directly_affected(())) if self.uses_process else {}
         self._replaced.clear()
         for module in self._analyses:
-            variables = self._variables[module] = dict(vars(module))
-            variables.update((name, MISSING) for owner, name in kept if owner == module.__name__)
+            variables = self._unpatched_variables[module] = dict(vars(module))
+            variables.update((name, MISSING) for owner, name in kept_patches if owner == module.__name__)
             if self.uses_process or self._uses_environment:
-                self._contents |= {
+                self._unpatched_contents |= {
                     id(cls): (cls, dict(vars(cls))) for cls in variables.values() if isinstance(cls, type)
                 }
                 values = (value for value in variables.values() if not is_constant(value))
-                self._contents |= {id(value): (value, dict(_contents_of(value))) for value in values}
+                self._unpatched_contents |= {
+                    id(value): (value, dict(_contents_of(value))) for value in values
+                }
 
     def apply_to_node(self, isolated: Collection[str]) -> None:
-        """Repeat the statements in a new process, and the imports of the packages that it loads for itself."""
+        """Repeat the statements in a new process of a node.
+
+        `isolated` names the packages of which each process loads its own copy; their imports are repeated too.
+        """
         if self.uses_process or self._uses_environment or isolated:
             self._apply(self._directly_affected(isolated))
 
     def _directly_affected(self, isolated: Collection[str]) -> set[Statement]:
         """Return the statements that depend directly on the running process, its environment or an isolated package."""
-        direct: set[Statement] = set()
+        affected: set[Statement] = set()
         differing = (
             {name for name, _ in self._environment.items() ^ os.environ.items()}
             if self._environment
@@ -204,46 +218,49 @@ class ImportEffects:
         differing.difference_update(_IGNORED_VARIABLES)
         differing |= {ALL_VARIABLES} if differing else set()
         for analysis in self._analyses.values():
-            direct |= analysis.using_process
-            direct |= {
+            affected |= analysis.using_process
+            affected |= {
                 statement for statement, names in analysis.using_environment.items() if names & differing
             }
             if isolated:
-                direct |= {
+                affected |= {
                     statement
                     for statement in analysis.statements
                     if not statement.imported_packages.isdisjoint(isolated)
                 }
-        return direct
+        return affected
 
-    def _apply(self, direct: set[Statement]) -> set[Variable]:
+    def _apply(self, affected: set[Statement]) -> set[Variable]:
         """Execute these statements and all that depend on them; return the variables that kept the test's values."""
         changed: set[Variable] = set()
-        kept: set[Variable] = set()
-        for module, analysis in self._analyses.items() if direct else ():
+        kept_patches: set[Variable] = set()
+        for module, analysis in self._analyses.items() if affected else ():
             name = module.__name__
             # A statement such as `items.append(...)` is repeated together with the `items = []` before it.
-            filled = {
+            filled_variables = {
                 variable
-                for direct_statement in direct
+                for direct_statement in affected
                 if direct_statement.module is module and not direct_statement.writes
                 for variable in direct_statement.reads
             }
             for statement in analysis.statements:
                 written = {(name, variable) for variable in statement.writes if statement.class_name is None}
-                is_refilled = not filled.isdisjoint(written) and statement.is_empty_container
+                is_refilled = not filled_variables.isdisjoint(written) and statement.is_empty_container
                 if (
-                    statement in direct
+                    statement in affected
                     or is_refilled
                     or (changed and not changed.isdisjoint(statement.reads | written))
                 ):
-                    self._repeat(statement, changed, kept)
-        return kept
+                    self._repeat(statement, changed, kept_patches)
+        return kept_patches
 
-    def _repeat(self, statement: Statement, changed: set[Variable], kept: set[Variable]) -> None:
-        """Execute a statement again. Add each variable that it rebinds to `changed`, or to `kept` if it is patched."""
+    def _repeat(self, statement: Statement, changed: set[Variable], kept_patches: set[Variable]) -> None:
+        """Execute a statement again, and add each variable that it rebinds to `changed`.
+
+        A variable that the test has patched gets the test's value back, and is added to `kept_patches` instead.
+        """
         module, variables = statement.module, vars(statement.module)
-        before, unpatched = dict(variables), self._variables[module] or {}
+        before, unpatched = dict(variables), self._unpatched_variables[module] or {}
         try:
             results = _execute(statement, variables)
         except NotSimulated:
@@ -255,7 +272,7 @@ class ImportEffects:
             raise
         if statement.class_name is not None:
             cls = variables[statement.class_name]
-            _, unpatched = self._contents.get(id(cls), (cls, vars(cls)))
+            _, unpatched = self._unpatched_contents.get(id(cls), (cls, vars(cls)))
             for name in (
                 name for name in statement.writes & unpatched.keys() if vars(cls).get(name) is unpatched[name]
             ):
@@ -268,7 +285,7 @@ class ImportEffects:
                 continue
             if variable not in changed and old is not MISSING and unpatched.get(name, old) is not old:
                 variables[name] = old
-                kept.add(variable)
+                kept_patches.add(variable)
                 continue
             changed.add(variable)
             self._carry_over_patches(old, new, statement)
@@ -279,8 +296,8 @@ class ImportEffects:
             for logger in (logging.root, *logging.Logger.manager.loggerDict.values()):
                 if old in getattr(logger, "handlers", ()):
                     logger.handlers.remove(old)  # type: ignore[union-attr]
-        if id(old) in self._contents and type(new) is type(old) and not isinstance(old, type):
-            _, unpatched = self._contents[id(old)]
+        if id(old) in self._unpatched_contents and type(new) is type(old) and not isinstance(old, type):
+            _, unpatched = self._unpatched_contents[id(old)]
             current = _contents_of(old).items()
             _contents_of(new).update(
                 (key, value) for key, value in current if unpatched.get(key, MISSING) is not value
@@ -288,12 +305,21 @@ class ImportEffects:
         if not is_constant(old):
             self._replaced.setdefault(id(old), (old, statement))
 
-    def lost_patch(self, early: Sequence[Any], late: Sequence[Any]) -> Statement | None:
-        """Return a statement whose repetition lost a patch, given the objects patched before and after nodes start."""
-        for old, statement in self._replaced.values() if early or late else ():
+    def lost_patch(self, patched_early: Sequence[Any], patched_late: Sequence[Any]) -> Statement | None:
+        """Return a statement whose repetition replaced an object with a patch that was not carried over, or None.
+
+        The arguments are the objects that the test patched before and after the first node started.
+        An early patch of the replaced object itself is carried over. A late one is not, nor is any patch of its parts.
+        """
+        for old, statement in self._replaced.values() if patched_early or patched_late else ():
             reachable = GlobalState()
             reachable.walk([old])
-            if any(map(reachable.has_seen, (*late, *(target for target in early if target is not old)))):
+            if any(
+                map(
+                    reachable.has_seen,
+                    (*patched_late, *(target for target in patched_early if target is not old)),
+                )
+            ):
                 return statement
         return None
 

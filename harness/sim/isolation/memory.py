@@ -1,8 +1,13 @@
 """Give each simulated process its own copy of the global state of packages, installed ones and the user's own.
 
 Theory of operation
-    Packages are loaded once, so all processes share their classes, and `isinstance`, `except` and `pickle`
-    work as usual. Their mutable state (`global_state`) is swapped when another process runs.
+    All simulated processes, including the test, take turns in one interpreter. Packages are loaded once, so all
+    processes share their classes, and `isinstance`, `except` and `pickle` work as usual. Their mutable state is swapped
+    when another process runs. The sibling modules provide the parts:
+
+        global_state   finds the locations (dictionaries, lists, slots, objects in C) and takes a `Snapshot` of them
+        swap           has the `SwapEntry`, or entry, which saves and restores one location
+        usage          finds the packages in use; its `Tripwire` reports the first access to any other package
 
     Swapping everything would be slow, and nearly all of it never changes. A location is swapped only after a process
     has been seen to change it. The run in which that is first seen proves nothing, and is repeated:
@@ -22,8 +27,8 @@ Rules of this module
     1. A process starts with the state that the test had when the first host started. The run's changes are undone.
     2. Changes that a package makes while it is imported are shared, because it is imported once.
     3. An object that is made during the run, as by a fixture, belongs to no package: processes that reach it share it.
-    4. Names bound by an import, and immutable results of a cache, are not state. A result of None is: it marks a setup
-       step that each process must run.
+    4. Names bound by an import, and immutable results of a `functools.cache`, are not state. A cached None does count
+       as state, because such a function is a run-once setup step that each process must run.
     5. The removal of dead weak references from a container is not a change by any process.
 """
 
@@ -38,7 +43,7 @@ from typing import Any
 
 from splitbrain.harness.sim.isolation import swap
 from splitbrain.harness.sim.isolation.global_state import (
-    CODE,
+    CODE_TYPES,
     Change,
     Counts,
     GlobalState,
@@ -52,19 +57,21 @@ from splitbrain.harness.sim.isolation.modules import (
     is_installed_file,
     is_user_module,
     spec_from_other_finders,
-    unit_of,
+    tracking_unit_of,
     user_modules,
     wrap_execution,
 )
-from splitbrain.harness.sim.isolation.stdlib_state import LOGGER, SETTINGS, VARIABLES, attribute
+from splitbrain.harness.sim.isolation.stdlib_state import LOGGER_ATTRIBUTES, SETTINGS, VARIABLES, attribute
 from splitbrain.harness.sim.isolation.swap import ContainerEntry, SwapEntry
-from splitbrain.harness.sim.isolation.usage import Loaded, Tripwire, packages_behind
+from splitbrain.harness.sim.isolation.usage import ModuleIndex, Tripwire, packages_reachable_from
 from splitbrain.harness.sim.kernel import cpython
 
 ENTRIES_MAX = 10_000  # unused swap entries that are remembered for later scenarios
-FIRST_CHECK = 2  # the process switch at which changes are first searched for
-CHECK_FACTOR, FIRST_FACTOR = 8, 4  # how fast that number grows: normally, and in a scenario's first run
-_PATCHABLE = (*CODE, types.MethodType)  # what patches may replace; `random.choice` is a method
+FIRST_CHECK = 2  # changes are first searched for at this switch between processes
+# After each search, the number of the switch for the next search is multiplied by one of these.
+CHECK_FACTOR = 8
+FIRST_RUN_CHECK_FACTOR = 4  # in a scenario's first run, where changes are more likely
+_PATCHABLE = (*CODE_TYPES, types.MethodType)  # what patches may replace; `random.choice` is a method
 _ROOT_LEVEL = swap.SlotEntry(logging.root, attribute("level"))  # swapped from the start: most programs set it
 _IGNORED_NAMES = frozenset((  # attributes that Python sets by itself
     "__annotations__", "__annotations_cache__", "__annotate__", "__annotate_func__", "__doc__", "__abstractmethods__",
@@ -77,18 +84,18 @@ class _Cache:
 
     state = GlobalState()
     entries: dict[Any, SwapEntry] = {_ROOT_LEVEL.key: _ROOT_LEVEL}  # noqa: RUF012 - every location to swap
-    before: Snapshot | None = None  # the state before the last run, and after it
-    last_announced: Any = None  # the scenario of the current or last run, if it was announced
-    announced: Any = None  # the scenario of the next run
+    before: Snapshot | None = None  # taken before the last run; still valid, since a run's changes are undone
+    last_announced: Any = None  # what `expect_scenario` named for the current or last run
+    announced: Any = None  # what it has named for the next run
     is_repeated = False  # the next run repeats the last
     scenario: Any = None  # the scenario that `state` is for
-    used: set[str] = set()  # noqa: RUF012 - the packages that it has used
-    visited: dict[int, Any] = {}  # noqa: RUF012 - the objects that were searched for them
-    tripwire: Tripwire | None = None  # on the other packages
-    unchanged: Bookmark | None = None  # only simulated code has run since the modules before it were searched
+    used: set[str] = set()  # noqa: RUF012 - the packages that this scenario has used
+    visited: dict[int, Any] = {}  # noqa: RUF012 - by `id`: the objects already searched for references to packages
+    tripwire: Tripwire | None = None  # watches the packages that are not in `used`
+    unchanged: Bookmark | None = None  # see `Memory.unchanged`
 
 
-def _track_packages(loaded: Loaded, packages: Iterable[str]) -> set[str]:
+def _track_packages(loaded: ModuleIndex, packages: Iterable[str]) -> set[str]:
     """Add these packages and all that they refer to; return the names of both."""
     state, added = _Cache.state, set[str]()
     state.add_stdlib()
@@ -97,7 +104,7 @@ def _track_packages(loaded: Loaded, packages: Iterable[str]) -> set[str]:
         for package in sorted(pending):
             modules = loaded.modules.get(package, {})
             if package in loaded.tracked:
-                loaded.complete(package)
+                loaded.load_lazy_modules(package)
                 state.add(package, modules)
             else:  # such as `__main__`: all processes share its variables
                 state.external_refs |= {id(module): module for module in modules.values()}
@@ -105,38 +112,45 @@ def _track_packages(loaded: Loaded, packages: Iterable[str]) -> set[str]:
         external_refs, state.external_refs = state.external_refs, {}
         imported = {name for package in pending & user_modules for name in loaded.imported_by(package)}
         pending = (
-            (imported | packages_behind(external_refs.values(), loaded, _Cache.visited)) - added - _Cache.used
+            (imported | packages_reachable_from(external_refs.values(), loaded, _Cache.visited))
+            - added
+            - _Cache.used
         )
     _Cache.used |= added
     return added
 
 
-def _prepare(scenario: Any, shared: Iterable[Any], *, is_known: bool) -> tuple[Snapshot, Tripwire]:
+def _prepare(scenario: Any, shared: Iterable[Any], *, is_repeat: bool) -> tuple[Snapshot, Tripwire]:
     """Bring the known locations up to date; return their snapshot, and a tripwire for the unused packages.
 
-    `is_known` means that only the simulator has run since the last run of this scenario, so its snapshot still holds.
+    `is_repeat` means that only the simulator has run since the last run of this scenario, so its snapshot still holds.
     """
     before, tripwire = _Cache.before, _Cache.tripwire
-    is_unchanged = is_known and tripwire is not None and tripwire.loaded.end.after() == []
-    loaded = tripwire.loaded if tripwire is not None and is_unchanged else Loaded.now()
-    is_same = scenario is _Cache.scenario
-    if before is None or not (is_known or ((is_same or not _Cache.used) and _Cache.state.matches(before))):
+    # Whether, in addition, no module has been imported since.
+    is_unchanged = is_repeat and tripwire is not None and tripwire.loaded.end.after() == []
+    loaded = tripwire.loaded if tripwire is not None and is_unchanged else ModuleIndex.now()
+    is_same_scenario = scenario is _Cache.scenario
+    # Search from scratch, unless the old snapshot is known or found to hold.
+    if before is None or not (
+        is_repeat or ((is_same_scenario or not _Cache.used) and _Cache.state.matches(before))
+    ):
         _Cache.state = GlobalState()  # nothing that was there before is kept alive
-        _Cache.used = _Cache.used if is_same else set()
+        _Cache.used = _Cache.used if is_same_scenario else set()
         before = Snapshot(_Cache.state)
     if not is_unchanged:
         _Cache.unchanged = Bookmark()
-        since = _Cache.state.count()
-        _Cache.state.leave_out(shared)
+        old_counts = _Cache.state.count()
+        _Cache.state.exclude(shared)
         _Cache.scenario, _Cache.visited = scenario, {}
         _track_packages(
-            loaded, _Cache.used | loaded.unguarded | packages_behind([scenario], loaded, _Cache.visited)
+            loaded,
+            _Cache.used | loaded.unguarded | packages_reachable_from([scenario], loaded, _Cache.visited),
         )
-        if since != _Cache.state.count():
-            before.add(Snapshot(_Cache.state, since))
+        if old_counts != _Cache.state.count():
+            before.add(Snapshot(_Cache.state, old_counts))
     if before is not _Cache.before:
         _forget_entries()
-    if tripwire is None or not tripwire.is_current(loaded, _Cache.used, is_known=is_unchanged):
+    if tripwire is None or not tripwire.is_current(loaded, _Cache.used, is_repeat=is_unchanged):
         tripwire = Tripwire(loaded, _Cache.used)
     _Cache.before, _Cache.tripwire = before, tripwire
     return before, tripwire
@@ -168,7 +182,7 @@ class Memory:
     an import hook, so that it notices packages that are loaded during the run.
 
     Args:
-        switch: swaps the modules that are not loaded once.
+        switch: swaps, in `sys.modules`, the modules of which each process loads its own copy.
         scenario: the function that the run starts from.
         is_simulated: returns whether the caller is simulated code.
         patched: returns the simulator's current patches, each as (owner, name, original).
@@ -177,9 +191,10 @@ class Memory:
     Attributes:
         needs_rerun: a process has changed state that was not swapped, so the run must be repeated.
         names_set_by_test: attributes and keys whose assignment by the test reaches all processes.
-        unchanged: the same object for all runs between which nothing else has run and nothing was imported.
-        shared: a message for each changed object that cannot be swapped.
-        mixed: like `shared`, where a process has certainly seen the changes of another.
+        unchanged: a position in `sys.modules`. Runs get the same object as long as no other code runs and nothing is
+            imported between them, so a caller can reuse what it knows about the modules before that position.
+        sharing_notes: an ordered set of messages, one for each changed object that cannot be swapped.
+        interference: the same for generators, where one process has certainly seen the changes of another.
     """
 
     def __init__(
@@ -191,27 +206,34 @@ class Memory:
         shared: Iterable[Any] = (),
     ) -> None:
         self.needs_rerun = False
-        self.shared: dict[str, None] = {}
-        self.mixed: dict[str, None] = {}
+        self.sharing_notes: dict[str, None] = {}
+        self.interference: dict[str, None] = {}
         self.names_set_by_test: frozenset[Any] = frozenset()
         self._switch = switch
         self._is_simulated, self._patched = is_simulated, patched
         is_same_scenario = _Cache.announced is not None and _Cache.announced is _Cache.last_announced
-        is_known = _Cache.is_repeated or is_same_scenario
+        is_repeat = _Cache.is_repeated or is_same_scenario
         if not _Cache.is_repeated:
             _Cache.last_announced, _Cache.announced = _Cache.announced, None
         _Cache.is_repeated = False
-        self._before, self._tripwire = _prepare(scenario, shared, is_known=is_known)
+        self._baseline, self._tripwire = _prepare(scenario, shared, is_repeat=is_repeat)
         self._state, self.unchanged = _Cache.state, _Cache.unchanged
         self._entries: list[SwapEntry] = []
-        self._new_keys: set[Any] = set()  # the entries that this run has found, for the next one
-        self._original: list[Any] = []  # before the run
-        self._start: list[Any] | None = None  # when the first host started
-        self._process_states: list[list[Any]] = [self._original]
-        self._switches, self._check_at = 0, FIRST_CHECK
-        self._factor = CHECK_FACTOR if is_known else FIRST_FACTOR
-        self._at_import: Snapshot | None = None  # while a package is being loaded
-        self._is_busy = False  # comparing objects runs their code, which is no use of a package
+        # The keys of entries found in this run, which are swapped from the next on.
+        self._new_keys: set[Any] = set()
+        self._original_state: list[Any] = []  # the values of the entries before the run
+        self._start_state: list[Any] | None = (
+            None  # their values when the first host started; new processes copy them
+        )
+        # Every list of saved values: the two above and each process's. They all grow when `_entries` does.
+        self._process_states: list[list[Any]] = [self._original_state]
+        self._switch_count, self._next_check_switch = 0, FIRST_CHECK
+        self._check_factor = CHECK_FACTOR if is_repeat else FIRST_RUN_CHECK_FACTOR
+        self._at_import: Snapshot | None = (
+            None  # while a package is being loaded: the state before its import
+        )
+        # True while we walk or compare objects. That can run their code, which must not count as a use of a package.
+        self._is_inspecting = False
         self._add_entries()
         self._test_state = self._save()
         self._process_states.append(self._test_state)
@@ -231,7 +253,7 @@ class Memory:
         """Save the state of the process that stops running."""
         if self._entries:
             current = self._save()
-            if self.names_set_by_test and self._start is not None and saved is self._test_state:
+            if self.names_set_by_test and self._start_state is not None and saved is self._test_state:
                 self._share(saved, current, self.names_set_by_test)
             saved[:] = current
 
@@ -246,7 +268,7 @@ class Memory:
 
     def _share(self, before: list[Any], after: list[Any], names: Container[Any] | None) -> None:
         """Apply the change from `before` to `after` to all process states; with `names`, only for these names."""
-        others = [state for state in self._process_states if state is not self._original]
+        others = [state for state in self._process_states if state is not self._original_state]
         for index, (entry, old, new) in enumerate(zip(self._entries, before, after, strict=False)):
             if old is not new and (apply := entry.difference(old, new, names)) is not None:
                 for state in others:
@@ -254,19 +276,19 @@ class Memory:
 
     def enter(self, saved: list[Any] | None) -> list[Any]:
         """Restore the saved state of a process, or with None that of a new one; return it."""
-        if self._start is None:  # until now only the test ran
-            self._start = self._save()
-            self._process_states.append(self._start)
-        self._switches += 1
-        if self._switches == self._check_at:
-            self._check_at *= self._factor
-            self._is_busy = True
+        if self._start_state is None:  # until now only the test ran
+            self._start_state = self._save()
+            self._process_states.append(self._start_state)
+        self._switch_count += 1
+        if self._switch_count == self._next_check_switch:
+            self._next_check_switch *= self._check_factor
+            self._is_inspecting = True
             try:
                 self._find_changes()
             finally:
-                self._is_busy = False
+                self._is_inspecting = False
         if saved is None:
-            saved = _initial_state(self._entries, self._start)
+            saved = _initial_state(self._entries, self._start_state)
             self._process_states.append(saved)
         self._restore(saved)
         return saved
@@ -277,10 +299,12 @@ class Memory:
 
     def changed_by_nodes_only(self) -> set[Any]:
         """Return the keys of the entries that a node has changed, and the test has not; called by the test."""
-        if self._start is None:
+        if self._start_state is None:
             return set()
-        start, known = self._start, (self._original, self._start, self._test_state)
-        nodes = [state for state in self._process_states if all(state is not other for other in known)]
+        start, not_of_nodes = self._start_state, (self._original_state, self._start_state, self._test_state)
+        node_states = [
+            state for state in self._process_states if all(state is not other for other in not_of_nodes)
+        ]
 
         def differs(entry: SwapEntry, old: Any, new: Any) -> bool:
             return old is not new and entry.difference(old, new, None) is not None
@@ -288,13 +312,13 @@ class Memory:
         return {
             entry.key
             for index, entry in enumerate(self._entries)
-            if any(differs(entry, start[index], state[index]) for state in nodes)
+            if any(differs(entry, start[index], state[index]) for state in node_states)
             and not differs(entry, start[index], entry.save())
         }
 
     def user_modules(self) -> list[types.ModuleType]:
         """Return the user's modules that the scenario is known to use, in the order in which they were loaded."""
-        names = {name for name in _Cache.used & user_modules if not self._switch.is_own(name)}
+        names = {name for name in _Cache.used & user_modules if not self._switch.is_per_process(name)}
         ordered = filter(names.__contains__, [*sys.modules]) if len(names) > 1 else names & sys.modules.keys()
         return [sys.modules[name] for name in ordered]
 
@@ -302,25 +326,26 @@ class Memory:
 
     def _on_access(self, package: str) -> None:
         """Start to track a package, because the tripwire reports its first use."""
-        if not self._is_busy and self._is_simulated():
+        if not self._is_inspecting and self._is_simulated():
             self._tripwire.release(package)
-            self._tripwire.loaded.complete(package)  # before `_extend`, so that its imports are still noticed
+            # Load them before `_extend` sets `_is_inspecting`, so that their imports are still noticed.
+            self._tripwire.loaded.load_lazy_modules(package)
             self._extend(self._tripwire.loaded, {package})
 
-    def _extend(self, loaded: Loaded, packages: set[str], objects: Iterable[Any] = ()) -> None:
+    def _extend(self, loaded: ModuleIndex, packages: set[str], objects: Iterable[Any] = ()) -> None:
         """Start to track these packages and objects, which no process has changed yet."""
-        state, was_busy, self._is_busy = self._state, self._is_busy, True
+        state, was_inspecting, self._is_inspecting = self._state, self._is_inspecting, True
         since = state.count()
         try:
             state.walk(objects)
             for package in _track_packages(loaded, packages):
                 self._tripwire.release(package)
-            self._before.add(self._unpatched(since))
+            self._baseline.add(self._unpatched(since))
             self._add_entries()
             if self._at_import is not None:
                 self._at_import.add(Snapshot(state, since))
         finally:
-            self._is_busy = was_busy
+            self._is_inspecting = was_inspecting
 
     def _unpatched(self, since: Counts) -> Snapshot:
         """Take a snapshot of the new locations as they will be after the run, without the simulator's patches."""
@@ -342,7 +367,7 @@ class Memory:
         saved = [entry.save() for entry in new]
         self._entries += new
         for state in self._process_states:
-            state.extend(saved if state is self._original else _initial_state(new, saved))
+            state.extend(saved if state is self._original_state else _initial_state(new, saved))
         for entry, value in zip(new, _initial_state(new, saved), strict=True):
             entry.restore(value)
 
@@ -350,15 +375,15 @@ class Memory:
 
     def _find_changes(self) -> None:
         """Find changes outside the swapped entries. The caller must restore a process's state afterwards."""
-        before, state = self._before, self._state
-        self._restore(self._original)
+        before, state = self._baseline, self._state
+        self._restore(self._original_state)
         self._add_loggers()
         if state.matches(before, is_quick=True):
             return
         for change in before.without_garbage(state.changes(before)):
             if change.kind != "dicts" or change.owner is None:
                 self._start_swapping(change, self._entries_for(change))
-            else:  # functions are patched during the run
+            else:  # a module or class: skip replaced functions, which may be patches that end with the run
                 entries = (
                     entry
                     for entry in self._entries_for(change)
@@ -377,11 +402,11 @@ class Memory:
             snapshot = Snapshot(state, since)
             snapshot.sequences = [[] for _ in snapshot.sequences]
             snapshot.slots = [  # the slots of filters are among them
-                after if (fresh := LOGGER.get(getattr(slot, "name", ""))) is None else fresh
+                after if (fresh := LOGGER_ATTRIBUTES.get(getattr(slot, "name", ""))) is None else fresh
                 for (_, slot), after in zip(state.slots[since.slots :], snapshot.slots, strict=True)
             ]
-            snapshot.changed()
-            self._before.add(snapshot)
+            snapshot.invalidate_caches()
+            self._baseline.add(snapshot)
 
     def _start_swapping(self, change: Change, entries: Iterable[SwapEntry]) -> None:
         """Swap these entries from the next run on, and demand a rerun if any of them is new."""
@@ -389,15 +414,16 @@ class Memory:
         new = {entry.key: entry for entry in entries if entry.key not in in_use}
         _Cache.entries |= {key: entry for key, entry in new.items() if key not in _Cache.entries}
         self._new_keys.update(new)
-        if self._start is not None:
+        if self._start_state is not None:
             self.needs_rerun = self.needs_rerun or bool(new)
             if new or change.kind != "opaque":
                 return
+            # An opaque object has changed, and no new entry can hide that from the other processes.
             if isinstance(change.location, types.GeneratorType):
-                self.mixed[f"hosts share {_describe_generator(change.location)}"] = None
-            else:  # it is held out of reach, as by a compiled module
+                self.interference[f"hosts share {_describe_generator(change.location)}"] = None
+            else:  # the reference to it cannot be replaced, for example because a compiled module holds it
                 name = _describe(change.location)
-                self.shared[f"hosts share global state of {name} that cannot be isolated"] = None
+                self.sharing_notes[f"hosts share global state of {name} that cannot be isolated"] = None
 
     def _ignorable(self, change: Change) -> Iterator[tuple[Any, Any]]:
         """Yield the changed items of a dictionary that are not state, by rule 4."""
@@ -426,7 +452,7 @@ class Memory:
                 yield swap.SettingEntry(change.location)
             else:
                 yield from swap.entries_holding(
-                    self._state, change.location, self._before.opaque[change.position]
+                    self._state, change.location, self._baseline.opaque[change.position]
                 )
         else:
             ignorable, assigned = dict(self._ignorable(change)), change.assigned()
@@ -442,8 +468,8 @@ class Memory:
         """Restore the state from before the run, and record the changes that were not swapped."""
         self._tripwire.close()
         sys.meta_path[:] = [finder for finder in sys.meta_path if finder is not self]
-        before, state = self._before, self._state
-        self._restore(self._original)
+        before, state = self._baseline, self._state
+        self._restore(self._original_state)
         self._add_loggers()
         if state.matches(before):
             return
@@ -467,23 +493,24 @@ class Memory:
         """Hook into the import of a package during the run, to learn what the import changes."""
         package, switch = name.partition(".")[0], self._switch
         is_standard = package in sys.stdlib_module_names
-        if self._is_busy or (is_standard and name not in VARIABLES and name not in SETTINGS):
+        if self._is_inspecting or (is_standard and name not in VARIABLES and name not in SETTINGS):
             return None
         spec = spec_from_other_finders(self, name, path, target)
         if spec is None:
             return None
-        is_users = is_user_module(
+        is_user_code = is_user_module(
             name, spec.origin or next(iter(spec.submodule_search_locations or ()), None)
         )
-        if is_users and name == package and package not in switch.isolated:
+        # A user's package is private (loaded by each process) only while none but nodes have imported it.
+        if is_user_code and name == package and package not in switch.isolated:
             if switch.is_in_test or self._at_import is not None or not self._is_simulated():
                 self.needs_rerun = self.needs_rerun or package in switch.private
                 switch.private.discard(package)
             elif not has_compiled_modules(spec):
                 switch.private.add(package)
-        if switch.is_own(name):
-            wrap_execution(spec, _import_own)
-        elif self._at_import is None and (is_standard or is_users or is_installed_file(spec.origin)):
+        if switch.is_per_process(name):
+            wrap_execution(spec, _import_private_copy)
+        elif self._at_import is None and (is_standard or is_user_code or is_installed_file(spec.origin)):
             wrap_execution(spec, self._import)
         return spec
 
@@ -502,7 +529,7 @@ class Memory:
         state = self._state
         changes = state.changes(at_import)
         for change in changes:
-            saved = getattr(self._before, change.kind)
+            saved = getattr(self._baseline, change.kind)
             if change.kind in ("slots", "opaque"):
                 saved[change.position] = change.after
                 continue
@@ -514,14 +541,16 @@ class Memory:
                         process_state[index] = (
                             _with_added_items(process_state[index], change) if is_whole else value
                         )
-        loaded = Loaded.now()
-        packages = {unit_of(name) for name in imported if not self._switch.is_own(name)} & loaded.tracked
+        loaded = ModuleIndex.now()
+        packages = {
+            tracking_unit_of(name) for name in imported if not self._switch.is_per_process(name)
+        } & loaded.tracked
         if not self._is_simulated():
             packages &= _Cache.used
         self._extend(loaded, packages, _stored_objects(changes))
 
 
-def _import_own(run: Callable[[Any], None], module: Any) -> None:
+def _import_private_copy(run: Callable[[Any], None], module: Any) -> None:
     """Execute a process's own copy of a module; it may block, or be killed, while others import theirs."""
     cpython.forget_import_lock(module.__name__)
     run(module)

@@ -1,7 +1,8 @@
 """Decide which modules the simulated processes share, and swap the others in `sys.modules`.
 
-A module that the test has imported is loaded once, whether it is installed or the user's own. All processes see the
-same classes and functions, with the test's patches, and `memory` swaps its state.
+All simulated processes (the nodes' programs, and the test) take turns in one interpreter. A module that the test has
+imported is loaded once, whether it is installed or the user's own. All processes see the same classes and functions,
+with the test's patches, and `harness.sim.isolation.memory` swaps the module's variables.
 
 Two kinds of package are loaded again by each process that imports them: a user's package that only nodes import, as
 the program of ``sim.node("n1", "app:main")`` does, and a package that the test names in `Sim.isolate`. `sys.modules`
@@ -35,19 +36,21 @@ class Bookmark:
     def __init__(self, skip: int = 0) -> None:
         """Mark the position before the last `skip` modules."""
         self.count = len(sys.modules) - skip
-        self._name = next(itertools.islice(reversed(sys.modules), skip, None), None)
+        self._preceding_name = next(itertools.islice(reversed(sys.modules), skip, None), None)
 
     def after(self) -> list[str] | None:
         """Return the names after the position, or None if a module before it was removed."""
+        # The newest first. If no earlier module was removed, the last of these is the one just before the position.
         names = [*itertools.islice(reversed(sys.modules), max(0, len(sys.modules) - self.count) + 1)]
-        return names[-2::-1] if len(sys.modules) >= self.count and names[-1] == self._name else None
+        is_intact = len(sys.modules) >= self.count and names[-1] == self._preceding_name
+        return names[-2::-1] if is_intact else None
 
 
 class Switch:
-    """The swapper of the modules that each process loads for itself.
+    """Swaps, in `sys.modules`, the modules of which each process loads its own copy.
 
     Attributes:
-        holds: the running process's own modules, by name.
+        holds: the running process's own copies, by name.
         isolated: the packages that the test has passed to `Sim.isolate`.
         private: the user's packages that a node has imported, and the test has not.
     """
@@ -55,41 +58,45 @@ class Switch:
     def __init__(self, test_modules: Modules) -> None:
         self.isolated: set[str] = set()
         self.private: set[str] = set()
-        self.holds = self._test_modules = test_modules
+        self.current_modules = self._test_modules = test_modules
         self._module_count = len(sys.modules)  # at the last switch, to notice imports
 
     @property
     def is_in_test(self) -> bool:
         """Whether the test's process is running."""
-        return self.holds is self._test_modules
+        return self.current_modules is self._test_modules
 
     def isolate(self, packages: Collection[str]) -> None:
         """Have each node load these packages again; the test keeps its copies."""
         self.isolated.update(packages)
-        self._module_count = -1
+        self._module_count = -1  # makes the next switch search `sys.modules`
 
-    def is_own(self, name: str) -> bool:
+    def is_per_process(self, name: str) -> bool:
         """Whether each process has its own copy of that module."""
         package = name.partition(".")[0]
         return package in self.private or package in self.isolated
 
     def to(self, modules: Modules) -> None:
         """Replace the running process's modules in `sys.modules` with these."""
-        if modules is self.holds:
+        if modules is self.current_modules:
             return
         if self.private or self.isolated:
             if len(sys.modules) != self._module_count:  # a module was imported
-                self.holds.update((name, sys.modules[name]) for name in [*sys.modules] if self.is_own(name))
-            for name in filter(self.is_own, self.holds):
+                self.current_modules.update(
+                    (name, sys.modules[name]) for name in [*sys.modules] if self.is_per_process(name)
+                )
+            for name in filter(self.is_per_process, self.current_modules):
                 sys.modules.pop(name, None)
-            sys.modules.update((name, module) for name, module in modules.items() if self.is_own(name))
-        self.holds, self._module_count = modules, len(sys.modules)
+            sys.modules.update(
+                (name, module) for name, module in modules.items() if self.is_per_process(name)
+            )
+        self.current_modules, self._module_count = modules, len(sys.modules)
 
     def own_version(self, function: Callable[..., T]) -> Callable[..., T]:
         """Return the running process's copy of a function of an isolated package, or any other function as is."""
         if isinstance(function, functools.partial):
             return functools.partial(self.own_version(function.func), *function.args, **function.keywords)
-        if not isinstance(function, types.FunctionType) or not self.is_own(str(function.__module__)):
+        if not isinstance(function, types.FunctionType) or not self.is_per_process(str(function.__module__)):
             return function
         module = importlib.import_module(function.__module__)
         return getattr(module, function.__qualname__, function)
@@ -157,12 +164,12 @@ def _contains_compiled(folders: tuple[str, ...]) -> bool:
     return any(next(Path(folder).rglob("*.so"), None) for folder in folders)
 
 
-def unit_of(name: str) -> str:
+def tracking_unit_of(name: str) -> str:
     """Return the unit in which a module's state is tracked: a user's module by itself, any other with its package."""
     return name if name in user_modules else name.partition(".")[0]
 
 
 #: The directories of the harness and of the standard library.
 _NON_USER_DIRECTORIES = (str(Path(__file__).parents[2]), sysconfig.get_path("stdlib"))
-#: The names of the user's modules that `usage.Loaded` has seen.
+#: The names of the user's modules that `usage.ModuleIndex` has seen.
 user_modules: set[str] = set()

@@ -1,8 +1,11 @@
 """Notice when the test patches something, so that the change can be made in all simulated processes.
 
-A process starts with the state that the test had when the first host started. Later changes by the test stay in its
-own process, which is essential for those made by a library that it calls. Two kinds of change are meant for the
-programs, and do reach them: those made with a patching tool (`TOOLS`), and assignments in the test's own source.
+Each simulated process, including the test, has its own copy of all global variables. A node's process starts with the
+values that the test had when the first host started. Later changes by the test normally stay in its own copy: a client
+library that the test calls must not share its connection pool with the nodes.
+
+Two kinds of change are meant for the nodes, and do reach them: those made with a patching tool such as `monkeypatch`
+(`watching_tools`), and assignments written in the test function itself (`assigned_names`).
 """
 
 from __future__ import annotations
@@ -17,12 +20,14 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 #: By module and class: the methods that patch or undo a patch.
-TOOLS = {
+PATCHING_METHODS = {
     ("_pytest.monkeypatch", "MonkeyPatch"): ("setattr", "delattr", "setitem", "delitem", "undo"),
     ("unittest.mock", "_patch"): ("__enter__", "__exit__"),
     ("unittest.mock", "_patch_dict"): ("_patch_dict", "_unpatch_dict"),
     ("logging", "Logger"): ("setLevel", "addHandler", "removeHandler"),
 }
+#: Returns the context manager that surrounds one call of a patching tool. Its argument is an empty list, which holds
+#: the patched objects by the time the block ends.
 Override = Callable[[list[Any]], AbstractContextManager[None]]
 
 
@@ -31,7 +36,7 @@ def watching_tools(override: Override) -> Iterator[None]:
     """Run each call of a patching tool inside `override(targets)`. The call adds the patched objects to `targets`."""
     originals = [
         (cls, name, vars(cls)[name])
-        for (module, class_name), names in TOOLS.items()
+        for (module, class_name), names in PATCHING_METHODS.items()
         if (cls := getattr(sys.modules.get(module), class_name, None)) is not None
         for name in names
         if name in vars(cls)
@@ -60,10 +65,11 @@ def _watched(method: Callable[..., Any], override: Override) -> Callable[..., An
 def _targets_of(tool: Any) -> list[Any]:
     """Return the objects that a tool has patched last."""
     variables = vars(tool)
+    # pytest's `MonkeyPatch` keeps lists of (object, name, old value); the patchers of `unittest.mock` have one target.
     undo_logs = (variables.get(name) for name in ("_setattr", "_setitem"))
-    return [log[-1][0] for log in undo_logs if log] + [
-        variables[name] for name in ("target", "in_dict") if name in variables
-    ]
+    monkeypatch_targets = [log[-1][0] for log in undo_logs if log]
+    mock_targets = [variables[name] for name in ("target", "in_dict") if name in variables]
+    return monkeypatch_targets + mock_targets
 
 
 @functools.lru_cache(maxsize=256)

@@ -43,13 +43,16 @@ class Statement:
         return f"line {self.node.lineno} of {file_of(self.module)}"
 
     @functools.cached_property
-    def _nodes(self) -> list[ast.AST]:
-        return [*_evaluated(self.node)]
+    def _evaluated_nodes(self) -> list[ast.AST]:
+        return [*_walk_evaluated(self.node)]
 
     @functools.cached_property
     def may_use_process(self) -> bool:
-        """Whether it might read a clock, the environment or other state of the process. Only a trial can tell."""
-        has_call = any(isinstance(node, ast.Call) for node in self._nodes)
+        """Whether its result might depend on the process: on a clock, randomness, the environment or the command line.
+
+        This is a guess from the syntax. `import_effects.run_trials` executes the statement to find out.
+        """
+        has_call = any(isinstance(node, ast.Call) for node in self._evaluated_nodes)
         return not isinstance(self.node, _DEFINITIONS) and (has_call or self.mentions("environ", "argv"))
 
     @property
@@ -61,13 +64,20 @@ class Statement:
 
     def mentions(self, *names: str) -> bool:
         """Whether it evaluates a variable or an attribute with one of these names."""
-        return any(getattr(node, "id", getattr(node, "attr", None)) in names for node in self._nodes)
+        return any(
+            getattr(node, "id", getattr(node, "attr", None)) in names for node in self._evaluated_nodes
+        )
 
     @functools.cached_property
     def imported_packages(self) -> set[str]:
         """The top-level packages that it imports."""
-        names = [alias.name for node in self._nodes if isinstance(node, ast.Import) for alias in node.names]
-        names += [self._source_of(node) for node in self._nodes if isinstance(node, ast.ImportFrom)]
+        names = [
+            alias.name
+            for node in self._evaluated_nodes
+            if isinstance(node, ast.Import)
+            for alias in node.names
+        ]
+        names += [self._source_of(node) for node in self._evaluated_nodes if isinstance(node, ast.ImportFrom)]
         return {name.partition(".")[0] for name in names}
 
     @functools.cached_property
@@ -75,18 +85,20 @@ class Statement:
         """The names that it binds."""
         names = {
             node.id
-            for node in self._nodes
+            for node in self._evaluated_nodes
             if isinstance(node, ast.Name) and not isinstance(node.ctx, ast.Load)
         }
-        names |= {node.name for node in self._nodes if isinstance(node, _DEFINITIONS)}
-        aliases = (alias for node in self._nodes if isinstance(node, _IMPORTS) for alias in node.names)
+        names |= {node.name for node in self._evaluated_nodes if isinstance(node, _DEFINITIONS)}
+        aliases = (
+            alias for node in self._evaluated_nodes if isinstance(node, _IMPORTS) for alias in node.names
+        )
         return names | {alias.asname or alias.name.partition(".")[0] for alias in aliases}
 
     @functools.cached_property
     def reads(self) -> set[Variable]:
         """The variables that it reads, also through the user's functions that it calls."""
         variables: set[Variable] = set()
-        for node in self._nodes:
+        for node in self._evaluated_nodes:
             if isinstance(node, ast.Name):
                 variables.add((self.module.__name__, node.id))
             elif isinstance(node, ast.Attribute) and isinstance(
@@ -98,16 +110,17 @@ class Statement:
                     vars(self.module) if node.names[0].name == "*" else [alias.name for alias in node.names]
                 )
                 variables |= {(self._source_of(node), name) for name in names}
-        called = (self._value_of(node.func) for node in self._nodes if isinstance(node, ast.Call))
+        called = (self._value_of(node.func) for node in self._evaluated_nodes if isinstance(node, ast.Call))
         return variables | _globals_read_by(called)
 
     def _source_of(self, node: ast.ImportFrom) -> str:
         """Return the absolute name of the module that a `from ... import` names."""
+        # `level` counts the leading dots of a relative import; each dot after the first goes up one package.
         parents = (self.module.__package__ or "").rsplit(".", node.level - 1)[:1] if node.level else []
         return ".".join([*parents, *filter(None, [node.module])])
 
     def _value_of(self, node: ast.AST) -> Any:
-        """Look up a variable, or one of an imported module; None for any other expression."""
+        """Return the current value of a name, or of a dotted name in a module or class; None for other expressions."""
         if isinstance(node, ast.Name):
             return vars(self.module).get(node.id)
         owner = self._value_of(node.value) if isinstance(node, ast.Attribute) else None
@@ -141,7 +154,7 @@ def statements_of(module: types.ModuleType) -> list[Statement]:
     return statements
 
 
-def _evaluated(node: ast.AST) -> Iterator[ast.AST]:
+def _walk_evaluated(node: ast.AST) -> Iterator[ast.AST]:
     """Yield the nodes that are evaluated with this one, without annotations and the bodies of definitions."""
     yield node
     children: Iterable[Any] = ast.iter_child_nodes(node)
@@ -154,11 +167,14 @@ def _evaluated(node: ast.AST) -> Iterator[ast.AST]:
     elif isinstance(node, ast.If) and ast.unparse(node.test) == "__name__ == '__main__'":
         children = node.orelse
     for child in filter(None, children):
-        yield from _evaluated(child)
+        yield from _walk_evaluated(child)
 
 
 def _globals_read_by(called: Iterable[Any]) -> set[Variable]:
-    """Return the global variables that the user's functions and constructors among these mention, transitively."""
+    """Return the global variables that these callables mention, directly or through the functions that they name.
+
+    Only functions of the user's modules are searched. A class stands for its `__init__`.
+    """
     variables: set[Variable] = set()
     pending, seen = [*called], set[int]()
     while pending and len(seen) < FUNCTIONS_MAX:

@@ -1,8 +1,14 @@
 """The global state of the standard library that each simulated process has to itself.
 
-Only the listed variables are isolated, not whole modules, which the simulator and the test runner use too. Loggers are
-shared by name, and each process has its own levels, handlers and filters; `environment` keeps the root
-logger's handlers.
+All simulated processes run in one interpreter. This module lists the state, and `harness.sim.isolation.memory` swaps
+it when another process runs. Whole standard modules cannot be swapped, because the simulator and the test runner use
+them too. There are three lists:
+
+    VARIABLES           variables of modules, such as `sys.path`
+    SETTINGS            state that only functions can read and write, such as the recursion limit
+    LOGGER_ATTRIBUTES   attributes of loggers. All processes share the logger objects, but not their configuration.
+
+The root logger's handlers are swapped by `harness.sim.isolation.environment` instead.
 """
 
 from __future__ import annotations
@@ -41,8 +47,13 @@ VARIABLES = {
 }  # fmt: skip
 
 
-def is_passive(holder: Any, name: str) -> bool:
-    """Whether code that a package registers in this variable runs only for programs that use the package anyway."""
+def is_passive_registry(holder: Any, name: str) -> bool:
+    """Whether the variable `name` of a module or logger is a registry whose entries are no sign that a package is used.
+
+    Normally, a package whose function is stored in a standard variable counts as used by the simulation, and its state
+    is tracked. But warning filters, pickle reducers, path hooks and the configuration of an installed package's own
+    logger matter only to programs that use that package anyway.
+    """
     if isinstance(holder, logging.Logger):
         return is_installed_file(file_of(sys.modules.get(holder.name.partition(".")[0])))
     return name in ("filters", "dispatch_table", "path_hooks")
@@ -66,27 +77,28 @@ class Attribute:
         delattr(holder, self.name)
 
 
-attribute = functools.cache(Attribute)  # one descriptor per name, since descriptors are part of keys
+#: Returns the one `Attribute` for a name. Descriptors are part of the keys of swap entries, and compare by identity.
+attribute = functools.cache(Attribute)
 
 
-class Setting:
-    """State that is reached through a getter and a setter."""
+class Accessors:
+    """A getter and a setter for a piece of state, under the method names that `random.Random` has for its state."""
 
     def __init__(self, get: Callable[[], Any], restore: Callable[[Any], Any]) -> None:
         self.getstate, self.setstate = get, restore
 
 
-def _sys_settings() -> tuple[Setting, ...]:
+def _sys_settings() -> tuple[Accessors, ...]:
     return (
-        Setting(sys.getrecursionlimit, sys.setrecursionlimit),
-        Setting(sys.getswitchinterval, sys.setswitchinterval),
-        Setting(sys.get_int_max_str_digits, sys.set_int_max_str_digits),
-        Setting(gc.get_threshold, lambda saved: gc.set_threshold(*saved)),
-        Setting(lambda: logging.root.manager.disable, logging.disable),
+        Accessors(sys.getrecursionlimit, sys.setrecursionlimit),
+        Accessors(sys.getswitchinterval, sys.setswitchinterval),
+        Accessors(sys.get_int_max_str_digits, sys.set_int_max_str_digits),
+        Accessors(gc.get_threshold, lambda saved: gc.set_threshold(*saved)),
+        Accessors(lambda: logging.root.manager.disable, logging.disable),
     )
 
 
-def _csv_settings() -> tuple[Setting, ...]:
+def _csv_settings() -> tuple[Accessors, ...]:
     import csv  # noqa: PLC0415 - few programs load it
 
     def restore(saved: dict[str, Any]) -> None:
@@ -96,12 +108,12 @@ def _csv_settings() -> tuple[Setting, ...]:
             csv.register_dialect(name, dialect)
 
     return (
-        Setting(csv.field_size_limit, csv.field_size_limit),
-        Setting(lambda: {name: csv.get_dialect(name) for name in csv.list_dialects()}, restore),
+        Accessors(csv.field_size_limit, csv.field_size_limit),
+        Accessors(lambda: {name: csv.get_dialect(name) for name in csv.list_dialects()}, restore),
     )
 
 
-def _decimal_settings() -> tuple[Setting, ...]:
+def _decimal_settings() -> tuple[Accessors, ...]:
     import decimal  # noqa: PLC0415 - as above
 
     names = ("prec", "rounding", "Emin", "Emax", "capitals", "clamp")
@@ -110,14 +122,14 @@ def _decimal_settings() -> tuple[Setting, ...]:
         for name, value in zip(names, saved, strict=True):
             setattr(decimal.DefaultContext, name, value)
 
-    return (Setting(lambda: tuple(getattr(decimal.DefaultContext, name) for name in names), restore),)
+    return (Accessors(lambda: tuple(getattr(decimal.DefaultContext, name) for name in names), restore),)
 
 
-def _locale_settings() -> tuple[Setting, ...]:
+def _locale_settings() -> tuple[Accessors, ...]:
     import locale  # noqa: PLC0415 - as above
 
     return (
-        Setting(
+        Accessors(
             lambda: locale.setlocale(locale.LC_ALL), lambda saved: locale.setlocale(locale.LC_ALL, saved)
         ),
     )
@@ -131,15 +143,22 @@ SETTINGS = {
     "locale": _locale_settings,
 }
 #: The attributes of a logger to isolate, with their initial values; None stands for an empty list.
-LOGGER = {"level": logging.NOTSET, "propagate": True, "disabled": False, "handlers": None, "filters": None}
+LOGGER_ATTRIBUTES = {
+    "level": logging.NOTSET,
+    "propagate": True,
+    "disabled": False,
+    "handlers": None,
+    "filters": None,
+}
 
 
 class StdlibState:
     """An incremental finder of the standard library's state: each call returns only what is new."""
 
     def __init__(self) -> None:
+        # Finished modules: "NAME" for the variables, "NAME in C" for the settings.
         self._known: set[str] = set()
-        self._loggers: dict[str, Any] = {}
+        self._loggers: dict[str, Any] = {}  # by name, as of the last call of `loggers`
         self._has_root = False
 
     def variables(self) -> list[tuple[Any, Attribute]]:
@@ -148,7 +167,7 @@ class StdlibState:
         self._known.update(names)
         return [(sys.modules[name], attribute(variable)) for name in names for variable in VARIABLES[name]]
 
-    def settings(self) -> list[Setting]:
+    def settings(self) -> list[Accessors]:
         """Return the settings of newly loaded modules."""
         names = [name for name in SETTINGS if name in sys.modules and f"{name} in C" not in self._known]
         self._known |= {f"{name} in C" for name in names}
@@ -166,4 +185,4 @@ class StdlibState:
             [(logging.root, attribute(name)) for name in ("filters", "level")] if not self._has_root else []
         )
         self._has_root = True
-        return [*root, *((logger, attribute(name)) for logger in loggers for name in LOGGER)]
+        return [*root, *((logger, attribute(name)) for logger in loggers for name in LOGGER_ATTRIBUTES)]

@@ -1,7 +1,12 @@
 """The units of global state that `harness.sim.isolation.memory` swaps when another simulated process runs.
 
-A `SwapEntry` saves and restores one location: a whole container, a variable, a slot, or an object with `getstate` and
-`setstate`. `harness.sim.isolation.global_state` finds the locations.
+All simulated processes take turns in one interpreter, so each keeps a saved copy of the global state that it may
+change. A `SwapEntry` saves and restores one location: a whole container, a variable, a slot, or an object with
+`getstate` and `setstate`. `harness.sim.isolation.global_state` finds the locations; `MISSING` is the saved value of an
+absent variable or an empty slot.
+
+Some objects are opaque: their state is in C and cannot be assigned, as with an `itertools.count`. For these, the
+variables that refer to the object are swapped instead, and each process gets a new object (`Replacement`).
 """
 
 from __future__ import annotations
@@ -14,9 +19,9 @@ import types
 from collections.abc import Callable, Container, Iterator
 from typing import Any, NamedTuple
 
-from splitbrain.harness.sim.isolation.c_objects import restored
+from splitbrain.harness.sim.isolation.c_objects import iterator_factory
 from splitbrain.harness.sim.isolation.global_state import MISSING, GlobalState, base_of, read_slot
-from splitbrain.harness.sim.isolation.stdlib_state import Setting
+from splitbrain.harness.sim.isolation.stdlib_state import Accessors
 from splitbrain.harness.sim.kernel import cpython
 
 _COPY: dict[Any, Callable[[Any], Any]] = {
@@ -34,7 +39,7 @@ def _restore_ordered(location: Any, saved: Any) -> None:
         collections.OrderedDict.__setitem__(location, name, value)
 
 
-class Renewed(NamedTuple):
+class Replacement(NamedTuple):
     """An object with state in C, and a function that creates an equal one in its original state."""
 
     original: Any
@@ -46,14 +51,15 @@ class SwapEntry(abc.ABC):
 
     Attributes:
         key: the `id` of the location, and the name within it if there is one.
-        rank: the order of restoring; a `VariableEntry` may be inside a `ContainerEntry`.
-        renewed: set if the location holds an object whose state cannot be assigned; each process gets a new one.
-        is_transient: its key is that of an adapter, which a new search of the packages does not find again.
+        rank: lower ranks are restored first. Containers come first, since a `VariableEntry` may be inside one.
+        replacement: set if the location holds an opaque object, of which each process gets a new one.
+        is_transient: the key is the `id` of an `Accessors` object. Each search of the packages creates new ones, so the
+            entry is useless after the next search.
     """
 
     key: tuple[int, Any]
     rank = 1
-    renewed: Renewed | None = None
+    replacement: Replacement | None = None
     is_transient = False
 
     @abc.abstractmethod
@@ -64,15 +70,20 @@ class SwapEntry(abc.ABC):
     def restore(self, saved: Any) -> None:
         """Restore saved contents."""
 
-    def initial(self, saved: Any, made: dict[int, Any]) -> Any:
-        """Return the contents for a new process; `made` keeps an object that is in several locations identical."""
-        if self.renewed is None:
+    def initial(self, saved: Any, new_objects: dict[int, Any]) -> Any:
+        """Return the contents for a new process, given the saved contents that it starts from.
+
+        `new_objects` holds the replacements made for this process so far, by the `id` of the original. So locations
+        that shared an object share its replacement.
+        """
+        if self.replacement is None:
             return saved
-        old, make = self.renewed
-        if id(old) not in made:
-            made[id(old)] = make()
-        new = made[id(old)]
-        return new if type(saved) is type(old) else getattr(new, saved.__name__)  # it may be a method
+        old, make = self.replacement
+        if id(old) not in new_objects:
+            new_objects[id(old)] = make()
+        new = new_objects[id(old)]
+        # The location holds either the object, or a bound method of it such as `counter.__next__`.
+        return new if type(saved) is type(old) else getattr(new, saved.__name__)
 
     def part(self, contents: Any) -> Any:
         """Select this entry's part of the contents of its location."""
@@ -132,10 +143,10 @@ class VariableEntry(SwapEntry):
     """A variable of a module, an attribute of a class, or an entry of a dictionary."""
 
     def __init__(
-        self, location: dict[Any, Any], owner: Any, name: Any, renewed: Renewed | None = None
+        self, location: dict[Any, Any], owner: Any, name: Any, replacement: Replacement | None = None
     ) -> None:
         self.location, self.key = location, (id(location), name)
-        self.renewed = renewed
+        self.replacement = replacement
         self._name = name
         self._class = owner if isinstance(owner, type) else None
 
@@ -162,8 +173,8 @@ class VariableEntry(SwapEntry):
 class SlotEntry(SwapEntry):
     """A closure cell, or a slot of an instance."""
 
-    def __init__(self, holder: Any, descriptor: Any, renewed: Renewed | None = None) -> None:
-        self.key, self.renewed = (id(holder), descriptor), renewed
+    def __init__(self, holder: Any, descriptor: Any, replacement: Replacement | None = None) -> None:
+        self.key, self.replacement = (id(holder), descriptor), replacement
         self._holder, self._descriptor = holder, descriptor
 
     def save(self) -> Any:
@@ -179,12 +190,12 @@ class SlotEntry(SwapEntry):
 
 
 class SettingEntry(SwapEntry):
-    """An object with `getstate` and `setstate`: a random number generator, or a `Setting`."""
+    """An object with `getstate` and `setstate`: a random number generator, or a `Accessors`."""
 
     def __init__(self, holder: Any) -> None:
         self.key = id(holder), None
         self._holder = holder
-        self.is_transient = isinstance(holder, Setting)
+        self.is_transient = isinstance(holder, Accessors)
 
     def save(self) -> Any:
         return self._holder.getstate()
@@ -202,24 +213,25 @@ def entries_holding(state: GlobalState, opaque: Any, original_state: Any) -> Ite
     make = _factory(opaque, original_state)
     if make is None:
         return
-    renewed = Renewed(opaque, make)
+    replacement = Replacement(opaque, make)
 
     def refers_to_opaque(value: Any) -> bool:
         return value is opaque or (type(value) is types.MethodWrapperType and value.__self__ is opaque)
 
     for location, owner in zip(state.dicts, state.owners, strict=True):
         names = [name for name, value in location.items() if refers_to_opaque(value)]
-        yield from (VariableEntry(location, owner, name, renewed) for name in names)
-    yield from (SlotEntry(*slot, renewed) for slot in state.slots if refers_to_opaque(read_slot(*slot)))
+        yield from (VariableEntry(location, owner, name, replacement) for name in names)
+    yield from (SlotEntry(*slot, replacement) for slot in state.slots if refers_to_opaque(read_slot(*slot)))
 
 
 def _factory(opaque: Any, original_state: Any) -> Callable[[], Any] | None:
     """Return a function that creates a counter, cache or iterator in its original state; None if that is impossible."""
     if type(opaque) is itertools.count:
+        # The state of a counter is its repr, such as "count(5, 2)".
         arguments = original_state[len("count(") : -1].split(", ")
         return lambda: itertools.count(*map(_parse_number, arguments))
     if not isinstance(opaque, cpython.LruCache):
-        return restored(opaque, original_state)
+        return iterator_factory(opaque, original_state)
     return lambda: functools.lru_cache(**opaque.cache_parameters())(opaque.__wrapped__)
 
 

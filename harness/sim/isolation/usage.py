@@ -1,5 +1,7 @@
-"""Find the packages that a simulation uses, so that `memory` spends no time on the others.
+"""Find the packages that a simulation uses.
 
+`harness.sim.isolation.memory` gives each simulated process its own copy of the global state of packages. Searching a
+package for such state is slow, so only the packages that the scenario (the test function) can reach are searched.
 Each of the user's own modules counts as a package here, since a suite of tests uses few of them at a time.
 
 Theory of operation
@@ -10,7 +12,7 @@ Theory of operation
     The report comes before the access, so the package is still unchanged.
 
     Through a function, class or object that was taken from the package earlier, as by `from package import name`.
-    `packages_behind` follows such references from the scenario, and from each package that is in use.
+    `packages_reachable_from` follows such references from the scenario, and from each package that is in use.
 """
 
 # ruff: noqa: SLF001 - class methods use the private attributes of their own instances
@@ -29,9 +31,9 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from typing import Any
 
 from splitbrain.harness.sim.isolation.global_state import (
-    CODE,
+    ATOMIC_TYPES,
+    CODE_TYPES,
     OBJECTS_MAX,
-    PLAIN,
     is_constant,
     is_cython_function,
     is_stdlib_or_tool,
@@ -41,7 +43,7 @@ from splitbrain.harness.sim.isolation.modules import (
     file_of,
     is_installed_file,
     is_user_module,
-    unit_of,
+    tracking_unit_of,
     user_modules,
 )
 from splitbrain.harness.sim.kernel import cpython
@@ -54,17 +56,17 @@ _METADATA = frozenset((
 _OWNER_DEPTH = 3  # references from a variable of a module: a class, its dictionary, an attribute
 
 
-class Loaded:
+class ModuleIndex:
     """An index of `sys.modules` by top-level package, without the standard library and test tools.
 
     Attributes:
         modules: for each package, its modules by name.
         end: the end of `sys.modules` when the index was built.
-        tracked: the packages that have a module in `site-packages`, and the user's modules.
-        unguarded: the tracked packages whose top-level module is an object on which no tripwire can be set.
+        tracked: the packages whose state is isolated once they are used: installed ones, and the user's modules.
+        unguarded: the tracked packages on whose top-level module no tripwire can be set. They always count as used.
     """
 
-    _latest: Loaded | None = None
+    _latest: ModuleIndex | None = None
 
     def __init__(self) -> None:
         self._all, self.end = [*sys.modules.values()], Bookmark()
@@ -77,11 +79,11 @@ class Loaded:
             is_module = issubclass(type(module), types.ModuleType)
             if is_module and _is_alias(name, module):
                 continue
-            is_users = is_module and is_user_module(name, file_of(module))
-            (user_modules.add if is_users else user_modules.discard)(name)
-            package = unit_of(name)
+            is_user_code = is_module and is_user_module(name, file_of(module))
+            (user_modules.add if is_user_code else user_modules.discard)(name)
+            package = tracking_unit_of(name)
             self.modules.setdefault(package, {})[name] = module
-            if is_users or (package not in self.tracked and is_installed_file(file_of(module))):
+            if is_user_code or (package not in self.tracked and is_installed_file(file_of(module))):
                 self.tracked.add(package)
         self.unguarded = {
             package
@@ -90,7 +92,7 @@ class Loaded:
         }
 
     @classmethod
-    def now(cls) -> Loaded:
+    def now(cls) -> ModuleIndex:
         """Return the current index, which is rebuilt only if `sys.modules` has changed."""
         latest = cls._latest
         if latest is None or not latest._is_current():
@@ -112,7 +114,7 @@ class Loaded:
                 if other in user_modules and not other.startswith(f"{name}."):
                     yield other
 
-    def complete(self, package: str) -> None:
+    def load_lazy_modules(self, package: str) -> None:
         """Run the lazy modules of a package now: what they define later would count as a change by one host."""
         for module in self.modules.get(package, {}).values():
             if type(module) is not types.ModuleType:
@@ -141,7 +143,7 @@ class Loaded:
         return owners
 
 
-_WITHOUT_STATE = PLAIN | (frozenset(CODE) - {type})
+_WITHOUT_STATE = ATOMIC_TYPES | (frozenset(CODE_TYPES) - {type})
 
 
 def _is_alias(name: str, module: types.ModuleType) -> bool:
@@ -158,24 +160,26 @@ class Tripwire:
     """A detector of attribute accesses to the modules of unused packages. At most one is armed at a time."""
 
     _armed: Tripwire | None = None
-    _is_sweeping = False
+    _is_sweeping = False  # a sweep, which runs many seeds in a row, is in progress
 
-    def __init__(self, loaded: Loaded, used: Collection[str]) -> None:
+    def __init__(self, loaded: ModuleIndex, used: Collection[str]) -> None:
         Tripwire.disarm()
         self.loaded, self.used = loaded, frozenset(used)
         self._on_access: Callable[[str], None] | None = None
         self._has_released = False
         self._package_of: dict[int, str] = {}
-        self._plain: list[types.ModuleType] = []
-        self._special: list[types.ModuleType] = []  # of a subclass, such as lazy modules
+        self._ordinary_modules: list[
+            types.ModuleType
+        ] = []  # the watched modules whose class is exactly `ModuleType`
+        self._subclassed_modules: list[types.ModuleType] = []  # those of a subclass, such as lazy modules
         for package, modules in loaded.modules.items():
             if package not in used:
                 for module in modules.values():
                     self._package_of[id(module)] = package
                     if type(module) is types.ModuleType:
-                        self._plain.append(module)
+                        self._ordinary_modules.append(module)
                     elif _can_be_guarded(module):
-                        self._special.append(module)
+                        self._subclassed_modules.append(module)
 
     def arm(self, on_access: Callable[[str], None]) -> None:
         """Call `on_access` with the name of the package before each access, until it is released."""
@@ -184,15 +188,16 @@ class Tripwire:
             return
         Tripwire.disarm()
         Tripwire._armed, self._has_released = self, False
-        _set_classes(self._plain, _guarded_class(types.ModuleType))
-        for module in self._special:
+        _set_classes(self._ordinary_modules, _guarded_class(types.ModuleType))
+        for module in self._subclassed_modules:
             cpython.set_class(module, _guarded_class(type(module)) or type(module))
 
-    def is_current(self, loaded: Loaded, used: Collection[str], *, is_known: bool) -> bool:
-        """Whether it can be armed again; `is_known` says that only the simulator has run since the last time."""
+    def is_current(self, loaded: ModuleIndex, used: Collection[str], *, is_repeat: bool) -> bool:
+        """Whether it can be armed again; `is_repeat` says that only the simulator has run since the last time."""
         is_alike = self.loaded is loaded and self.used == used
         return is_alike and (
-            is_known or set(map(type, self._plain)) <= {types.ModuleType, _guarded_class(types.ModuleType)}
+            is_repeat
+            or set(map(type, self._ordinary_modules)) <= {types.ModuleType, _guarded_class(types.ModuleType)}
         )
 
     def release(self, package: str) -> None:
@@ -209,14 +214,14 @@ class Tripwire:
     @classmethod
     def disarm(cls) -> None:
         """Give all modules their own classes back."""
-        wire, cls._armed = cls._armed, None
-        if wire is None:
+        tripwire, cls._armed = cls._armed, None
+        if tripwire is None:
             return
-        if wire._has_released:  # a package in use may have changed the class of a module
-            _restore_classes(wire._plain)
+        if tripwire._has_released:  # a package in use may have changed the class of a module
+            _restore_classes(tripwire._ordinary_modules)
         else:
-            _set_classes(wire._plain, types.ModuleType)
-        _restore_classes(wire._special)
+            _set_classes(tripwire._ordinary_modules, types.ModuleType)
+        _restore_classes(tripwire._subclassed_modules)
 
     @classmethod
     @contextlib.contextmanager
@@ -232,15 +237,16 @@ class Tripwire:
     @classmethod
     def report(cls, module: types.ModuleType) -> None:
         """Report an access to the module, unless the simulator itself makes it."""
-        wire = cls._armed
-        if wire is None or wire._on_access is None or id(module) not in wire._package_of:
+        tripwire = cls._armed
+        if tripwire is None or tripwire._on_access is None or id(module) not in tripwire._package_of:
             return
         caller = cpython.get_frame(1).f_back
         if caller is None or not str(caller.f_globals.get("__name__")).startswith(_SIMULATOR):
-            wire._on_access(wire._package_of[id(module)])
+            tripwire._on_access(tripwire._package_of[id(module)])
 
 
 def _set_classes(modules: list[types.ModuleType], cls: type | None) -> None:
+    # A deque of length 0 consumes the iterator in C, which is faster than a loop.
     collections.deque(map(cpython.set_class, modules, itertools.repeat(cls)), maxlen=0)
 
 
@@ -289,7 +295,7 @@ def _make_guarded_class(base: Any) -> type | None:
     return guarded  # type: ignore[no-any-return]
 
 
-def packages_behind(roots: Iterable[Any], loaded: Loaded, seen: dict[int, Any]) -> set[str]:
+def packages_reachable_from(roots: Iterable[Any], loaded: ModuleIndex, seen: dict[int, Any]) -> set[str]:
     """Return the tracked packages whose functions, classes or objects are reachable from the roots.
 
     The search goes through untracked objects, and stops at anything that belongs to a package or to a test tool.
@@ -303,17 +309,18 @@ def packages_behind(roots: Iterable[Any], loaded: Loaded, seen: dict[int, Any]) 
     stack = list(roots)
     while stack:
         obj = stack.pop()
-        if type(obj) in PLAIN or id(obj) in seen:
+        if type(obj) in ATOMIC_TYPES or id(obj) in seen:
             continue
         if len(seen) >= OBJECTS_MAX:
             return set(loaded.tracked)
         seen[id(obj)] = obj
-        homes = _defining_packages(obj)
-        packages |= loaded.tracked.intersection(homes)
-        stack += _references(obj, homes[0], loaded)
-        # Three references are its holder, `seen` and `obj`. Without a fourth, no package can hold it.
+        defining_packages = _defining_packages(obj)
+        packages |= loaded.tracked.intersection(defining_packages)
+        stack += _references(obj, defining_packages[0], loaded)
+        # Three references are known: the object that led here, `seen` and `obj`. Only with a fourth can a package hold
+        # the object too, so the index `loaded.owners`, which is slow to build, is often not needed.
         is_shared = cpython.reference_count(seen, id(obj)) > 3
-        if is_shared and _is_anonymous(obj, homes[0]) and id(obj) in loaded.owners:
+        if is_shared and _is_anonymous(obj, defining_packages[0]) and id(obj) in loaded.owners:
             packages.add(loaded.owners[id(obj)])
     return packages
 
@@ -330,57 +337,66 @@ def _defining_packages(obj: Any) -> list[str]:
         names = [getattr(obj, "__module__", None)]
     else:
         names = [cls.__module__]
-    return [unit_of(str(name)) for name in names]
+    return [tracking_unit_of(str(name)) for name in names]
 
 
-def _is_anonymous(obj: Any, home: str) -> bool:
-    """Whether it is a mutable object of a standard class, which any package may have made."""
-    is_structure = issubclass(type(obj), (*CODE, *_STRUCTURE))
-    return home in sys.stdlib_module_names and not is_structure and not is_constant(obj)
+def _is_anonymous(obj: Any, defining_package: str) -> bool:
+    """Whether it is a mutable object of a standard class, such as a list, whose type does not reveal its package."""
+    is_code_or_wrapper = issubclass(type(obj), (*CODE_TYPES, *_WRAPPER_TYPES))
+    return defining_package in sys.stdlib_module_names and not is_code_or_wrapper and not is_constant(obj)
 
 
-_STRUCTURE = (tuple, frozenset, types.CellType, types.MethodType, functools.partial)
+_WRAPPER_TYPES = (tuple, frozenset, types.CellType, types.MethodType, functools.partial)
 
 
-def _references(obj: Any, home: str, loaded: Loaded) -> Iterable[Any]:
+def _references(obj: Any, defining_package: str, loaded: ModuleIndex) -> Iterable[Any]:
     """Return the objects that code can reach from this one without a tripwire noticing."""
     cls = type(obj)
-    is_users = home not in loaded.tracked and not is_stdlib_or_tool(home)
+    is_user_code = defining_package not in loaded.tracked and not is_stdlib_or_tool(defining_package)
     if cls is types.FunctionType:
-        return _used_by(obj, is_users=is_users)
+        return _used_by(obj, is_user_code=is_user_code)
     if issubclass(cls, type):
-        return [*obj.__mro__, cls, *_public(vars(obj), keep=CODE)] if is_users else ()
+        return [*obj.__mro__, cls, *_non_dunder_values(vars(obj), keep=CODE_TYPES)] if is_user_code else ()
     if issubclass(cls, types.ModuleType):
         name = str(cpython.module_dict(obj).get("__name__"))
-        is_users = unit_of(name) not in loaded.tracked and not is_stdlib_or_tool(name)
-        return _public(cpython.module_dict(obj)) if is_users else ()
+        is_user_code = tracking_unit_of(name) not in loaded.tracked and not is_stdlib_or_tool(name)
+        return _non_dunder_values(cpython.module_dict(obj)) if is_user_code else ()
     if cls is functools.partial:
         return [obj.func, *obj.args, *obj.keywords.values()]
-    is_tool = is_stdlib_or_tool(home) and home not in sys.stdlib_module_names and home != "splitbrain"
-    if is_tool or home == "logging" or cls is types.FrameType or (cls is dict and "__spec__" in obj):
+    is_tool = (
+        is_stdlib_or_tool(defining_package)
+        and defining_package not in sys.stdlib_module_names
+        and defining_package != "splitbrain"
+    )
+    if (
+        is_tool
+        or defining_package == "logging"
+        or cls is types.FrameType
+        or (cls is dict and "__spec__" in obj)
+    ):
         return ()
     return gc.get_referents(obj)
 
 
-def _public(variables: Any, keep: tuple[type, ...] = ()) -> list[Any]:
+def _non_dunder_values(variables: Any, keep: tuple[type, ...] = ()) -> list[Any]:
     """Return the values, without the data that Python stores under names such as `__annotations__`."""
     return [
         value for name, value in variables.items() if str(name)[:2] != "__" or issubclass(type(value), keep)
     ]
 
 
-def _used_by(function: types.FunctionType, *, is_users: bool) -> Iterator[Any]:
+def _used_by(function: types.FunctionType, *, is_user_code: bool) -> Iterator[Any]:
     """Yield a function's closure, defaults and attributes; for a user's function, also the globals that it names."""
     yield from function.__closure__ or ()
     yield from function.__defaults__ or ()
     yield from (function.__kwdefaults__ or {}).values()
     yield from vars(function).values()
-    if is_users:
+    if is_user_code:
         names = _mentioned_names(function.__code__)
         if names.isdisjoint(("globals", "eval", "exec")):
             yield from map(function.__globals__.get, names)
         else:
-            yield from _public(function.__globals__)
+            yield from _non_dunder_values(function.__globals__)
 
 
 def _mentioned_names(code: types.CodeType) -> set[str]:

@@ -1,4 +1,8 @@
-"""Patches of `asyncio` and `uvloop`: a new event loop is a simulated one, and no other kind of loop can run."""
+"""Patches of `asyncio` and `uvloop`: a new event loop is a simulated one, and no other kind of loop can run.
+
+During a run, each replacement is called with the world (the running simulation) followed by the original arguments.
+`simulated_only` differs from `function_patch` in that threads outside the simulation keep the real function.
+"""
 
 from __future__ import annotations
 
@@ -51,6 +55,7 @@ def _unsupported_loop_error(loop: Any) -> NotSimulated:
 
 
 def _all_tasks(world: PatchedWorld, loop: Any = None) -> set[asyncio.Task[Any]]:
+    """Return only the calling process's tasks, although simulated processes may share one loop."""
     loop = asyncio.get_running_loop() if loop is None else loop
     return world.own_tasks(loop, _real_all_tasks(loop))
 

@@ -1,7 +1,9 @@
 """The building blocks of the simulator's patches of the standard library.
 
+A world is one running simulation: its hosts, their processes, the network and virtual time. At most one is `Active`.
+
 A `Patch` is a replacement value for an attribute. `function_patch` makes one that calls a simulated version of a
-function while a world is `Active`. `PatchedWorld` and `PatchedProcess` are the interfaces that replacements use.
+function while a world is active. `PatchedWorld` and `PatchedProcess` are the interfaces that replacements use.
 """
 
 from __future__ import annotations
@@ -28,7 +30,9 @@ class PatchedProcess(NetProcess, subprocesses.OsProcess, Protocol):
     Attributes:
         files: its open files; None for the test, which uses the real disk.
         handlers: its signal handlers.
-        rng: the generator behind the functions of `random`; None while it draws from the stream of its host.
+        at_exit: the functions that it has registered with `atexit`.
+        uuid_state: its values of the variables with which `uuid` orders its results.
+        rng: the generator behind the functions of `random`; None as long as the process uses its host's generator.
     """
 
     files: Files | None
@@ -85,12 +89,16 @@ class Active:
 
 def original_of(patch: Patch) -> Any:
     """Return what a result of `function_patch` replaces, or None for any other patch."""
+    # A built-in function cannot have attributes, so `same_kind` stores the original on its `__self__`.
     holder = patch.value.__self__ if isinstance(patch.value, types.BuiltinFunctionType) else patch.value
     return getattr(holder, "splitbrain_original", None)
 
 
 def same_kind(patch: Patch) -> Patch:
-    """Make the replacement of a built-in function a built-in too, so that it does not bind as a method in a class."""
+    """Return the patch with its value wrapped as a built-in function, if the original is one.
+
+    A class may store the function, as in ``timer = time.time``. A Python function would then bind as a method.
+    """
     original = original_of(patch)
     if not isinstance(original, types.BuiltinFunctionType):
         return patch
@@ -108,8 +116,9 @@ def function_patch(
 ) -> Patch:
     """Return a patch that calls `simulate(world, ...)` during a run, and otherwise `outside` or the original.
 
-    The replacement decides at each call, so a module that keeps it after a run has the real function again. A class
-    is replaced by a class, and `isinstance` then also accepts instances of `makes`.
+    The replacement decides at each call, so a module that keeps it after a run has the real function again. If the
+    original is a class, so is the replacement. `makes` is then the class of the objects that `simulate` returns, which
+    `isinstance` accepts as instances of the replacement.
 
     >>> import os
     >>> patch = function_patch(os, "getpid", lambda world: 7)
@@ -143,22 +152,22 @@ def simulated_only(owner: Any, name: str, simulate: Callable[..., Any], makes: t
     return function_patch(owner, name, call, makes=makes)
 
 
-def _class_like(real: type, make: Callable[..., Any], made: type | None) -> type:
-    """Return a class whose constructor calls `make`, and for which `isinstance` accepts `real` and `made`.
+def _class_like(real: type, construct: Callable[..., Any], simulated_class: type | None) -> type:
+    """Return a class that calls `construct`; `isinstance` accepts instances of `real` and `simulated_class` for it.
 
     A function would not do: since Python 3.13, `threading.Lock` is used in `isinstance` and with `|`.
     """
-    kinds = (real, made or real)
+    accepted_classes = (real, simulated_class or real)
 
     class Replacement(type):
         def __subclasscheck__(cls, subclass: type) -> bool:
-            return subclass is cls or issubclass(subclass, kinds)
+            return subclass is cls or issubclass(subclass, accepted_classes)
 
         def __call__(cls, *args: Any, **kwargs: Any) -> Any:
-            return make(*args, **kwargs)
+            return construct(*args, **kwargs)
 
         def __instancecheck__(cls, instance: Any) -> bool:
-            return isinstance(instance, kinds)
+            return isinstance(instance, accepted_classes)
 
     return Replacement(real.__name__, (), {"__wrapped__": real, "__module__": real.__module__})
 

@@ -1,7 +1,8 @@
 """The lists of standard library names that need no simulation (harmless), or that raise `NotSimulated` (rejected).
 
-Only code written in C can reach the machine. So a function or class written in Python is as simulated as what it calls,
-and a constant, an exception or a record does nothing. Every other name that has no patch is listed here.
+Only code written in C can reach the real machine. A function or class written in Python needs no entry, because it is
+simulated whenever the functions that it calls are. Constants, exceptions and records need none either. Every other name
+either has a patch in a sibling module, or is listed here.
 
 A built-in function of the modules in `GUARDED` that is not listed at all, as a new Python may bring, is rejected too.
 """
@@ -76,7 +77,7 @@ HARMLESS = {
         "os": "DirEntry",
     },
 }
-#: Classes in C that stay in place, with the way in which they are simulated.
+#: Classes in C that are not replaced as a whole, each with the way in which it is simulated. Only a test reads this.
 PATCHED_INSIDE = {
     "datetime.date": "`today` reads the host's clock",
     "datetime.datetime": "`now`, `utcnow` and `today` read the host's clock",

@@ -1,6 +1,8 @@
 """Patches of `open`, the file functions of `os`, `fcntl`, `mmap` and `sqlite3`.
 
 Each replacement looks at the calling process: a node's calls go to its simulated disk, all others to the real one.
+`current_files()` returns the calling node's `Files` (its descriptor table, with a method for each system call), or None
+for any other caller. During a run, a replacement gets the world (the running simulation) as an extra first argument.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ import io
 import os
 import stat
 import sys
-from _io import FileIO as _RealRaw  # never patched
+from _io import FileIO as _RealFileIO  # never patched
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -51,10 +53,10 @@ SOCKET_FUNCTIONS: dict[str, Callable[..., Any]] = {
     "set_blocking": lambda sock, blocking: sock.setblocking(blocking),
     "fstat": lambda _sock: os.stat_result((stat.S_IFIFO | 0o600, *(0,) * 9)),
 }
-FIRST_WAIT_S, LONGEST_WAIT_S = 0.001, 1.0  # between two attempts to take a file lock
+FIRST_WAIT_S, LONGEST_WAIT_S = 0.001, 1.0  # the bounds of the backoff between attempts to take a file lock
 #: The functions of the C library that programs call through `ctypes` to make data durable.
 C_FUNCTIONS = frozenset(("fsync", "fdatasync", "sync", "syncfs", "sync_file_range", "fallocate", "renameat2"))
-ON_FUSE = "test the program with --cluster local --disk-backend fuse"
+FUSE_ADVICE = "test the program with --cluster local --disk-backend fuse"
 _real_close = os.close
 
 
@@ -99,7 +101,7 @@ def ctypes_patches(module: Any) -> Iterator[Patch]:
 
             def __call__(self, *args: Any) -> Any:
                 if current_files() is not None:
-                    raise NotSimulated(f"a simulated disk cannot see {name} through ctypes; {ON_FUSE}")
+                    raise NotSimulated(f"a simulated disk cannot see {name} through ctypes; {FUSE_ADVICE}")
                 return super().__call__(*args)
 
         return Guarded((name, library))
@@ -112,12 +114,13 @@ def _by_path(simulate: Callable[..., Any], real: Callable[..., Any]) -> Callable
 
     def call(_world: PatchedWorld, *args: Any, **kwargs: Any) -> Any:
         files = current_files()
+        # An integer in place of the path is a descriptor, except that the argument of `umask` is a mode.
         is_descriptor = bool(args) and isinstance(args[0], int) and simulate is not Files.umask
         if files is None or (is_descriptor and not files.knows(args[0])):
             return real(*args, **kwargs)
         try:
             return simulate(files, *args, **kwargs)
-        except OSError as error:  # name the files as the program does
+        except OSError as error:  # report the paths as the program passed them, as the real functions do
             if error.filename is not None and args and "opener" not in kwargs:
                 error.filename = os.fspath(args[0])
                 if simulate in (Files.rename, Files.link) and len(args) > 1:
@@ -132,7 +135,7 @@ def _by_descriptor(name: str) -> Callable[..., Any]:
     real, on_file, on_socket = getattr(os, name), getattr(Files, name), SOCKET_FUNCTIONS.get(name)
 
     def call(world: PatchedWorld, fd: Any, *args: Any, **kwargs: Any) -> Any:
-        fd = _redirected(world, fd)
+        fd = _resolve_standard_fd(world, fd)
         if on_socket is not None and fd in world.sockets:
             return on_socket(world.sockets[fd], *args, **kwargs)
         files = current_files()
@@ -143,7 +146,7 @@ def _by_descriptor(name: str) -> Callable[..., Any]:
     return call
 
 
-def _redirected(world: PatchedWorld, fd: Any) -> Any:
+def _resolve_standard_fd(world: PatchedWorld, fd: Any) -> Any:
     """Map 0, 1 and 2 to the pipes of a child process."""
     standard_fds = world.current().standard_fds
     return standard_fds.get(fd, fd) if standard_fds else fd
@@ -154,7 +157,7 @@ def _open(
     *args: Any, **options: Any,
 ) -> Any:  # fmt: skip
     """Simulate `open`, which also accepts the descriptor of a simulated socket or pipe."""
-    sock = world.sockets.get(_redirected(world, file)) if isinstance(file, int) else None
+    sock = world.sockets.get(_resolve_standard_fd(world, file)) if isinstance(file, int) else None
     if sock is None:
         return open_path(world, file, mode, buffering, *args, **options)
     stream = sock.makefile(mode, buffering, **options)
@@ -173,12 +176,12 @@ def _close_after_run(fd: int) -> None:
         _real_close(fd)
 
 
-class _FileIOType(type(_RealRaw)):  # type: ignore[misc]
+class _FileIOType(type(_RealFileIO)):  # type: ignore[misc]
     def __instancecheck__(cls, instance: Any) -> bool:
-        return isinstance(instance, _RealRaw | RawFile)
+        return isinstance(instance, _RealFileIO | RawFile)
 
 
-class FileIO(_RealRaw, metaclass=_FileIOType):
+class FileIO(_RealFileIO, metaclass=_FileIOType):
     """The replacement of `io.FileIO`."""
 
     def __new__(cls, file: Any, mode: str = "r", *args: Any, **options: Any) -> Any:
@@ -198,7 +201,7 @@ def _guarded_mmap(real: Any) -> type:
             if _simulated_file(fileno) is not None:
                 raise NotSimulated(
                     "a file of a simulated disk cannot be mapped into memory (mmap, msync); read and write it instead, "
-                    f"or {ON_FUSE}"
+                    f"or {FUSE_ADVICE}"
                 )
             return super().__new__(cls, fileno, *args, **options)
 
@@ -240,8 +243,9 @@ def _lock(
         return
     if any(span):
         raise NotSimulated("parts of a simulated file cannot be locked; lock the whole file")
+    # `copy_up` returns the file's inode on the simulated disk, after copying the file there if it was a real one.
     process, locks, inode = opened.files.process, opened.files.tree.locks, opened.copy_up()
-    owner = opened if kind == "flock" else process
+    owner = opened if kind == "flock" else process  # as in Linux: `flock` locks belong to the open file
     if operation & fcntl.LOCK_UN:
         locks.release(kind, inode, owner)
         return
@@ -251,7 +255,7 @@ def _lock(
     while not locks.take(kind, inode, owner, process, exclusive=bool(operation & fcntl.LOCK_EX)):
         if operation & fcntl.LOCK_NB:
             raise os_error(errno.EAGAIN)
-        if not world.threads.sleep(wait_s):
+        if not world.threads.sleep(wait_s):  # False in an event loop, where the caller cannot block
             raise NotSimulated(
                 f"fcntl.{kind} in the event loop would block the whole program until the lock is released; add "
                 "fcntl.LOCK_NB, or wait in a thread"

@@ -5,12 +5,14 @@ Theory of operation
 
         def __init__(self, timer=time.monotonic): ...       # must return virtual time
 
-    All access to the machine ends in built-in functions, so these are changed in place (`cpython.Redirection`), and
-    every reference to them is simulated. Three callers still get the real function: threads outside the simulation,
-    Python's import system, and this package.
+    So a patch (a replacement that calls into the world, the running simulation) is installed in up to three ways:
 
-    Each patch is also assigned to its module or class, and to the variables of modules that have imported it by name.
-    That covers classes and functions written in Python. An attribute that the test has replaced itself is left alone.
+    1. Redirection. All access to the machine ends in built-in functions. These function objects are changed in place
+       (`cpython.Redirection`), so every reference to them is simulated. Three callers still get the real function:
+       threads outside the simulation, Python's import system, and splitbrain itself.
+    2. Assignment to the attribute of the module or class. That also covers classes, and functions written in Python.
+       An attribute that the test has replaced itself is left alone.
+    3. Assignment to each alias: a variable of another module that holds the original, after an import by name.
 """
 
 from __future__ import annotations
@@ -60,11 +62,12 @@ def installed(world: PatchedWorld, unchanged: Bookmark | None = None) -> Iterato
 
     Args:
         world: receives the calls.
-        unchanged: if the last call had the same bookmark, the modules before it are not searched again.
+        unchanged: a position in `sys.modules`. If the last call passed the same object, the modules before that
+            position are not searched for aliases again.
     """
     aliases: list[Original] = []
     with _active(world, _redirections(), aliases) as originals:
-        _apply(_named_functions(), originals)
+        _apply(_assigned_functions(), originals)
         _apply((*random_patches.attributes(world), *process.attributes(), *files.attributes()), originals)
         _apply(socket_patches.attributes(), originals)
         with optional.patching(lambda patches: _apply(patches, originals)):
@@ -90,7 +93,11 @@ def _active(
 ) -> Iterator[list[Original]]:
     """Make the world the active one; yield a list for the original values of attributes, which are restored."""
     originals: list[Original] = []
-    previous = Active.world, Active.originals, NotSimulated.listener
+    previous_world, previous_originals, previous_listener = (
+        Active.world,
+        Active.originals,
+        NotSimulated.listener,
+    )
     Active.world, Active.originals, NotSimulated.listener = world, (originals, aliases), world.on_unsupported
     threads_before = threads.activate(world.threads)
     try:
@@ -99,10 +106,15 @@ def _active(
         with time_patches.dates():
             yield originals
     finally:
-        for redirection in redirections if previous[0] is None else ():
+        is_outermost = previous_world is None
+        for redirection in redirections if is_outermost else ():
             redirection.switch(is_on=False)
         _undo(originals)
-        Active.world, Active.originals, NotSimulated.listener = previous
+        Active.world, Active.originals, NotSimulated.listener = (
+            previous_world,
+            previous_originals,
+            previous_listener,
+        )
         threads.activate(threads_before)
 
 
@@ -112,7 +124,7 @@ def importing() -> Iterator[None]:
     check_platform()
     originals: list[Original] = []
     try:
-        _apply(_named_functions(), originals)
+        _apply(_assigned_functions(), originals)
         yield
     finally:
         _undo(originals)
@@ -138,7 +150,7 @@ def _functions() -> tuple[Patch, ...]:
 
 
 @functools.cache
-def _named_functions() -> tuple[Patch, ...]:
+def _assigned_functions() -> tuple[Patch, ...]:
     """Return the patches of functions that are assigned; each value is of the same kind as the original."""
     return tuple(
         same_kind(patch) for patch in _functions() if not isinstance(original_of(patch), types.MethodType)
@@ -167,7 +179,8 @@ def _redirect(
     original: Any, simulate: Callable[..., Any], real_callers: tuple[str, ...]
 ) -> cpython.Redirection:
     """Prepare the in-place redirection of a function to `simulate`, except for calls from `real_callers`."""
-    calls_users_function = threads.Threads.run_job.__code__  # in this package, but it calls for the program
+    # `run_job` belongs to splitbrain, but the function that it calls is the program's, and must be simulated.
+    run_job_code = threads.Threads.run_job.__code__
 
     def call(*args: Any, **kwargs: Any) -> Any:
         caller = cpython.get_frame(0).f_back
@@ -176,7 +189,7 @@ def _redirect(
             or threads.simulated() is None
             or (
                 str(caller.f_globals.get("__name__")).startswith(real_callers)
-                and caller.f_code is not calls_users_function
+                and caller.f_code is not run_job_code
             )
         )
         return (redirection.real if is_real else simulate)(*args, **kwargs)
@@ -201,13 +214,13 @@ def _undo(originals: list[Original]) -> None:
 
 @functools.cache
 def _patches_by_original() -> dict[int, Patch]:
-    return {id(original_of(patch)): patch for patch in _named_functions()} | _CLASSES
+    return {id(original_of(patch)): patch for patch in _assigned_functions()} | _CLASSES
 
 
 def _patch_aliases(unchanged: Bookmark | None, originals: list[Original]) -> None:
     """Patch the module variables that hold a patched object, as after `from time import sleep`."""
-    late = (patch for patch in optional.loaded_patches() if original_of(patch) is not None)
-    patch_of = _patches_by_original() | {id(original_of(patch)): patch for patch in late}
+    optional_patches = (patch for patch in optional.loaded_patches() if original_of(patch) is not None)
+    patch_of = _patches_by_original() | {id(original_of(patch)): patch for patch in optional_patches}
     for module, variables, name in _alias_index.update(patch_of, unchanged):
         if id(variables.get(name)) in patch_of:
             originals.append((module, name, variables[name]))
@@ -222,33 +235,41 @@ class _Alias(NamedTuple):
     name: str
 
 
+class _SearchedModule(NamedTuple):
+    """The result of searching a module for aliases, when it had `variable_count` variables."""
+
+    module: Any
+    variables: dict[str, Any]
+    variable_count: int
+    aliases: list[_Alias]
+
+
 class _AliasIndex:
     """The aliases in all loaded modules. A module is searched again only when its number of variables changes."""
 
     def __init__(self) -> None:
-        # By name: the module, its variables, their number at the last search, and its aliases.
-        self._known: dict[str, tuple[Any, dict[str, Any], int, list[_Alias]]] = {}
+        self._known: dict[str, _SearchedModule] = {}  # by the module's name
         self._mark: Bookmark | None = None
         self._before_mark: list[_Alias] = []
 
     def update(self, patch_of: Mapping[int, Patch], mark: Bookmark | None) -> list[_Alias]:
         """Return all aliases; those before the mark are reused if the last call had the same mark."""
-        later = mark.after() if mark is not None else None
-        if mark is None or later is None:
+        names_after_mark = mark.after() if mark is not None else None
+        if mark is None or names_after_mark is None:
             return self._search([*sys.modules], patch_of)
         if mark is not self._mark:
             self._mark, self._before_mark = mark, self._search([*sys.modules][: mark.count], patch_of)
-        return self._before_mark + self._search(later, patch_of)
+        return self._before_mark + self._search(names_after_mark, patch_of)
 
     def _search(self, names: list[str], patch_of: Mapping[int, Patch]) -> list[_Alias]:
         aliases: list[_Alias] = []
         for name in names:
             module, known = sys.modules.get(name), self._known.get(name)
-            if known is None or known[0] is not module or len(known[1]) != known[2]:
+            if known is None or known.module is not module or len(known.variables) != known.variable_count:
                 variables = _variables(module)
                 in_module = [_Alias(module, variables, alias) for alias in _alias_names(variables, patch_of)]
-                known = self._known[name] = module, variables, len(variables), in_module
-            aliases += known[3]
+                known = self._known[name] = _SearchedModule(module, variables, len(variables), in_module)
+            aliases += known.aliases
         return aliases
 
 

@@ -1,4 +1,8 @@
-"""Patches of the functions with which a program inspects its machine, its terminal and its own process."""
+"""Patches of the functions with which a program inspects its machine, its terminal and its own process.
+
+The results are fixed or come from the simulated host, so that they are the same in every run. During a run, each
+replacement is called with the world (the running simulation) followed by the original arguments.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +56,10 @@ def ctypes_patches(module: Any) -> Iterator[Patch]:
 
 
 def _on_real_machine(real: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap a function that starts a system tool to learn a constant fact about the machine."""
+    """Wrap a function so that it runs with the simulation switched off.
+
+    This is for functions that start a system tool to learn a constant fact about the machine.
+    """
 
     def call(world: PatchedWorld, *args: Any, **kwargs: Any) -> Any:
         Active.world = None
@@ -97,7 +104,7 @@ def _no_terminal(*_args: Any) -> NoReturn:
 
 def _ioctl(_world: PatchedWorld, file: Any, *_args: Any) -> NoReturn:
     files = current_files()
-    if descriptor_of(file) <= 2:
+    if descriptor_of(file) <= 2:  # stdin, stdout or stderr
         _no_terminal()
     if files is not None and files.knows(descriptor_of(file)):
         raise os_error(errno.EOPNOTSUPP)  # as a file system that cannot clone files

@@ -1,6 +1,10 @@
 """Patches for threads, subprocesses, signals and the exit of a process.
 
-Calls that would create a real process, or end or interrupt the simulator itself, are rejected.
+Calls that would create a real process, or end or interrupt the simulator itself, are rejected with `NotSimulated`.
+
+During a run, each replacement is called with the world (the running simulation) followed by the original arguments.
+`world.current()` is the calling simulated process. The test is such a process too; it is the one without simulated
+files, and it keeps the real PID and the real `atexit`.
 """
 
 from __future__ import annotations
@@ -69,11 +73,13 @@ def functions() -> Iterator[Patch]:
 def _rejected_functions() -> Iterator[Patch]:
     for name in ("fork", "forkpty", "posix_spawn", "posix_spawnp", "system"):
         if hasattr(os, name):
-            yield function_patch(os, name, _reject_process)
-    yield function_patch(importlib.import_module("_posixsubprocess"), "fork_exec", _reject_process)
+            yield function_patch(os, name, _reject_new_process)
+    yield function_patch(importlib.import_module("_posixsubprocess"), "fork_exec", _reject_new_process)
     for owner, names in ((os, ("_exit", "abort", "killpg")), (signal, SIGNAL_FUNCTIONS)):
         for name in filter(vars(owner).__contains__, names):
-            yield function_patch(owner, name, functools.partial(_reject_end, f"{owner.__name__}.{name}"))
+            yield function_patch(
+                owner, name, functools.partial(_reject_acting_on_simulator, f"{owner.__name__}.{name}")
+            )
 
 
 def attributes() -> Iterator[Patch]:
@@ -87,7 +93,7 @@ def attributes() -> Iterator[Patch]:
 
 def multiprocessing_patches(module: Any) -> Iterator[Patch]:
     """Yield the patches of `multiprocessing`."""
-    yield from (simulated_only(module, name, _reject_process) for name in MULTIPROCESSING)
+    yield from (simulated_only(module, name, _reject_new_process) for name in MULTIPROCESSING)
 
 
 def sanic_patches(module: Any) -> Iterator[Patch]:
@@ -126,7 +132,10 @@ def _unregister_at_exit(world: PatchedWorld, function: Any) -> None:
 
 
 def _without_effect(result: Any, *_args: Any, **_kwargs: Any) -> Any:
-    """Replace a function that configures signals, which never interrupt a call here and cannot be blocked."""
+    """Do nothing, and return `result`; if that is a class such as `set`, return a new instance of it.
+
+    This replaces the functions that configure signals. Simulated signals never interrupt a call, and cannot be blocked.
+    """
     return result() if callable(result) else result
 
 
@@ -139,8 +148,8 @@ def _kill(world: PatchedWorld, pid: int, number: int) -> None:
     process = world.current()
     if pid == _real_pid():  # the caller means itself: it is the test, or read its PID before the run
         pid = process.pid
-    elif pid < FIRST_PID:
-        _reject_end("os.kill")
+    elif pid < FIRST_PID:  # not a simulated process
+        _reject_acting_on_simulator("os.kill")
     process.kill(pid, number)
 
 
@@ -156,13 +165,13 @@ def _set_handler(world: PatchedWorld, number: int, handler: Any) -> Any:
     return previous
 
 
-def _reject_end(name: str, *_args: Any, **_kwargs: Any) -> NoReturn:
+def _reject_acting_on_simulator(name: str, *_args: Any, **_kwargs: Any) -> NoReturn:
     raise NotSimulated(
         f"{name} would act on the simulator itself; end a program with sys.exit, or let the test kill its host"
     )
 
 
-def _reject_process(*_args: Any, **_kwargs: Any) -> NoReturn:
+def _reject_new_process(*_args: Any, **_kwargs: Any) -> NoReturn:
     raise NotSimulated(
         "a process was made by os.fork, os.system, multiprocessing or the like, which the simulator does not have; "
         "start a Python program with subprocess, or use threads"

@@ -1,4 +1,8 @@
-"""Patches of `random`, `uuid` and the random bytes of `os`: all draw from the seeded stream of the current host."""
+"""Patches of `random`, `uuid` and the random bytes of `os`: all draw from the current host's seeded generator.
+
+During a run, each replacement is called with the world (the running simulation) followed by the original arguments.
+`world.current()` is the calling simulated process.
+"""
 
 from __future__ import annotations
 
@@ -11,8 +15,9 @@ from typing import Any
 
 from splitbrain.harness.sim.patches.base import Active, Patch, PatchedWorld, function_patch
 
-#: The functions of `random` that give a process a generator of its own, which `os.urandom` does not draw from.
-STATEFUL = ("seed", "getstate", "setstate")
+#: A process that calls one of these functions of `random` gets a generator of its own. Otherwise `random.seed(1)` would
+#: also determine `os.urandom`, which draws from the host's generator.
+STATE_FUNCTIONS = ("seed", "getstate", "setstate")
 #: The variables with which `uuid` orders its results, as a new process has them.
 UUID_STATE = {"_last_timestamp_v6": None, "_last_timestamp_v7": None, "_last_counter_v7": 0}
 _real_seed = random.Random.seed
@@ -45,12 +50,12 @@ def attributes(world: PatchedWorld) -> Iterator[Patch]:
 
     def seed(self: random.Random, a: Any = None, version: int = 2) -> None:
         if a is None and Active.on_call is not None:
-            Active.on_call("seed")
+            Active.on_call("seed")  # report the call, as `function_patch` does for the other patches
         _real_seed(self, a if a is not None else world.current().host.rng.getrandbits(64), version)
 
     yield Patch(random.Random, "seed", seed)
-    yield Patch(uuid, "_generate_time_safe", None)
-    yield Patch(uuid, "_node", 0x5B_00_00_00_00_01)
+    yield Patch(uuid, "_generate_time_safe", None)  # `uuid1` must not use libuuid, which reads the real clock
+    yield Patch(uuid, "_node", 0x5B_00_00_00_00_01)  # a fixed MAC address
     yield Patch(uuid, "_last_timestamp", None)
     yield from (Patch(uuid, name, value) for name, value in UUID_STATE.items() if hasattr(uuid, name))
     if "tempfile" in sys.modules:
@@ -62,7 +67,7 @@ def _from_process(name: str) -> Callable[..., Any]:
 
     def call(world: PatchedWorld, *args: Any, **kwargs: Any) -> Any:
         process = world.current()
-        if process.rng is None and name in STATEFUL:
+        if process.rng is None and name in STATE_FUNCTIONS:
             process.rng = random.Random(process.host.rng.getrandbits(64))
         return getattr(process.rng or process.host.rng, name)(*args, **kwargs)
 

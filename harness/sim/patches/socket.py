@@ -1,4 +1,9 @@
-"""Patches of `socket`, `select` and `selectors`, and of packages that list the network interfaces."""
+"""Patches of `socket`, `select` and `selectors`, and of packages that list the network interfaces.
+
+During a run, each replacement is called with the world (the running simulation) followed by the original arguments.
+`world.current()` is the calling simulated process. `simulated_only` differs from `function_patch` in that threads
+outside the simulation keep the real function.
+"""
 
 from __future__ import annotations
 
@@ -161,8 +166,11 @@ class _PsutilAddress(NamedTuple):
 
 
 def _interfaces(world: PatchedWorld) -> list[_Interface]:
-    own = world.current().host.address
-    return [_Interface("lo", LOOPBACK, 8, LOOPBACK6, 128), _Interface("eth0", own, 16, address6(own), 64)]
+    host_address = world.current().host.address
+    return [
+        _Interface("lo", LOOPBACK, 8, LOOPBACK6, 128),
+        _Interface("eth0", host_address, 16, address6(host_address), 64),
+    ]
 
 
 def _ifaddr_adapters(world: PatchedWorld, *_args: Any, **_options: Any) -> list[Any]:

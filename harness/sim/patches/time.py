@@ -1,4 +1,8 @@
-"""Patches of `time` and `datetime`: the clocks are those of the current host, and local time is UTC."""
+"""Patches of `time` and `datetime`: the clocks are those of the current simulated host, and local time is UTC.
+
+During a run, each replacement is called with the world (the running simulation) followed by the original arguments.
+`Active.world` is that world, or None between runs.
+"""
 
 from __future__ import annotations
 
@@ -16,14 +20,15 @@ from splitbrain.harness.sim.kernel.clock import EPOCH_S
 from splitbrain.harness.sim.kernel.unsupported import NotSimulated
 from splitbrain.harness.sim.patches.base import Active, Patch, PatchedWorld, function_patch, simulated_only
 
-_gmtime, _asctime, _strftime, _time, _real_sleep = (
+_real_gmtime, _real_asctime, _real_strftime, _real_time, _real_sleep = (
     time.gmtime,
     time.asctime,
     time.strftime,
     time.time,
     time.sleep,
 )
-_tzset = getattr(time, "tzset", bool)  # Windows has none
+# Windows has no `tzset`; `bool()` serves as a function that does nothing.
+_tzset = getattr(time, "tzset", bool)
 
 
 def functions() -> Iterator[Patch]:
@@ -38,17 +43,24 @@ def functions() -> Iterator[Patch]:
         yield function_patch(time, "clock_gettime_ns", _clock_ns)
     for name in ("gmtime", "localtime"):
         yield function_patch(time, name, _struct_time)
-    yield function_patch(time, "ctime", lambda world, seconds=None: _asctime(_struct_time(world, seconds)))
-    yield function_patch(time, "asctime", lambda world, at=None: _asctime(_or_now(world, at)))
-    yield function_patch(time, "strftime", lambda world, text, at=None: _strftime(text, _or_now(world, at)))
+    yield function_patch(
+        time, "ctime", lambda world, seconds=None: _real_asctime(_struct_time(world, seconds))
+    )
+    yield function_patch(time, "asctime", lambda world, at=None: _real_asctime(_or_now(world, at)))
+    yield function_patch(
+        time, "strftime", lambda world, text, at=None: _real_strftime(text, _or_now(world, at))
+    )
     yield simulated_only(time, "tzset", lambda _world: None)  # the zone stays UTC
     yield simulated_only(time, "sleep", _sleep)
 
 
 def preparing_functions() -> Iterator[Patch]:
-    """Yield the patches for code that prepares a run. Its sleeps take real time too: it may wait for real things."""
+    """Yield the patches for code that runs before the simulation starts, such as pytest fixtures.
+
+    There `sleep` takes real time as well as virtual time, because the code may be waiting for a real server.
+    """
     yield from (patch for patch in functions() if patch.name != "sleep")
-    yield function_patch(time, "sleep", _sleep_in_both_times)
+    yield function_patch(time, "sleep", _sleep_real_and_virtual)
 
 
 @contextlib.contextmanager
@@ -85,7 +97,7 @@ def _active_wall_s(name: str) -> float:
     """Return the wall clock of the active world, or the real one, and report the call `name` to `Active.on_call`."""
     if Active.on_call is not None:
         Active.on_call(name)
-    return _time() if Active.world is None else _wall_s(Active.world)
+    return _real_time() if Active.world is None else _wall_s(Active.world)
 
 
 _DATE_METHODS: list[tuple[type, str, Any]] = [(dt.datetime, "now", _now), (dt.datetime, "utcnow", _now)]
@@ -109,7 +121,7 @@ def _clock_ns(world: PatchedWorld, clock: int) -> int:
 
 
 def _struct_time(world: PatchedWorld, seconds: float | None = None) -> time.struct_time:
-    return _gmtime(_wall_s(world) if seconds is None else seconds)
+    return _real_gmtime(_wall_s(world) if seconds is None else seconds)
 
 
 def _or_now(world: PatchedWorld, at: time.struct_time | None) -> time.struct_time:
@@ -128,7 +140,7 @@ def _set_zone(zone: str | None) -> str | None:
     return previous
 
 
-def _sleep_in_both_times(world: PatchedWorld, seconds: float) -> None:
+def _sleep_real_and_virtual(world: PatchedWorld, seconds: float) -> None:
     _real_sleep(seconds)
     world.loop.now_us += round(seconds * 1e6)
 
@@ -136,7 +148,7 @@ def _sleep_in_both_times(world: PatchedWorld, seconds: float) -> None:
 def _sleep(world: PatchedWorld, seconds: float) -> None:
     if seconds < 0:
         raise ValueError("sleep length must be non-negative")
-    if not world.threads.sleep(seconds):
+    if not world.threads.sleep(seconds):  # False in an event loop, where the caller cannot block
         raise NotSimulated(
             f"time.sleep({seconds:g}) in the event loop would block the whole program; use await "
             f"asyncio.sleep({seconds:g}), or sleep in a thread"

@@ -226,7 +226,7 @@ class WorldLoop(NetLoop):
             if not process.alive or (process.host.held and not process.host.admit(process, handle)):
                 return
             # Swap in the process's modules and global state, unless they are installed already.
-            if world.switch is not None and world.switch.holds is not process.modules:
+            if world.switch is not None and world.switch.current_modules is not process.modules:
                 world.switch_to(process)
         run_callback(handle)
         for check in world.checks:

@@ -316,7 +316,7 @@ class World(HostWorld):
             self.unsupported[self.current().host.name, str(error)] = None
 
     def switch_to(self, process: SimProcess) -> None:
-        if self.switch is None or self.switch.holds is process.modules:
+        if self.switch is None or self.switch.current_modules is process.modules:
             return
         self.switch.to(process.modules)
         if self._environment is not None:

@@ -18,9 +18,8 @@ from splitbrain.harness.errors import ConfigError
 from splitbrain.harness.sim.world.host import Host
 
 PORT = 80
-ESCAPED_SLASH = (
-    "\ud800"  # stands for %2F while routes are matched: a lone surrogate, which no decoded path has
-)
+# Stands for %2F while routes are matched. It is a lone surrogate, which no decoded path contains.
+ESCAPED_SLASH = "\ud800"
 BODY_MAX = 64 * 1024 * 1024
 HEADERS_MAX = 200
 BODILESS = (HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED)
@@ -85,7 +84,7 @@ def _pattern(route: str) -> re.Pattern[str]:
     method, _, path = route.partition(" ")
     if not (method.isupper() and path.startswith("/")):
         raise ConfigError(f"the route {route!r} has no method and path; write it as 'GET /users/{{name}}'")
-    parts = re.split(r"\{(\w+)\}", path)
+    parts = re.split(r"\{(\w+)\}", path)  # literal text at even indexes, the names of parameters at odd ones
     pieces = (f"(?P<{part}>[^/]+)" if index % 2 else re.escape(part) for index, part in enumerate(parts))
     return re.compile(f"{method} {''.join(pieces)}")
 
@@ -111,6 +110,7 @@ async def _serve_request(
     url = urlsplit(target)
     # An escaped slash is part of its segment.
     path = "/".join(unquote(segment).replace("/", ESCAPED_SLASH) for segment in url.path.split("/"))
+    # A HEAD request without a route of its own uses the route for GET.
     candidates = [f"{name} {path}" for name in ((method, "GET") if method == "HEAD" else (method,))]
     status: int = HTTPStatus.NOT_FOUND
     answer: Answer = f"there is no route {method} {unquote(url.path)}"
@@ -143,13 +143,13 @@ async def _read_headers(reader: asyncio.StreamReader) -> dict[str, str]:
 async def _read_body(reader: asyncio.StreamReader, headers: Mapping[str, str]) -> bytes:
     if headers.get("transfer-encoding", "").lower() != "chunked":
         return await reader.readexactly(_parse_size(headers.get("content-length", "0"), 10))
-    parts = []
+    chunks = []
     while size := _parse_size((await reader.readline()).split(b";")[0].decode("latin-1"), 16):
-        parts.append((await reader.readexactly(size + 2))[:-2])
-        if sum(map(len, parts)) > BODY_MAX:
+        chunks.append((await reader.readexactly(size + 2))[:-2])  # without the CRLF after the chunk
+        if sum(map(len, chunks)) > BODY_MAX:
             raise ValueError(size)
     await _read_headers(reader)  # trailers
-    return b"".join(parts)
+    return b"".join(chunks)
 
 
 def _parse_size(text: str, base: int) -> int:

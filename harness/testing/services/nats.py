@@ -1,5 +1,12 @@
 """A fake NATS server for programs in the simulator: subjects with wildcards, queue groups, requests and headers.
 
+A client sends lines of text; a payload follows the line that gives its size. Brackets mark optional arguments:
+
+    SUB subject [queue-group] sid               subscribe; `sid` is the client's ID for the subscription
+    UNSUB sid [count]                           unsubscribe, now or after `count` messages in total
+    PUB subject [reply-to] size                 publish
+    HPUB subject [reply-to] header-size size    publish with headers, which are the start of the payload
+
 JetStream requests get the status "no responders", as from a real server with JetStream turned off.
 """
 
@@ -93,7 +100,7 @@ class _Client:
                 return
 
     async def _handle_command(self, name: bytes, rest: bytes) -> None:
-        words = rest.split()
+        arguments = rest.split()
         if name == b"PING":
             self._writer.write(b"PONG\r\n")
             return
@@ -102,12 +109,13 @@ class _Client:
         if name == b"CONNECT":
             self._options = json.loads(rest)
         elif name == b"SUB":
-            sid = words[-1]
-            self.subscriptions[sid] = _Subscription(self, sid, words[0], words[1] if len(words) > 2 else None)
+            subject, sid = arguments[0], arguments[-1]
+            group = arguments[1] if len(arguments) > 2 else None
+            self.subscriptions[sid] = _Subscription(self, sid, subject, group)
         elif name == b"UNSUB":
-            self._unsubscribe(*words)
+            self._unsubscribe(*arguments)
         elif name in (b"PUB", b"HPUB"):
-            await self._publish(words, header_size=int(words[-2]) if name == b"HPUB" else 0)
+            await self._publish(arguments, header_size=int(arguments[-2]) if name == b"HPUB" else 0)
         else:
             raise ValueError(name)
         if self._options.get("verbose"):
@@ -121,13 +129,15 @@ class _Client:
         else:
             self.subscriptions.pop(sid, None)
 
-    async def _publish(self, words: list[bytes], header_size: int) -> None:
+    async def _publish(self, arguments: list[bytes], header_size: int) -> None:
         """Read the payload of a PUB or HPUB; deliver it to all plain subscribers and one member per queue group."""
-        size = int(words[-1])
+        size = int(arguments[-1])
         if not 0 <= header_size <= size <= PAYLOAD_MAX:
             raise ValueError(size)
-        data = (await self._reader.readexactly(size + 2))[:-2]
-        subject, reply = words[0], words[1] if len(words) > (3 if header_size else 2) else None
+        data = (await self._reader.readexactly(size + 2))[:-2]  # without the final CRLF
+        required_arguments = 3 if header_size else 2
+        subject = arguments[0]
+        reply = arguments[1] if len(arguments) > required_arguments else None
         matching = [
             subscription
             for client in self._clients
@@ -151,12 +161,12 @@ class _Client:
                     self.deliver(subscription, reply, None, NO_RESPONDERS, len(NO_RESPONDERS))
 
     def deliver(
-        self, to: _Subscription, subject: bytes, reply: bytes | None, data: bytes, header_size: int
+        self, subscription: _Subscription, subject: bytes, reply: bytes | None, data: bytes, header_size: int
     ) -> None:
         """Send a message to this client. The first `header_size` bytes of `data` are its headers."""
-        to.delivered += 1
-        if to.delivered == to.messages_max:
-            del self.subscriptions[to.sid]
-        head = [b"HMSG" if header_size else b"MSG", subject, to.sid, *([reply] if reply else [])]
+        subscription.delivered += 1
+        if subscription.delivered == subscription.messages_max:
+            del self.subscriptions[subscription.sid]
+        head = [b"HMSG" if header_size else b"MSG", subject, subscription.sid, *([reply] if reply else [])]
         head += [b"%d" % header_size] if header_size else []
         self._writer.write(b" ".join([*head, b"%d\r\n" % len(data)]) + data + b"\r\n")

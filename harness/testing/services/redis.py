@@ -1,7 +1,9 @@
 """A fake Redis server for programs in the simulator: `fakeredis` executes the commands, behind simulated connections.
 
 Each client gets its own fakeredis connection to one shared server. Its commands are forwarded in order. Responses are
-encoded in Redis's wire protocol: RESP2, or RESP3 once the client has sent `HELLO 3`.
+encoded in Redis's wire protocol: RESP2, or RESP3 once the client has sent `HELLO 3`. The first byte of a value gives
+its type: `+` simple string, `$` bulk string, `:` integer, `-` error, `*` array. RESP3 adds `_` null, `#` boolean,
+`,` float, `%` map, `~` set and `>` push message. Sets and push messages are arrays with another first byte.
 """
 
 from __future__ import annotations
@@ -56,7 +58,7 @@ def redis(*, port: int = PORT, durable: bool = False) -> Callable[[Host], Corout
 
     async def serve(host: Host) -> None:
         server = fakeredis.FakeServer()
-        if durable:
+        if durable:  # `host.storage` is a dictionary that survives kills
             server.dbs = host.storage.setdefault("redis", server.dbs)
 
         async def on_client(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
